@@ -113,6 +113,18 @@ impl Client {
         moved.await
     }
 
+    /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its file.
+    ///
+    /// A conflict while a binding uses it, or an alias names that one version.
+    pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<()> {
+        let request = v1::RemoveModelRequest { name: name.to_string(), version };
+        let removed = self.call_once(|channel| {
+            let request = request.clone();
+            async move { channel::admin(channel).remove_model(request).await }
+        });
+        removed.await.map(drop)
+    }
+
     /// Applies the text of a binding file. Returns the binding and the number of stored rows without its score.
     pub async fn apply_binding(&self, definition: &str) -> Result<(Binding, u64)> {
         let request = v1::ApplyBindingRequest { definition: definition.to_string() };

@@ -17,6 +17,7 @@ mod jobs;
 mod key;
 mod map;
 mod options;
+mod predict;
 mod read;
 mod row;
 mod score;
@@ -38,6 +39,7 @@ pub use embergrid_base::{
 pub use key::IntoKey;
 pub use map::Map;
 pub use options::Options;
+pub use predict::{Output, Prediction, Values};
 pub use read::Rows;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Score};

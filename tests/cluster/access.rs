@@ -134,6 +134,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::SubscribeRequest { map: map(), ..Default::default() }.encode_to_vec(),
             "reader both",
         ),
+        (
+            "Grid/Predict",
+            v1::PredictRequest { model: format!("{MODEL}@1"), ..Default::default() }.encode_to_vec(),
+            "predictor deployer",
+        ),
         ("Admin/CreateMap", v1::CreateMapRequest { name: map(), schema: None }.encode_to_vec(), "definer"),
         ("Admin/DropMap", v1::DropMapRequest { name: map() }.encode_to_vec(), "definer"),
         ("Admin/ListMaps", v1::ListMapsRequest {}.encode_to_vec(), "users"),
@@ -147,11 +152,16 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         (
             "Admin/DescribeModel",
             v1::DescribeModelRequest { name: model() }.encode_to_vec(),
-            "deployer monitor operator",
+            "predictor deployer monitor operator",
         ),
         (
             "Admin/SetAlias",
             v1::SetAliasRequest { model: model(), alias: name(), version: 9 }.encode_to_vec(),
+            "deployer",
+        ),
+        (
+            "Admin/RemoveModel",
+            v1::RemoveModelRequest { name: model(), version: Some(9) }.encode_to_vec(),
             "deployer",
         ),
         ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "definer"),
@@ -221,6 +231,7 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         ("writer", &["write:screen*"]),
         ("both", &["read:*", "write:*"]),
         ("definer", &["admin:screening"]),
+        ("predictor", &["predict:breast-cancer"]),
         ("deployer", &["deploy:breast-*"]),
         ("monitor", &["monitor"]),
         ("operator", &["operate"]),
@@ -364,7 +375,7 @@ async fn the_streams_of_a_removed_user_end() {
         }
     });
     assert_eq!(ended.await.class, Class::Unauthenticated);
-    // Its session has ended, too: an open one would answer. The SDK tries for as long as a call may take.
+    // Its session has ended, too: an open one would answer.
     let refused = soon(map.get::<Value>(1)).await.unwrap_err();
     assert_eq!(refused.class, Class::Unauthenticated, "{refused}");
     client.status(false).await.unwrap();

@@ -18,6 +18,7 @@ mod http;
 mod jobs;
 mod jobs_failover;
 mod lost;
+mod models;
 mod node;
 mod nodes;
 mod outage;

@@ -59,6 +59,11 @@ impl Column {
         self
     }
 
+    /// The schema that introduced it.
+    pub fn since(&self) -> SchemaId {
+        self.since
+    }
+
     /// Whether the range admits `value`; NaN passes.
     pub fn admits(&self, value: f64) -> bool {
         !(self.min.is_some_and(|min| value < min) || self.max.is_some_and(|max| value > max))

@@ -45,7 +45,9 @@ pub fn from_json(schema: &Schema, object: &Map<String, Value>) -> Result<Vec<u8>
 /// The shortest decimal that reads back as this `f32`, not the digits of its widening.
 fn single(value: f32) -> Value {
     if value.is_finite() {
-        double(value.to_string().parse().unwrap_or(f64::from(value)))
+        // Readers round twice, to f64 and then to f32, which changes 7.038531e-26.
+        let shortest = value.to_string().parse().ok().filter(|wide: &f64| *wide as f32 == value);
+        double(shortest.unwrap_or(f64::from(value)))
     } else {
         symbol(value.into())
     }

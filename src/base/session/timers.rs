@@ -5,7 +5,7 @@ use super::{
     machine::{Session, State},
     operation::{Answers, Operation},
 };
-use crate::types::Error;
+use crate::types::{Class, Error};
 
 impl<O: Operation> Session<O> {
     /// Handles the passing of time: answers callers whose deadline is over, queues retries that are due, and disconnects
@@ -15,7 +15,11 @@ impl<O: Operation> Session<O> {
         if self.pending.is_empty() {
             return;
         }
-        let late = self.tags(|pending| pending.caller.is_some() && pending.deadline_us <= now_us);
+        // Waiting does not make an access token valid again.
+        let is_refused = |outage: &Error| outage.class == Class::Unauthenticated;
+        let is_locked_out = self.last_outage.as_ref().is_some_and(is_refused) && self.is_disconnected();
+        let late =
+            self.tags(|pending| pending.caller.is_some() && (is_locked_out || pending.deadline_us <= now_us));
         for tag in &late {
             self.time_out(*tag, answers);
         }

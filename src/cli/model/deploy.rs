@@ -19,7 +19,7 @@ use embergrid_client::Deployment;
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version folder with its manifest, or a bare model file.
+    /// A version folder with its manifest, or a bare model file, which inherits the manifest of the version before.
     path: PathBuf,
     /// The version, where the manifest does not say it; never reused.
     #[arg(long, value_name = "N")]
@@ -40,10 +40,19 @@ impl Deploy {
             "digest": deployed.digest,
             "alias": deployed.alias,
             "nodes": deployed.nodes,
+            "inherited_from": deployed.inherited_from,
+            "changes": deployed.changes,
         });
         let alias = deployed.alias.map(|alias| format!(" as {alias}")).unwrap_or_default();
         let text =
             format!("deployed {}@{}{alias} on {} node(s)", deployed.name, deployed.version, deployed.nodes);
-        Ok(context.output.answer(&object, text)?)
+        context.output.answer(&object, text)?;
+        if let Some(before) = deployed.inherited_from {
+            context.output.note(format_args!(
+                "Features, nulls and labels that the file does not name are those of version {before}."
+            ));
+        }
+        deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));
+        Ok(())
     }
 }

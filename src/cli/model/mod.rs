@@ -14,6 +14,7 @@ mod list;
 mod local;
 mod measure;
 mod package;
+mod remove;
 mod repeat;
 mod run;
 mod show;
@@ -35,6 +36,7 @@ enum Command {
     List(list::List),
     Show(show::Show),
     Alias(alias::Alias),
+    Remove(remove::Remove),
     Verify(verify::Verify),
     Run(run::Run),
     Bench(bench::Bench),
@@ -50,6 +52,7 @@ impl Model {
                 None => context.block_on(command.run(context)),
             },
             Command::Alias(command) => context.block_on(command.run(context)),
+            Command::Remove(command) => context.block_on(command.run(context)),
             Command::Verify(command) => command.run(context),
             Command::Run(command) => command.run(context),
             Command::Bench(command) => command.run(context),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::cli::{context::Context, failure::Result, figures::count};
 use embergrid_client::wire::v1::{InputDescription, ModelDescription, OutputDescription, VersionDescription};
 
-/// Show a deployed model's versions, aliases, inputs and outputs, or what a model file holds.
+/// Show a deployed model's versions, aliases, inputs and outputs and what differs between versions, or what a model file holds.
 ///
 /// Of a file: its inputs, outputs, operators, parameters and size, what a row costs on this machine, and what would be refused when it is
 /// deployed, and why.
@@ -39,13 +39,14 @@ impl Show {
 }
 
 fn version(version: &VersionDescription) -> Value {
-    let input = |input: &InputDescription| json!({ "name": input.name, "type": input.r#type, "features": input.features, "null": input.null });
+    let input = |input: &InputDescription| json!({ "name": input.name, "type": input.r#type, "features": input.features, "null": input.null, "missing": input.missing });
     let output = |output: &OutputDescription| json!({ "name": output.name, "type": output.r#type, "elements": output.elements });
     json!({
         "version": version.version,
         "digest": version.digest,
         "kind": version.kind,
         "bytes": version.bytes,
+        "changes": version.changes,
         "inputs": version.inputs.iter().map(input).collect::<Value>(),
         "outputs": version.outputs.iter().map(output).collect::<Value>(),
     })
@@ -62,11 +63,18 @@ fn text(model: &ModelDescription) -> String {
             count(version.bytes)
         ));
         for input in &version.inputs {
-            lines.push(format!("  input  {} {}: {}", input.name, input.r#type, input.features.join(", ")));
+            let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
+            lines.push(format!(
+                "  input  {} {}: {} (null: {null})",
+                input.name,
+                input.r#type,
+                input.features.join(", ")
+            ));
         }
         for output in &version.outputs {
             lines.push(format!("  output {} {}: {}", output.name, output.r#type, output.elements.join(", ")));
         }
+        lines.extend(version.changes.iter().map(|change| format!("  changed: {change}")));
     }
     lines.join("\n")
 }

@@ -14,7 +14,7 @@ use crate::cli::{context::Context, failure::Result};
 pub(super) struct Add {
     /// The user's name.
     name: String,
-    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `deploy:MODEL`, `operate`, `monitor` or `all`; `read:pay*` is for all maps
+    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `operate`, `monitor` or `all`; `read:pay*` is for all maps
     /// that begin so. Repeat it for more.
     #[arg(long = "can", value_name = "GRANT", required = true)]
     grants: Vec<String>,

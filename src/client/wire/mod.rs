@@ -19,5 +19,5 @@ pub use error::{from_status, to_status};
 pub use frame::{ClientFrame, Element, Elements, Packed, ServerFrame, TAG};
 pub use limits::{MAX_FRAME_BYTES, MAX_OUTSTANDING};
 pub use op::OpRef;
-pub(crate) use schema::key_kind;
 pub use schema::present_schema;
+pub(crate) use schema::{key_kind, schema_chain};

@@ -1,6 +1,6 @@
 //! Schemas on the wire.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::v1;
 use embergrid_base::{
@@ -92,6 +92,14 @@ pub fn present_schema(schemas: &[v1::Schema]) -> Result<Option<Arc<Schema>>> {
         });
     }
     Ok(present.map(Arc::new))
+}
+
+/// A schema after its ancestors: the inverse of [`present_schema`].
+pub(crate) fn schema_chain(schema: &Schema) -> Vec<v1::Schema> {
+    let ids: BTreeSet<SchemaId> = schema.columns().iter().map(Column::since).collect();
+    let columns =
+        |id| schema.columns().iter().filter(|column| column.since() <= id).map(Into::into).collect();
+    ids.into_iter().map(|id| v1::Schema { id: id.0, columns: columns(id) }).collect()
 }
 
 fn column(wire: &v1::Column) -> Result<Column> {

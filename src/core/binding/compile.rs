@@ -1,6 +1,6 @@
 //! The compiler: resolves the names in a binding to positions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Compiled, ModelKey,
@@ -10,7 +10,7 @@ use super::{
 use crate::catalog::{Binding, BindingFile, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
 use embergrid_base::{
     row::Schema,
-    types::{Error, Result, nearest},
+    types::{Error, KeyKind, Result, nearest},
 };
 
 /// Compiles a binding for its map and model.
@@ -28,8 +28,11 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
     check_features(file, model)?;
-    let inputs =
-        model.inputs.iter().map(|input| plan_input(input, file, map, schema)).collect::<Result<_>>()?;
+    let inputs = model
+        .inputs
+        .iter()
+        .map(|input| plan_input(input, &file.features, (map.key_kind, schema)))
+        .collect::<Result<_>>()?;
     Ok(Compiled {
         id: binding.id,
         name: file.name.as_str().into(),
@@ -59,7 +62,11 @@ fn check_features(file: &BindingFile, model: &ModelVersion) -> Result<()> {
     })
 }
 
-fn plan_input(input: &InputSignature, file: &BindingFile, map: &Map, schema: &Schema) -> Result<InputPlan> {
+pub(super) fn plan_input(
+    input: &InputSignature,
+    expressions: &BTreeMap<String, String>,
+    rows: (Option<KeyKind>, &Schema),
+) -> Result<InputPlan> {
     let place = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {
         return Err(Error::invalid(format!("{place}: null = \"nan\", but {} has no NaN", input.kind))
@@ -67,7 +74,7 @@ fn plan_input(input: &InputSignature, file: &BindingFile, map: &Map, schema: &Sc
     }
     let plan = |(at, name): (usize, &String)| {
         let categories = input.categories.get(at).and_then(Option::as_deref);
-        sources::plan(name, input.kind, categories, file, (map, schema))
+        sources::plan(name, input.kind, categories, expressions, rows)
     };
     let features = input.features.iter().enumerate().map(plan).collect::<Result<Vec<FeaturePlan>>>();
     let features = features.map_err(|error| error.within(&place))?;

@@ -147,13 +147,23 @@ impl Input<'_> {
         let nothing = if self.plan.kind == ElementKind::Str { "''" } else { "0" };
         match (self.plan.null, E::NAN) {
             (NullPolicy::Nan, Some(nan)) => Ok(nan),
+            _ if !self.binding.is_bound() => Err(self.required(feature, "null")),
             _ => Err(Error::invalid(format!("the feature `{}` is null", feature.name))
                 .hint(format!("the model `{}` takes no nulls: write a value, or give the binding `{}` an expression such as `coalesce({}, {nothing})`", self.binding.model.name, self.binding.name, feature.name))),
         }
     }
 
     #[cold]
+    fn required(&self, feature: &FeaturePlan, found: &str) -> Error {
+        Error::invalid(format!("the feature `{}` is {found}", feature.name))
+            .hint(format!("the model `{}` needs a value for it", self.binding.model.name))
+    }
+
+    #[cold]
     fn nan(&self, feature: &FeaturePlan) -> Error {
+        if !self.binding.is_bound() {
+            return self.required(feature, "NaN");
+        }
         Error::invalid(format!("the feature `{}` is NaN", feature.name)).hint(format!(
             "the binding `{}` refuses NaN: write a number, or let it say `nan = \"pass\"`",
             self.binding.name

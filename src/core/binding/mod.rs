@@ -17,6 +17,7 @@ mod scores;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod unbound;
 
 pub use admit::{admit, compile_all};
 pub use compile::compile;

@@ -1,18 +1,18 @@
 //! Resolves the `[features]` of a binding file.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     codes::Codes,
     compiled::{FeaturePlan, Source},
 };
 use crate::{
-    catalog::{BindingFile, ElementKind, Map},
+    catalog::ElementKind,
     expr::{Expr, Scope},
 };
 use embergrid_base::{
     row::{Kind, Schema},
-    types::{Categories, Error, Result},
+    types::{Categories, Error, KeyKind, Result},
 };
 
 /// Finds the source of a feature: its expression, or the column of the same name.
@@ -20,15 +20,15 @@ pub(super) fn plan(
     name: &str,
     element: ElementKind,
     categories: Option<&Categories>,
-    file: &BindingFile,
-    (map, schema): (&Map, &Schema),
+    expressions: &BTreeMap<String, String>,
+    (key, schema): (Option<KeyKind>, &Schema),
 ) -> Result<FeaturePlan> {
     let codes = categories.map(Codes::new);
     let element = Element { kind: element, codes: codes.as_ref() };
-    let text = file.features.get(name).map(|text| text.trim());
+    let text = expressions.get(name).map(|text| text.trim());
     let source = match text {
         // The name of another column is no expression, and that column may be a vector.
-        Some(text) if schema.column(text).is_none() => expression(text, element, map, schema),
+        Some(text) if schema.column(text).is_none() => expression(text, element, key, schema),
         _ => column(text.unwrap_or(name), element, schema),
     };
     let source = source.map_err(|error| error.within(format_args!("feature `{name}`")))?;
@@ -54,8 +54,8 @@ fn column(name: &str, element: Element<'_>, schema: &Schema) -> Result<Source> {
     }
 }
 
-fn expression(text: &str, element: Element<'_>, map: &Map, schema: &Schema) -> Result<Source> {
-    let expression = Expr::parse(text, &Scope::feature(schema, map.key_kind))?;
+fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &Schema) -> Result<Source> {
+    let expression = Expr::parse(text, &Scope::feature(schema, key))?;
     expression.columns().try_for_each(|column| check_written(column, schema))?;
     match expression.kind() {
         Some(kind) if element.takes(kind) => Ok(Source::Expression(Arc::new(expression))),

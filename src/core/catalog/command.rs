@@ -93,6 +93,11 @@ pub enum Command {
         /// The version.
         version: u32,
     },
+    /// Removes a model that no binding refers to, with its versions and aliases. A later model of its name is another one.
+    DropModel {
+        /// The model's name.
+        name: String,
+    },
     /// Adds a binding, or replaces the one of the same name.
     ApplyBinding(BindingFile),
     /// Removes a binding. The scores that it has stored stay.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::Action;
 use embergrid_base::types::{Error, check_name, nearest, shown_name};
 
-/// Permits one kind of action. Grants do not include each other, but for [`All`](Grant::All), and
+/// Permits one kind of action. Grants do not include each other, but for [`All`](Grant::All),
+/// [`Deploy`](Grant::Deploy), which includes [`Predict`](Grant::Predict), and
 /// [`Operate`](Grant::Operate), which includes [`Monitor`](Grant::Monitor).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -20,7 +21,9 @@ pub enum Grant {
     Write(NamePattern),
     /// `admin:MAPS`: creates and drops maps, binds models to them, runs jobs on them.
     Admin(NamePattern),
-    /// `deploy:MODELS`: deploys models, and moves their aliases.
+    /// `predict:MODELS`: runs models on inputs that are not stored.
+    Predict(NamePattern),
+    /// `deploy:MODELS`: deploys, tries and removes models, and moves their aliases.
     Deploy(NamePattern),
     /// `operate`: drains nodes, resets lost partitions, manages users.
     Operate,
@@ -29,11 +32,10 @@ pub enum Grant {
 }
 
 /// How grants are written, for messages.
-const FORMS: &str =
-    "grants are read:MAP, write:MAP, admin:MAP, deploy:MODEL, operate, monitor and all; `*` ends a pattern";
+const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, operate, monitor and all; `*` ends a pattern";
 
 /// The words that grants begin with.
-const VERBS: [&str; 7] = ["all", "read", "write", "admin", "deploy", "operate", "monitor"];
+const VERBS: [&str; 8] = ["all", "read", "write", "admin", "predict", "deploy", "operate", "monitor"];
 
 impl Grant {
     /// Whether the grant alone allows the action.
@@ -46,9 +48,11 @@ impl Grant {
             | (Grant::Read(maps) | Grant::Write(maps) | Grant::Admin(maps), Action::Describe(map)) => {
                 maps.matches(map)
             }
-            (Grant::Deploy(models), Action::Deploy(model) | Action::DescribeModel(model)) => {
-                models.matches(model)
-            }
+            (Grant::Deploy(models), Action::Deploy(model))
+            | (
+                Grant::Deploy(models) | Grant::Predict(models),
+                Action::Predict(model) | Action::DescribeModel(model),
+            ) => models.matches(model),
             (Grant::Operate, Action::Operate | Action::Monitor | Action::DescribeModel(_))
             | (Grant::Monitor, Action::Monitor | Action::DescribeModel(_)) => true,
             _ => false,
@@ -63,6 +67,7 @@ impl fmt::Display for Grant {
             Grant::Read(maps) => write!(f, "read:{maps}"),
             Grant::Write(maps) => write!(f, "write:{maps}"),
             Grant::Admin(maps) => write!(f, "admin:{maps}"),
+            Grant::Predict(models) => write!(f, "predict:{models}"),
             Grant::Deploy(models) => write!(f, "deploy:{models}"),
             Grant::Operate => f.write_str("operate"),
             Grant::Monitor => f.write_str("monitor"),
@@ -92,6 +97,7 @@ impl FromStr for Grant {
             "read" => with_names(Grant::Read),
             "write" => with_names(Grant::Write),
             "admin" => with_names(Grant::Admin),
+            "predict" => with_names(Grant::Predict),
             "deploy" => with_names(Grant::Deploy),
             "operate" => alone(Grant::Operate),
             "monitor" => alone(Grant::Monitor),
@@ -158,8 +164,16 @@ mod tests {
 
     #[test]
     fn grants_read_back_as_they_are_written() {
-        for text in ["all", "read:*", "write:payments", "admin:pay*", "deploy:fraud-2", "operate", "monitor"]
-        {
+        for text in [
+            "all",
+            "read:*",
+            "write:payments",
+            "admin:pay*",
+            "predict:*",
+            "deploy:fraud-2",
+            "operate",
+            "monitor",
+        ] {
             let grant: Grant = text.parse().unwrap();
             assert_eq!(grant.to_string(), text);
             assert_eq!(String::from(grant.clone()).try_into(), Ok(grant));

@@ -24,6 +24,7 @@ mod manifest;
 mod map;
 mod member;
 mod model;
+mod model_changes;
 mod name;
 #[cfg(test)]
 mod reference;

@@ -178,6 +178,15 @@ impl Catalog {
         }
     }
 
+    /// The model version that a client asks for: `name@alias`, `name@1`, or `name` for the highest one.
+    pub fn select_model(&self, text: &str) -> Result<&Arc<ModelVersion>> {
+        if text.contains('@') {
+            return self.resolve(&text.parse()?);
+        }
+        let latest = self.model(text)?.versions.values().next_back();
+        latest.ok_or_else(|| Error::not_found(format!("all versions of the model `{text}` were removed")))
+    }
+
     /// The bindings, by name.
     pub fn bindings(&self) -> Values<'_, String, Arc<Binding>> {
         self.bindings.values()

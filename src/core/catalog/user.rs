@@ -46,7 +46,9 @@ pub enum Action<'a> {
     Define(&'a str),
     /// Learns what a model takes and gives.
     DescribeModel(&'a str),
-    /// Deploys a version of a model, or moves an alias.
+    /// Runs a model on inputs that are not stored.
+    Predict(&'a str),
+    /// Deploys or removes a version of a model, or moves an alias.
     Deploy(&'a str),
     /// Sees metrics and the status of the cluster.
     Monitor,
@@ -96,6 +98,7 @@ impl Action<'_> {
             | Action::Update(name)
             | Action::Define(name)
             | Action::DescribeModel(name)
+            | Action::Predict(name)
             | Action::Deploy(name) => name,
         };
         Some(shown_name(name))
@@ -111,7 +114,8 @@ impl Action<'_> {
             Action::Write(_) => format!("`write:{name}`"),
             Action::Update(_) => format!("`read:{name}` beside `write:{name}`"),
             Action::Define(_) => format!("`admin:{name}`"),
-            Action::DescribeModel(_) => format!("`deploy:{name}` or `monitor`"),
+            Action::DescribeModel(_) => format!("`predict:{name}`, `deploy:{name}` or `monitor`"),
+            Action::Predict(_) => format!("`predict:{name}`"),
             Action::Deploy(_) => format!("`deploy:{name}`"),
             Action::Monitor => "`monitor`".to_owned(),
             Action::Operate => "`operate`".to_owned(),
@@ -131,6 +135,7 @@ impl fmt::Display for Action<'_> {
             Action::Update(_) => write!(f, "write to the map `{name}` depending on what is there"),
             Action::Define(_) => write!(f, "define the map `{name}`, its bindings or its jobs"),
             Action::DescribeModel(_) => write!(f, "see the model `{name}`"),
+            Action::Predict(_) => write!(f, "run the model `{name}`"),
             Action::Deploy(_) => write!(f, "deploy the model `{name}`"),
             Action::Monitor => f.write_str("see the status of the cluster"),
             Action::Operate => f.write_str("run the cluster or manage its users"),
@@ -147,7 +152,7 @@ mod tests {
         User { name: "u".into(), grants, token: Digest::of(b"t"), previous: None }
     }
 
-    const ACTIONS: [Action<'static>; 10] = [
+    const ACTIONS: [Action<'static>; 11] = [
         Action::Connect,
         Action::Describe("m"),
         Action::Read("m"),
@@ -158,6 +163,7 @@ mod tests {
         Action::Deploy("m"),
         Action::Monitor,
         Action::Operate,
+        Action::Predict("m"),
     ];
 
     /// What each grant allows, a digit for each action.
@@ -168,17 +174,18 @@ mod tests {
             ACTIONS.iter().map(|action| if user.may(*action) { '1' } else { '0' }).collect()
         };
         for (grants, expected) in [
-            (&[][..], "0000000000"),
-            (&["read:m"], "1110000000"),
-            (&["write:m"], "1101000000"),
-            (&["read:m", "write:*"], "1111100000"),
-            (&["read:m", "write:n"], "1110000000"),
-            (&["admin:m"], "1100010000"),
-            (&["deploy:m"], "1000001100"),
-            (&["read:n", "write:n", "admin:n", "deploy:n"], "1000000000"),
-            (&["monitor"], "1000001010"),
-            (&["operate"], "1000001011"),
-            (&["all"], "1111111111"),
+            (&[][..], "00000000000"),
+            (&["read:m"], "11100000000"),
+            (&["write:m"], "11010000000"),
+            (&["read:m", "write:*"], "11111000000"),
+            (&["read:m", "write:n"], "11100000000"),
+            (&["admin:m"], "11000100000"),
+            (&["predict:m"], "10000010001"),
+            (&["deploy:m"], "10000011001"),
+            (&["read:n", "write:n", "admin:n", "deploy:n"], "10000000000"),
+            (&["monitor"], "10000010100"),
+            (&["operate"], "10000010110"),
+            (&["all"], "11111111111"),
         ] {
             assert_eq!(allowed(grants), expected, "{grants:?}");
         }

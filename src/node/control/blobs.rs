@@ -70,6 +70,21 @@ impl Blobs {
         .await
     }
 
+    /// Removes the bytes of this digest, if they are here.
+    pub async fn remove(&self, digest: Digest) -> Result<()> {
+        self.blocking(move |place| match place {
+            Place::Memory(blobs) => {
+                blobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&digest);
+                Ok(())
+            }
+            Place::Folder(folder) => match fs::remove_file(folder.join(digest.to_string())) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(folder, &error)),
+                _ => Ok(()),
+            },
+        })
+        .await
+    }
+
     /// Removes all but these, and what a crash left half written.
     pub(super) async fn keep(&self, wanted: BTreeSet<Digest>) -> Result<()> {
         self.blocking(move |place| match place {

@@ -275,6 +275,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::AddModel { .. }
         | Command::SetAlias { .. }
         | Command::RemoveModel { .. }
+        | Command::DropModel { .. }
         | Command::ApplyBinding(_)
         | Command::DeleteBinding { .. } => true,
         Command::Found(_)

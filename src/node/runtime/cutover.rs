@@ -1,6 +1,6 @@
 //! From a version of the catalog to partitions that live by it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
@@ -19,6 +19,7 @@ const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
     let mut catalog = grid.inner.catalog.clone();
     let mut backoff = RETRY;
+    let (mut served, mut freeing) = (BTreeSet::new(), JoinSet::new());
     loop {
         let latest = catalog.borrow_and_update().clone();
         let mut is_behind = false;
@@ -27,6 +28,14 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
         {
             tracing::error!(%error, version = %latest.version, "this node cannot follow the catalog");
             is_behind = true;
+        } else {
+            // No partition scores with a removed version any more. Freeing waits for trials, which a cutover must not.
+            let named = latest.model_versions().map(|version| version.digest).collect();
+            for removed in served.difference(&named) {
+                freeing.spawn(grid.clone().free_model(*removed));
+            }
+            while freeing.try_join_next().is_some() {}
+            served = named;
         }
         tokio::select! {
             changed = catalog.changed() => {

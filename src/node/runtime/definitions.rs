@@ -24,6 +24,8 @@ fn maps(before: &Catalog, after: &Catalog, lines: &mut Vec<String>) {
 }
 
 fn models(before: &Catalog, after: &Catalog, lines: &mut Vec<String>) {
+    let dropped = before.models().keys().filter(|name| !after.models().contains_key(*name));
+    lines.extend(dropped.map(|name| format!("the model `{name}` was removed, with all its versions")));
     let none = Model::default();
     for (name, model) in after.models() {
         let known = before.models().get(name).map_or(&none, |known| &**known);

@@ -15,6 +15,7 @@ use super::{
     cutover,
     deploy::Deploys,
     driver::Message,
+    inference::InferenceQueue,
     options::Options,
     receive_budget::ReceiveBudget,
     sessions::Sessions,
@@ -62,6 +63,7 @@ pub(super) struct Inner {
     pub(super) sessions: Sessions,
     pub(super) options: Options,
     pub(super) deploys: Deploys,
+    pub(super) inference: InferenceQueue,
     pub(super) receiving: ReceiveBudget,
 }
 

@@ -17,6 +17,7 @@ mod driver;
 mod fan_out;
 mod forward;
 mod grid;
+mod inference;
 mod job;
 mod lanes;
 mod memory;

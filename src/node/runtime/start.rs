@@ -23,6 +23,7 @@ use super::{
     driver::Driver,
     forward,
     grid::{Grid, Inner},
+    inference::InferenceQueue,
     job,
     memory::{MemoryWatch, within},
     meters::Meters,
@@ -241,6 +242,7 @@ async fn start_workers(
         receiving: ReceiveBudget::new(within(memory_limit, RECEIVE_PART, options.receive_bytes)),
         options,
         deploys: Deploys::default(),
+        inference: InferenceQueue::new(shared.pool.threads()),
     };
     let grid = Grid { inner: Arc::new(inner) };
     let mut tasks = JoinSet::new();

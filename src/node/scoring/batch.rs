@@ -103,8 +103,10 @@ impl<T> Batch<T> {
 
 /// Scores of the rows `rows` of `features`, in order.
 fn run(loaded: &Loaded, binding: &Compiled, features: &Features, rows: Range<usize>) -> Result<Vec<Scores>> {
-    let place =
-        || format!("model {}@{} of binding {}", binding.model.name, binding.model.version, binding.name);
+    let place = || {
+        let model = format!("model {}@{}", binding.model.name, binding.model.version);
+        if binding.is_bound() { format!("{model} of binding {}", binding.name) } else { model }
+    };
     let views = Views::new(&loaded.model, features, rows.clone());
     let outputs = loaded.model.run(&views.tensors()).map_err(|error| Error::from(error).within(place()))?;
     let score = |row: usize, plan: &OutputPlan| {

@@ -5,11 +5,14 @@
 
 mod batch;
 mod halves;
+mod inherit;
 mod kind;
 mod models;
+mod names;
 mod signature;
 
 pub use batch::{Batch, Batcher};
 pub use kind::{format_of, kind_of};
 pub use models::{Loaded, Models};
+pub use names::find_feature;
 pub use signature::{Signature, element_kind, takes_text, zeros};

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use embergrid_base::types::{Error, Result, nearest};
-use embergrid_core::catalog::{ElementKind, InputSignature, Manifest, NullPolicy, OutputSignature};
+use embergrid_core::catalog::{
+    ElementKind, InputFile, InputSignature, Manifest, NullPolicy, OutputFile, OutputSignature,
+};
 use embergrid_engine::{self, DType, Data, Dim, Model, Port, Summary, Tensor, TensorView};
 
 /// The signature of one loaded model.
@@ -20,13 +22,21 @@ impl Signature {
     /// The signature of `model` as `manifest` names its parts. Without a manifest every input must be a named
     /// scalar, which is then its own feature, or the file must name the columns of its one input.
     pub fn of(model: &Model, manifest: Option<&Manifest>) -> Result<Signature> {
-        if let Some(manifest) = manifest {
-            check_names(model, manifest)?;
-        }
+        let Some(manifest) = manifest else { return Signature::described(model, &[], &[]) };
+        check_names(model, manifest)?;
+        Signature::described(model, &manifest.inputs, &manifest.outputs)
+    }
+
+    /// The signature of a model, some of whose ports are described.
+    pub(super) fn described(
+        model: &Model,
+        inputs: &[InputFile],
+        outputs: &[OutputFile],
+    ) -> Result<Signature> {
         let inputs = model
             .inputs()
             .iter()
-            .map(|port| input(port, model.summary(), manifest))
+            .map(|port| input(port, model.summary(), inputs))
             .collect::<Result<Vec<InputSignature>>>()?;
         let trial = try_row(model, &inputs)?;
         let width = trial.iter().fold(0, |sum: usize, tensor| sum.saturating_add(tensor.data.len()));
@@ -34,7 +44,7 @@ impl Signature {
             let reason = format!("it gives {width} elements a row, over the limit of {MAX_WIDTH}");
             return Err(Error::invalid(reason));
         }
-        let outputs = model.outputs().iter().zip(&trial).map(|(port, tensor)| output(port, tensor, manifest));
+        let outputs = model.outputs().iter().zip(&trial).map(|(port, tensor)| output(port, tensor, outputs));
         Ok(Signature { outputs: outputs.collect::<Result<_>>()?, inputs })
     }
 }
@@ -58,13 +68,13 @@ fn check_names(model: &Model, manifest: &Manifest) -> Result<()> {
 }
 
 /// `summary` has what the file itself calls the columns, and what it knows of their categories.
-fn input(port: &Port, summary: &Summary, manifest: Option<&Manifest>) -> Result<InputSignature> {
+fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<InputSignature> {
     let columns = &summary.features;
     let categories = match summary.categories.iter().any(Option::is_some) {
         true => summary.categories.iter().map(|known| known.clone().map(Arc::new)).collect(),
         false => Vec::new(),
     };
-    let named = manifest.and_then(|manifest| manifest.inputs.iter().find(|input| input.name == port.name));
+    let named = described.iter().find(|input| input.name == port.name);
     let kind = element_kind(port)?;
     let declared = declared_width(port)?;
     let Some(named) = named else {
@@ -147,7 +157,7 @@ fn bare_input(port: &Port, kind: ElementKind, declared: Option<usize>) -> Result
 const MAX_WIDTH: usize = 1 << 20;
 
 /// Elements a row of the input; none where the graph leaves it open.
-fn declared_width(port: &Port) -> Result<Option<usize>> {
+pub(super) fn declared_width(port: &Port) -> Result<Option<usize>> {
     match port.shape.as_slice() {
         [] | [_] => Ok(Some(1)),
         [_, Dim::Fixed(width)] if *width <= MAX_WIDTH => Ok(Some(*width)),
@@ -233,10 +243,11 @@ pub fn zeros(port: &Port, input: &InputSignature, rows: usize) -> Tensor {
     Tensor { shape, data }
 }
 
-fn output(port: &Port, trial: &Tensor, manifest: Option<&Manifest>) -> Result<OutputSignature> {
+fn output(port: &Port, trial: &Tensor, described: &[OutputFile]) -> Result<OutputSignature> {
     let width = trial.data.len();
-    let named = manifest
-        .and_then(|manifest| manifest.outputs.iter().find(|output| output.name == port.name))
+    let named = described
+        .iter()
+        .find(|output| output.name == port.name)
         .map(|output| output.labels.clone())
         .filter(|labels| !labels.is_empty());
     if let Some(labels) = &named

@@ -5,7 +5,10 @@ use tonic::Streaming;
 use embergrid_base::types::{JobId, Result};
 use embergrid_client::wire::{ClientFrame, v1};
 use embergrid_core::catalog::{
-    Action::{self, Connect, Define, Deploy, Describe, DescribeModel, Monitor, Operate, Read, Update, Write},
+    Action::{
+        self, Connect, Define, Deploy, Describe, DescribeModel, Monitor, Operate, Predict, Read, Update,
+        Write,
+    },
     BindingFile, Catalog,
 };
 
@@ -53,6 +56,7 @@ calls! {
     "Grid/Query" v1::QueryRequest: |it, _| Read(&it.map);
     "Grid/Size" v1::SizeRequest: |it, _| Read(&it.map);
     "Grid/Subscribe" v1::SubscribeRequest: |it, _| Read(&it.map);
+    "Grid/Predict" v1::PredictRequest: |it, _| Predict(it.model.split('@').next().unwrap_or_default());
 
     "Admin/CreateMap" v1::CreateMapRequest: |it, _| Define(&it.name) => |it| it.name;
     "Admin/DropMap" v1::DropMapRequest: |it, _| Define(&it.name) => |it| it.name;
@@ -63,6 +67,8 @@ calls! {
     "Admin/ListModels" v1::ListModelsRequest: |_, _| Connect;
     "Admin/DescribeModel" v1::DescribeModelRequest: |it, _| DescribeModel(&it.name);
     "Admin/SetAlias" v1::SetAliasRequest: |it, _| Deploy(&it.model) => |it| format!("{}@{}", it.model, it.alias);
+    "Admin/RemoveModel" v1::RemoveModelRequest: |it, _| Deploy(&it.name)
+        => |it| it.version.map_or(it.name.clone(), |version| format!("{}@{version}", it.name));
 
     "Admin/ApplyBinding" BindingFile: |it, _| Define(&it.map) => |it| it.name;
     "Admin/ListBindings" v1::ListBindingsRequest: |_, _| Connect;

@@ -62,6 +62,8 @@ impl Admin for Service {
                 digest: deployed.digest.to_string(),
                 alias: deployed.alias,
                 nodes: deployed.nodes,
+                inherited_from: deployed.inherited_from,
+                changes: deployed.changes,
             })
         })
         .await
@@ -92,6 +94,18 @@ impl Admin for Service {
         self.respond(request, async |v1::SetAliasRequest { model, alias, version }, _| {
             self.grid.propose(Command::SetAlias { model: model.clone(), alias, version }).await?;
             Ok(describe::model(&model, self.grid.catalog().model(&model)?))
+        })
+        .await
+    }
+
+    async fn remove_model(&self, request: Request<v1::RemoveModelRequest>) -> Reply<v1::RemoveModelReply> {
+        self.respond(request, async |v1::RemoveModelRequest { name, version }, _| {
+            let command = match version {
+                Some(version) => Command::RemoveModel { model: name, version },
+                None => Command::DropModel { name },
+            };
+            self.grid.propose(command).await?;
+            Ok(v1::RemoveModelReply {})
         })
         .await
     }

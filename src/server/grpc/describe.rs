@@ -57,16 +57,18 @@ pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
 pub(super) fn model(name: &str, model: &Model) -> v1::ModelDescription {
     v1::ModelDescription {
         name: name.to_string(),
-        versions: model.versions().values().map(|version| self::version(version)).collect(),
+        versions: model.versions().values().map(|version| self::version(model, version)).collect(),
+        next_version: model.next_version(),
         aliases: model.aliases().iter().map(|(alias, version)| (alias.clone(), *version)).collect(),
     }
 }
 
-fn version(version: &ModelVersion) -> v1::VersionDescription {
+fn version(model: &Model, version: &ModelVersion) -> v1::VersionDescription {
     let input = |input: &embergrid_core::catalog::InputSignature| v1::InputDescription {
         name: input.name.clone(),
         r#type: input.kind.to_string(),
         features: input.features.clone(),
+        missing: input.missing.clone(),
         null: match input.null {
             NullPolicy::Reject => "reject".to_string(),
             NullPolicy::Nan => "nan".to_string(),
@@ -82,6 +84,7 @@ fn version(version: &ModelVersion) -> v1::VersionDescription {
         digest: version.digest.to_string(),
         kind: version.kind.to_string(),
         bytes: version.bytes,
+        changes: model.changes(version),
         inputs: version.inputs.iter().map(input).collect(),
         outputs: version.outputs.iter().map(output).collect(),
     }

@@ -2,7 +2,7 @@
 
 use tonic::{Request, Streaming, codegen::BoxStream};
 
-use super::{query, response::Reply, session, subscription, topology};
+use super::{predict, query, response::Reply, session, subscription, topology};
 use crate::server::{
     rows::{self, named_scores},
     service::Service,
@@ -95,6 +95,10 @@ impl Grid for Service {
 
     async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Reply<Self::SubscribeStream> {
         self.respond(request, async |request, caller| subscription::open(self, caller, request)).await
+    }
+
+    async fn predict(&self, request: Request<v1::PredictRequest>) -> Reply<v1::PredictReply> {
+        self.respond(request, async |request, _| predict::answer(&self.grid, request).await).await
     }
 
     async fn watch_topology(

@@ -5,6 +5,7 @@ mod deploy;
 mod describe;
 mod grid;
 mod jobs;
+mod predict;
 mod query;
 mod response;
 mod session;

@@ -184,7 +184,7 @@ fn a_refusal_says_more_than_a_node_out_of_reach_until_a_stream_is_open() {
     rig.disconnect(link);
     rig.session.handle_connect_error(refusal());
     rig.session.handle_connect_error(Error::unavailable("nobody listens"));
-    assert_eq!(rig.tick(DEADLINE_US), [(caller(0), Err(refusal()))]);
+    assert_eq!(rig.tick(1), [(caller(0), Err(refusal()))], "long before the deadline");
     let link = rig.open(A);
     rig.disconnect(link);
     rig.put(1);

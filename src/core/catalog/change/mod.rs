@@ -38,6 +38,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),
         Command::SetAlias { model, alias, version } => models::set_alias(catalog, model, alias, *version),
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
+        Command::DropModel { name } => models::drop(catalog, name),
         Command::ApplyBinding(file) => bindings::apply(catalog, file),
         Command::DeleteBinding { name } => bindings::delete(catalog, name),
         Command::StartJob { map, binding, condition, rows, at } => {

@@ -94,9 +94,7 @@ fn follow(catalog: &mut Catalog, name: &str, alias: Option<&str>, version: u32) 
 pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change {
     catalog.model_version(name, version)?;
     let mut model = Model::clone(catalog.model(name)?);
-    let refuse = |by: String, hint: &'static str| {
-        Err(Error::conflict(format!("version {version} of the model `{name}` is named by {by}")).hint(hint))
-    };
+    let shown = format!("version {version} of the model `{name}`");
     let aliases: Vec<&str> = model
         .aliases
         .iter()
@@ -104,20 +102,40 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         .map(|(alias, _)| alias.as_str())
         .collect();
     if !aliases.is_empty() {
-        let by = format!("the alias {}", listing(aliases.into_iter()));
-        return refuse(by, "move the alias first: `embergrid model alias`");
+        return Err(Error::conflict(format!(
+            "{shown} is named by the alias {}",
+            listing(aliases.into_iter())
+        ))
+        .hint("move the alias first: `embergrid model alias`"));
     }
-    let uses = |binding: &&Arc<Binding>| binding.file.model.name == name && binding.model_version == version;
-    let bindings: Vec<&str> =
-        catalog.bindings.values().filter(uses).map(|binding| binding.file.name.as_str()).collect();
-    if !bindings.is_empty() {
-        let by = format!("the binding {}", listing(bindings.into_iter()));
-        return refuse(by, "delete the binding first: `embergrid binding delete NAME`");
-    }
+    check_unbound(catalog, &shown, |binding| {
+        binding.file.model.name == name && binding.model_version == version
+    })?;
     model.versions.remove(&version);
     model.retired.insert(version);
     catalog.models.insert(name.to_owned(), Arc::new(model));
     Ok((Response::ModelRemoved, true))
+}
+
+pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
+    catalog.model(name)?;
+    check_unbound(catalog, &format!("the model `{name}`"), |binding| binding.file.model.name == name)?;
+    catalog.models.remove(name);
+    Ok((Response::ModelRemoved, true))
+}
+
+/// Refuses to remove what a binding uses.
+fn check_unbound(catalog: &Catalog, shown: &str, uses: impl Fn(&Binding) -> bool) -> Result<()> {
+    let bindings: Vec<&str> = catalog
+        .bindings()
+        .filter(|binding| uses(binding))
+        .map(|binding| binding.file.name.as_str())
+        .collect();
+    if bindings.is_empty() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("{shown} is named by the binding {}", listing(bindings.into_iter())))
+        .hint("delete the binding first: `embergrid binding delete NAME`"))
 }
 
 fn check_version(version: &ModelVersion) -> Result<()> {

@@ -58,6 +58,10 @@ pub struct Deployed {
     pub alias: Option<String>,
     /// How many nodes have loaded it.
     pub nodes: u32,
+    /// The version whose features, nulls and labels a file without a manifest has inherited.
+    pub inherited_from: Option<u32>,
+    /// What differs from the version before, a sentence each.
+    pub changes: Vec<String>,
 }
 
 /// The deploys that this node has a part in.
@@ -98,8 +102,20 @@ impl Grid {
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
             let (name, number, digest) = (version.name.clone(), version.version, version.digest);
             let alias = package.alias.clone();
+            let model = self.catalog().models().get(&name).cloned().unwrap_or_default();
+            let changes = model.changes(&version);
+            let inherited = model.version_before(number).filter(|_| package.manifest.is_none());
+            let inherited_from = inherited.map(|before| before.version);
             self.propose(Command::AddModel { version, alias: alias.clone() }).await?;
-            Ok(Deployed { name, version: number, digest, alias, nodes: 1 + others.len() as u32 })
+            Ok(Deployed {
+                name,
+                version: number,
+                digest,
+                alias,
+                nodes: 1 + others.len() as u32,
+                inherited_from,
+                changes,
+            })
         };
         let deployed = deployed.await;
         self.settle(deploy);
@@ -111,12 +127,11 @@ impl Grid {
     async fn try_model(&self, deploy: DeployId, package: Package) -> Result<ModelVersion> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
-        let next_version = self.catalog().models().get(&package.name).map_or(1, |model| model.next_version());
+        let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
-        let prepared =
-            tokio::task::spawn_blocking(move || trial::prepare(&package, next_version, &engine, clock))
-                .await
-                .map_err(|error| Error::internal(format!("loading the model failed: {error}")))??;
+        let prepared = tokio::task::spawn_blocking(move || trial::prepare(&package, &known, &engine, clock))
+            .await
+            .map_err(|error| Error::internal(format!("loading the model failed: {error}")))??;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
         deploys.uploads.hold(deploy, version.digest);
@@ -167,12 +182,25 @@ impl Grid {
 
     /// Drops the models that neither the catalog knows nor a deploy holds.
     fn release_models(&self) {
-        let catalog = self.catalog();
-        let is_wanted = |digest: &Digest| {
-            catalog.model_versions().any(|version| version.digest == *digest)
-                || self.inner.deploys.uploads.holds(digest)
-        };
-        self.inner.shared.models.retain(is_wanted);
+        self.inner.shared.models.retain(|digest| self.wants_model(digest));
+    }
+
+    /// The deploys are asked first: one lets go of its model only after the catalog has it.
+    fn wants_model(&self, digest: &Digest) -> bool {
+        self.inner.deploys.uploads.holds(digest)
+            || self.catalog().model_versions().any(|version| version.digest == *digest)
+    }
+
+    /// Frees the memory and the file of a removed version, unless the same bytes were deployed again.
+    pub(super) async fn free_model(self, removed: Digest) {
+        let _no_trial = self.inner.deploys.loading.lock().await;
+        if self.wants_model(&removed) {
+            return;
+        }
+        self.inner.shared.models.retain(|digest| *digest != removed);
+        if let Err(error) = self.inner.control.blobs().remove(removed).await {
+            tracing::warn!(%error, "the file of a removed model stays until the node starts again");
+        }
     }
 
     /// Tells the others that the deploy is over. Who does not hear it holds a model too many until the next deploy

@@ -8,7 +8,7 @@ use crate::{
     scoring::{Loaded, Signature, format_of, kind_of, takes_text, zeros},
 };
 use embergrid_base::types::{Digest, Error, Result};
-use embergrid_core::catalog::{InputSignature, Manifest, ModelVersion};
+use embergrid_core::catalog::{self, InputSignature, Manifest, ModelVersion};
 use embergrid_engine::{
     self, Format, Model, Tensor, TensorView,
     golden::{Sample, Tolerance, verify},
@@ -34,10 +34,10 @@ const SAMPLES_US: u64 = 60_000_000;
 /// What a row is taken to cost of which nothing is known, in nanoseconds. The first rows correct it.
 const UNKNOWN_NS: u64 = 20_000;
 
-/// Loads and tries the package's model. Takes long: not for a thread that serves.
+/// Loads and tries the package's model, a new version of `known`. Takes long: not for a thread that serves.
 pub(super) fn prepare(
     package: &Package,
-    next_version: u32,
+    known: &catalog::Model,
     options: &embergrid_engine::Options,
     clock: Clock,
 ) -> Result<Prepared> {
@@ -45,7 +45,7 @@ pub(super) fn prepare(
         Some(text) => Some(Manifest::parse("manifest.toml", text)?),
         None => None,
     };
-    let number = agree(package, manifest.as_ref(), next_version)?;
+    let number = agree(package, manifest.as_ref(), known.next_version())?;
     let file = manifest.as_ref().map_or(package.model_file.as_str(), |manifest| manifest.file.as_str());
     let bytes = package
         .files
@@ -55,7 +55,11 @@ pub(super) fn prepare(
     let kind = manifest.as_ref().map_or(kind_of(Format::of(file.as_ref())), |manifest| manifest.kind);
     let place = |error: Error| error.within(file);
     let model = Model::load(&bytes, format_of(kind), options).map_err(Error::from).map_err(place)?;
-    let signature = Signature::of(&model, manifest.as_ref()).map_err(place)?;
+    let signature = match (&manifest, known.version_before(number)) {
+        (None, Some(before)) => Signature::inherited(&model, before),
+        _ => Signature::of(&model, manifest.as_ref()),
+    };
+    let signature = signature.map_err(place)?;
     reproduce(&model, manifest.as_ref(), package, options, clock)?;
     let row_cost_ns = try_out(&model, &signature.inputs, clock).map_err(place)?;
     let version = ModelVersion {

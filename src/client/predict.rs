@@ -1,0 +1,131 @@
+//! Predictions: scores of rows that are not stored.
+
+use bytes::Bytes;
+
+use super::{Client, channel};
+use crate::wire::{schema_chain, v1};
+use embergrid_base::{
+    row::Schema,
+    types::{Error, Result},
+};
+
+/// The rows of one request, in bytes, unless a single one is longer.
+const REQUEST_BYTES: usize = 512 << 10;
+
+/// The outputs of a model for some rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Prediction {
+    /// The version that scored all rows.
+    pub version: u32,
+    /// In the model's order.
+    pub outputs: Vec<Output>,
+}
+
+/// One output of a model.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Output {
+    /// Its name in the graph.
+    pub name: String,
+    /// The name of each element of a row: classes, or `0`, `1`, ..
+    pub labels: Vec<String>,
+    /// `rows x labels.len()` values in row-major order.
+    pub values: Values,
+}
+
+/// The values of an output.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Values {
+    /// 32-bit floats.
+    F32(Vec<f32>),
+    /// 64-bit floats.
+    F64(Vec<f64>),
+    /// Integers of any width.
+    I64(Vec<i64>),
+    /// Bools.
+    Bool(Vec<bool>),
+    /// Texts: the labels of classes.
+    Str(Vec<String>),
+}
+
+impl Client {
+    /// Scores packed rows of `schema` as a binding would, and stores nothing. Each feature is read from the column of its
+    /// name. It takes the grant `predict:MODEL`.
+    ///
+    /// `model` is `name@alias`, `name@1`, or `name` for the highest version. Any number of rows may be given: they are sent in
+    /// parts, all to the version that answered first. A row that cannot be scored fails the call; the error counts rows from 0.
+    pub async fn predict(
+        &self,
+        model: &str,
+        schema: &Schema,
+        rows: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> Result<Prediction> {
+        let rows: Vec<Bytes> = rows.into_iter().map(Into::into).collect();
+        let first = self.predict_part(model, schema, &rows, 0).await?;
+        let pinned = format!("{}@{}", model.split('@').next().unwrap_or(model), first.version);
+        let (mut outputs, mut done) = (first.outputs, first.rows as usize);
+        // A slow model takes few rows at a time: many more would be sent in vain.
+        let most = 2 * done;
+        while done < rows.len() {
+            let next =
+                self.predict_part(&pinned, schema, &rows[done..rows.len().min(done + most)], done).await?;
+            if next.rows == 0 {
+                return Err(Error::internal("the node has scored no row"));
+            }
+            done += next.rows as usize;
+            outputs.iter_mut().zip(next.outputs).for_each(|(output, more)| append(output, more));
+        }
+        Ok(Prediction {
+            version: first.version,
+            outputs: outputs.into_iter().map(output).collect::<Result<_>>()?,
+        })
+    }
+
+    /// Sends as many of the rows as fit into one request.
+    async fn predict_part(
+        &self,
+        model: &str,
+        schema: &Schema,
+        rows: &[Bytes],
+        first_row: usize,
+    ) -> Result<v1::PredictReply> {
+        let mut bytes = 0;
+        let fitting = rows.iter().take_while(|row| {
+            bytes += row.len();
+            bytes <= REQUEST_BYTES.max(row.len())
+        });
+        let request = v1::PredictRequest {
+            model: model.to_owned(),
+            schemas: schema_chain(schema),
+            rows: fitting.cloned().collect(),
+            first_row: first_row as u64,
+        };
+        let predicted = self.call_idempotent(|channel| {
+            let request = request.clone();
+            async move { channel::grid(channel).predict(request).await }
+        });
+        predicted.await
+    }
+}
+
+fn append(output: &mut v1::PredictedOutput, more: v1::PredictedOutput) {
+    output.f32.extend(more.f32);
+    output.f64.extend(more.f64);
+    output.i64.extend(more.i64);
+    output.bool.extend(more.bool);
+    output.str.extend(more.str);
+}
+
+fn output(wire: v1::PredictedOutput) -> Result<Output> {
+    let values = match wire.kind() {
+        v1::Kind::F32 => Values::F32(wire.f32),
+        v1::Kind::F64 => Values::F64(wire.f64),
+        v1::Kind::I64 => Values::I64(wire.i64),
+        v1::Kind::Bool => Values::Bool(wire.bool),
+        v1::Kind::Str => Values::Str(wire.str),
+        _ => {
+            return Err(Error::internal(format!("the output `{}` has an unknown type", wire.name))
+                .hint("update the client"));
+        }
+    };
+    Ok(Output { name: wire.name, labels: wire.labels, values })
+}

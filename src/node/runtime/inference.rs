@@ -1,0 +1,189 @@
+//! Inference on request: a deployed model runs on inputs that are not stored.
+//!
+//! Requests run on blocking threads, as many at a time as the score pool has. They stay off that pool: a run cannot be
+//! preempted, and a long one there would make scored writes miss their deadlines.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::{runtime::Handle, sync::Semaphore};
+
+use super::grid::Grid;
+use crate::scoring::{Batch, Batcher, Loaded};
+use embergrid_base::{
+    row::{RowRef, Schema},
+    types::{Error, Key, Result},
+};
+use embergrid_core::{
+    binding::{Compiled, Scores},
+    catalog::ModelVersion,
+};
+use embergrid_engine::{Data, Tensor};
+
+/// The inputs of all requests that wait or run, in bytes.
+const QUEUE_BYTES: usize = 128 << 20;
+/// The least that a request counts for, which bounds their number to 1,024.
+const REQUEST_BYTES: usize = QUEUE_BYTES / 1024;
+/// Tensors run whole, or not at all.
+const TENSORS: RunLimit = RunLimit { elements: 1 << 23, expected_us: 30_000_000 };
+/// Rows run in parts, between which other requests have their turn.
+const ROWS: RunLimit = RunLimit { elements: 1 << 18, expected_us: 250_000 };
+
+/// The size of one run.
+struct RunLimit {
+    /// Of inputs and outputs together.
+    elements: usize,
+    expected_us: u64,
+}
+
+impl RunLimit {
+    /// The rows that fit; at least one.
+    fn rows(&self, version: &ModelVersion, loaded: &Loaded) -> usize {
+        let inputs = version.inputs.iter().map(|input| input.width);
+        let width: usize = inputs.chain(version.outputs.iter().map(|output| output.elements.len())).sum();
+        let in_time = self.expected_us * 1_000 / loaded.cost_us(1_000).max(1);
+        (self.elements / width.max(1)).min(in_time as usize).max(1)
+    }
+}
+
+/// Admission control: a bounded FIFO queue before a fixed number of runs.
+#[derive(Debug)]
+pub(super) struct InferenceQueue {
+    bytes: Arc<Semaphore>,
+    runs: Arc<Semaphore>,
+}
+
+impl InferenceQueue {
+    pub(super) fn new(runs: usize) -> Self {
+        InferenceQueue { bytes: Arc::new(Semaphore::new(QUEUE_BYTES)), runs: Arc::new(Semaphore::new(runs)) }
+    }
+
+    /// Runs `work`, which holds so many bytes. Dropping the future cancels it unless it has begun.
+    async fn run<T: Send + 'static>(
+        &self,
+        runtime: &Handle,
+        bytes: usize,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let room = self.bytes.clone().try_acquire_many_owned(bytes.clamp(REQUEST_BYTES, QUEUE_BYTES) as u32);
+        let room = room.map_err(|_| {
+            Error::overloaded("too many requests wait for models on this node").hint("retry in a moment")
+        })?;
+        let turn = self.runs.clone().acquire_owned().await;
+        let running = runtime.spawn_blocking(move || {
+            let _permits = (room, turn);
+            work()
+        });
+        running.await.map_err(|error| Error::internal(format!("running the model failed: {error}")))?
+    }
+}
+
+impl Grid {
+    /// A version as this node has loaded it, with the ports of its graph; unavailable while it is being loaded.
+    pub fn loaded_model(&self, version: &ModelVersion) -> Result<Arc<Loaded>> {
+        self.inner.shared.models.require(&version.digest)
+    }
+
+    /// Runs a version on tensors, one for each of its inputs and in their order; the first dimension counts the rows. They
+    /// reach the model as they are: categories are codes. Returns all outputs, in the model's order.
+    ///
+    /// Errors: invalid for tensors that do not fit the model, or too many rows; overloaded while the queue is full.
+    pub async fn infer(&self, version: &ModelVersion, inputs: Vec<Tensor>) -> Result<Vec<Tensor>> {
+        let loaded = self.loaded_model(version)?;
+        let rows = inputs.iter().filter_map(|tensor| tensor.shape.first().copied()).max().unwrap_or(1);
+        let most = TENSORS.rows(version, &loaded);
+        if rows > most {
+            return Err(Error::invalid(format!(
+                "{rows} rows are too many for one run of the model `{}`",
+                version.name
+            ))
+            .hint(format!("send at most {most} at a time")));
+        }
+        let bytes = inputs.iter().map(tensor_bytes).sum();
+        let run = move || Ok(loaded.model.run(&inputs.iter().map(Tensor::view).collect::<Vec<_>>())?);
+        self.run_measured(version, rows, bytes, run).await
+    }
+
+    /// Scores packed rows by [`Compiled::unbound`]: from the first on, as many as fit into one run, and at least one.
+    ///
+    /// A row that cannot be scored fails the call; the error numbers the rows from `first_row`.
+    pub async fn predict(
+        &self,
+        version: &Arc<ModelVersion>,
+        schema: Arc<Schema>,
+        mut rows: Vec<Bytes>,
+        first_row: u64,
+    ) -> Result<Vec<Scores>> {
+        // Rows share the buffer of their message, which stays whole.
+        let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
+        rows.truncate(ROWS.rows(version, &*self.loaded_model(version)?));
+        let (shared, model, count) = (self.inner.shared.clone(), version.clone(), rows.len());
+        let run = move || {
+            let plan = Arc::new(Compiled::unbound(&schema, &model)?);
+            let in_row =
+                |at: u64, error: Error| error.within(format_args!("row {}", first_row.saturating_add(at)));
+            // Only expressions read the key, and the plan has none.
+            let (mut batcher, key) = (Batcher::default(), Key::from(0));
+            for (at, row) in (0..).zip(&rows) {
+                RowRef::new(&schema, row)
+                    .and_then(|_| batcher.add(&shared.models, &plan, &schema, &key, row, at))
+                    .map_err(|error| in_row(at, error))?;
+            }
+            batcher
+                .take()
+                .flat_map(Batch::run)
+                .map(|(at, scores)| scores.map_err(|error| in_row(at, error)))
+                .collect()
+        };
+        self.run_measured(version, count, bytes, run).await
+    }
+
+    /// Queues a run, and counts it in the model's metrics.
+    async fn run_measured<T: Send + 'static>(
+        &self,
+        version: &ModelVersion,
+        rows: usize,
+        bytes: usize,
+        run: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let shared = &self.inner.shared;
+        let (metrics, clock) = (shared.metrics.model(&version.name, version.version), shared.clock);
+        let since_us = clock.mono_us();
+        let measured = move || {
+            let start_us = clock.mono_us();
+            let outcome = run();
+            match &outcome {
+                Ok(_) => metrics.executed(rows as u64, start_us - since_us, clock.mono_us() - start_us),
+                Err(_) => metrics.failed(rows as u64),
+            }
+            outcome
+        };
+        self.inner.inference.run(&shared.runtime, bytes, measured).await
+    }
+}
+
+fn tensor_bytes(tensor: &Tensor) -> usize {
+    let texts = match &tensor.data {
+        Data::Str(texts) => texts.iter().map(String::len).sum(),
+        _ => 0,
+    };
+    tensor.data.len() * tensor.dtype().size() + texts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::Class;
+
+    #[tokio::test]
+    async fn a_full_queue_refuses_and_a_cancelled_request_gives_its_room_back() {
+        let (queue, runtime) = (InferenceQueue::new(0), Handle::current());
+        tokio::select! {
+            biased;
+            _ = queue.run(&runtime, QUEUE_BYTES, || Ok(())) => panic!("it has no turn"),
+            refused = queue.run(&runtime, 1, || Ok(())) => assert_eq!(refused.unwrap_err().class, Class::Overloaded),
+        }
+        queue.runs.add_permits(1);
+        assert_eq!(queue.run(&runtime, QUEUE_BYTES, || Ok(7)).await, Ok(7));
+    }
+}

@@ -1,0 +1,62 @@
+//! The call `Predict`: scores of rows that are not stored.
+
+use embergrid_base::types::{Error, Result};
+use embergrid_client::wire::{present_schema, v1};
+use embergrid_core::{
+    binding::ScoreValue,
+    catalog::{ElementKind, OutputSignature},
+};
+use embergrid_node::runtime::Grid;
+
+/// The most columns of a request's schemas together.
+const MAX_SCHEMA_COLUMNS: usize = 16_384;
+
+pub(super) async fn answer(grid: &Grid, request: v1::PredictRequest) -> Result<v1::PredictReply> {
+    let version = grid.catalog().select_model(&request.model)?.clone();
+    if request.schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
+        return Err(Error::invalid(format!(
+            "the schema and its ancestors have over {MAX_SCHEMA_COLUMNS} columns"
+        ))
+        .hint("pack the rows by a schema of the features alone"));
+    }
+    let schema = present_schema(&request.schemas).map_err(|error| Error::invalid(error.message))?;
+    let schema = schema.ok_or_else(|| Error::invalid("the request has no schema"))?;
+    let scored = grid.predict(&version, schema, request.rows, request.first_row).await?;
+    let mut outputs: Vec<_> = version.outputs.iter().map(empty).collect();
+    for scores in &scored {
+        let mut scores = scores.iter();
+        for output in &mut outputs {
+            scores.by_ref().take(output.labels.len()).for_each(|score| push(output, &score.value));
+        }
+    }
+    Ok(v1::PredictReply { version: version.version, rows: scored.len() as u32, outputs })
+}
+
+fn empty(output: &OutputSignature) -> v1::PredictedOutput {
+    let kind = match output.kind {
+        ElementKind::F32 => v1::Kind::F32,
+        ElementKind::F64 => v1::Kind::F64,
+        ElementKind::I32 | ElementKind::I64 => v1::Kind::I64,
+        ElementKind::Bool => v1::Kind::Bool,
+        ElementKind::Str => v1::Kind::Str,
+    };
+    v1::PredictedOutput {
+        name: output.name.clone(),
+        labels: output.elements.clone(),
+        kind: kind.into(),
+        ..Default::default()
+    }
+}
+
+fn push(output: &mut v1::PredictedOutput, value: &ScoreValue) {
+    match value {
+        ScoreValue::F32(value) => output.f32.push(*value),
+        ScoreValue::F64(value) => output.f64.push(*value),
+        ScoreValue::I32(value) => output.i64.push((*value).into()),
+        ScoreValue::I64(value) => output.i64.push(*value),
+        ScoreValue::Bool(value) => output.bool.push(*value),
+        ScoreValue::Str(text) => output.str.push(text.to_string()),
+        // Models give no nulls.
+        ScoreValue::Null => {}
+    }
+}

@@ -1,0 +1,83 @@
+//! Deployed models: predictions, next versions, removal.
+
+use embergrid_base::{
+    row::Builder,
+    types::{Class, SchemaId},
+};
+use embergrid_client::{Deployment, Scalar, Schema, Values};
+use serde_json::Value;
+
+use crate::{
+    node,
+    scoring::{model, patients, screening},
+};
+
+const MODEL: &str = "breast-cancer";
+
+/// The features of a patient in another order than the model's, and all nullable.
+fn schema(patient: &Value) -> Schema {
+    use embergrid_base::row::{Column, Kind};
+    let numbers = patient.as_object().unwrap().iter().rev().filter(|(_, value)| value.is_number());
+    let columns: Vec<_> = numbers.map(|(name, _)| Column::new(name.clone(), Kind::F64).nullable()).collect();
+    Schema::new(SchemaId(1), columns[5..].to_vec()).unwrap().evolve(SchemaId(4), columns).unwrap()
+}
+
+fn pack(schema: &Schema, patient: &Value) -> Vec<u8> {
+    let mut row = Builder::new(schema);
+    for (at, column) in schema.columns().iter().enumerate() {
+        row.set(at, patient[&column.name].as_f64().map_or(Scalar::Null, Scalar::F64)).unwrap();
+    }
+    row.finish().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prediction_is_what_a_binding_would_store() {
+    let node = node::start().await;
+    let client = node.client().await;
+    let (map, patients) = (screening(&client).await, patients());
+    let schema = schema(&patients[0].1);
+    // More than one request holds.
+    let mut rows: Vec<_> = patients.iter().cycle().take(3000).map(|(_, row)| pack(&schema, row)).collect();
+    let predicted = client.predict("breast-cancer@champion", &schema, rows.clone()).await.unwrap();
+    let output = &predicted.outputs[1];
+    let Values::F32(values) = &output.values else { panic!("{output:?}") };
+    assert_eq!((predicted.version, output.labels[0].as_str(), values.len()), (1, "malignant", 6000));
+    for at in [0, 19, 2999] {
+        let put = map.put(1, &patients[at % patients.len()].1).await.unwrap();
+        let stored = put.scores[0].value("malignant").unwrap().as_f32().unwrap();
+        assert!((stored - values[2 * at]).abs() < 1e-6, "row {at}");
+    }
+
+    let none = client.predict(MODEL, &schema, rows[..0].to_vec()).await.unwrap();
+    assert_eq!(none.outputs[1].values, Values::F32(Vec::new()));
+    rows[2900] = pack(&schema, &Value::Null);
+    let refused = client.predict(MODEL, &schema, rows).await.unwrap_err();
+    assert_eq!(refused.message, "row 2900: the feature `mean_radius` is null");
+    assert_eq!(client.predict(MODEL, &schema, [vec![4_u8]]).await.unwrap_err().class, Class::Invalid);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_inherits_or_says_what_changed_and_is_removed_when_nothing_names_it() {
+    let node = node::start().await;
+    let client = node.client().await;
+    screening(&client).await;
+    let bare = client.deploy(Deployment { manifest: None, ..model() }).await.unwrap();
+    assert_eq!((bare.version, bare.inherited_from, bare.changes), (2, Some(1), vec![]));
+    let manifest = model()
+        .manifest
+        .map(|text| text.replace("version = 1", "version = 3").replace("mean_radius", "size"));
+    let other = client.deploy(Deployment { manifest, alias: None, ..model() }).await.unwrap();
+    assert_eq!(other.changes, ["features added: `size`", "features removed: `mean_radius`"]);
+
+    for in_use in [Some(2), None] {
+        assert_eq!(client.remove_model(MODEL, in_use).await.unwrap_err().class, Class::Conflict);
+    }
+    client.remove_model(MODEL, Some(3)).await.unwrap();
+    assert_eq!(client.model(MODEL).await.unwrap().next_version, 4);
+    client.delete_binding("screening-malignant").await.unwrap();
+    client.remove_model(MODEL, None).await.unwrap();
+    assert!(client.models().await.unwrap().is_empty());
+    assert_eq!(client.deploy(model()).await.unwrap().version, 1);
+    node.stop().await;
+}
