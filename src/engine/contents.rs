@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Error, Format, Limits, Port, budget::Budget, burn, foreign, graph::Graph, lightgbm, onnx, xgboost,
+    Error, Format, Limits, Missing, Port, budget::Budget, burn, foreign, graph::Graph, lightgbm, onnx,
+    xgboost,
 };
 
 use embergrid_base::types::Categories;
@@ -18,8 +19,8 @@ pub struct Summary {
     pub features: Vec<String>,
     /// What the codes of each column of its one input stand for, if the file says it.
     pub categories: Vec<Option<Categories>>,
-    /// The text by which the categories in its graph know a missing one, as exporters of scikit-learn write it.
-    pub missing_text: Option<&'static str>,
+    /// By input: the value that it takes for a missing one, if the graph shows that there is one.
+    pub missing: Vec<Option<Missing>>,
     /// Operators that are executed, after all passes; none before a model is loaded.
     pub steps: Vec<String>,
     /// Elements of all weights.
@@ -42,8 +43,8 @@ pub(super) struct Decoded {
 
 impl Decoded {
     pub(super) fn of(bytes: &[u8], format: Format, limits: &Limits) -> Result<Decoded, Error> {
-        // What burn saves begins with a length, which may look like anything.
-        if format != Format::Burn
+        // What burn saves begins with a length, which may look like anything, and goes on with JSON.
+        if (format != Format::Burn || bytes.get(8) != Some(&b'{'))
             && let Some(what) = foreign::recognize(bytes)
         {
             return Err(Error::decode(format, what));
@@ -73,7 +74,7 @@ impl Decoded {
             operators,
             features: self.features.clone(),
             categories: self.categories.clone(),
-            missing_text: self.graph.missing_text(),
+            missing: self.graph.missing_values(),
             steps: Vec::new(),
             parameters: self.graph.parameters(),
             bytes: bytes as u64,

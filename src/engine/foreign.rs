@@ -4,13 +4,18 @@
 pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
     let head = bytes.get(..512).unwrap_or(bytes).trim_ascii_start();
     let begins = |with: &[u8]| head.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with));
-    let known: [(&[&[u8]], &str); 9] = [
+    let known: [(&[&[u8]], &str); 11] = [
         (
             &[b"\x80\x02", b"\x80\x03", b"\x80\x04", b"\x80\x05"],
             "it is a pickle, which only Python can load: export the model to ONNX, or save it with its library's `save_model`",
         ),
         (&[b"PK\x03\x04"], "it is a zip archive, as `torch.save` and Keras write: export the model to ONNX"),
         (&[b"\x89HDF"], "it is HDF5, as Keras writes: export the model to ONNX"),
+        (
+            &[b"x\x01", b"x\x5e", b"x\x9c", b"x\xda", b"BZh", b"\xfd7zXZ", b"\x04\x22\x4d\x18"],
+            "it is compressed, as joblib's pickles are: unpack it, or export the model to ONNX",
+        ),
+        (&[b"CBM1"], "it is of CatBoost's own format: save it with `save_model(.., format=\"onnx\")`"),
         (&[b"\x1f\x8b"], "it is compressed by gzip: unpack it"),
         (
             &[b"version https://git-lfs"],

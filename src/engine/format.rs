@@ -39,6 +39,18 @@ impl Format {
         }
     }
 
+    /// The format of a file: by its content where that is certain, since boosters are saved under any name; else by its name.
+    pub fn detect(file: &Path, bytes: &[u8]) -> Format {
+        let head = &bytes[..bytes.len().min(32)];
+        if head.starts_with(b"tree\n") || head.starts_with(b"tree\r\n") {
+            Format::Lightgbm
+        } else if head.starts_with(b"{") && head.windows(7).any(|word| word == b"learner") {
+            Format::Xgboost
+        } else {
+            Format::of(file)
+        }
+    }
+
     /// The format that a file's name promises: ONNX, unless it says otherwise.
     pub fn of(file: &Path) -> Format {
         match file.extension().and_then(|extension| extension.to_str()) {

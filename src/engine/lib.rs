@@ -33,6 +33,7 @@ use contents::Decoded;
 pub use contents::{Contents, Summary};
 pub use error::Error;
 pub use format::Format;
+pub use graph::Missing;
 pub use options::{Backend, Limits, Options};
 pub use port::{Dim, Labels, Port};
 pub use tensor::{DType, Data, Tensor, TensorView};

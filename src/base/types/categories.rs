@@ -9,6 +9,18 @@ pub struct Categories {
     pub values: CategoryValues,
     /// Whether a value that is none of them counts as missing, as LightGBM has it. Otherwise it is refused, as XGBoost does.
     pub unseen_is_missing: bool,
+    /// A second reading of the text of each code, where the file is ambiguous; else empty.
+    #[serde(default)]
+    pub alternatives: Vec<TruncatedText>,
+}
+
+/// A text whose end may be lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TruncatedText {
+    /// The part that is known.
+    pub prefix: String,
+    /// The number of characters after it.
+    pub lost: usize,
 }
 
 /// Values of one type.
@@ -19,6 +31,8 @@ pub enum CategoryValues {
     Texts(Vec<String>),
     /// Whole numbers; `false` and `true` are 0 and 1.
     Integers(Vec<i64>),
+    /// Numbers of which some have fractions, as the bits of 64-bit floats.
+    Floats(Vec<u64>),
 }
 
 impl CategoryValues {
@@ -27,6 +41,7 @@ impl CategoryValues {
         match self {
             CategoryValues::Texts(texts) => texts.len(),
             CategoryValues::Integers(numbers) => numbers.len(),
+            CategoryValues::Floats(bits) => bits.len(),
         }
     }
 

@@ -15,7 +15,7 @@ mod time;
 
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
-pub use categories::{Categories, CategoryValues};
+pub use categories::{Categories, CategoryValues, TruncatedText};
 pub use document::{MAX_DOCUMENT_BYTES, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
 pub use id::{

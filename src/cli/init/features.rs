@@ -6,7 +6,7 @@ use embergrid_base::{
     types::{Categories, CategoryValues, Error, Result, nearest},
 };
 use embergrid_core::catalog::{ElementKind, InputFile, Manifest, NullPolicy};
-use embergrid_engine::{Dim, Format, Model, Port};
+use embergrid_engine::{Dim, Format, Missing, Model, Port};
 use embergrid_node::scoring::{element_kind, kind_of};
 
 /// Which columns feed which inputs of the model.
@@ -40,21 +40,14 @@ pub(super) struct Trained<'a> {
     pub(super) columns: &'a [String],
     /// What it knows of their categories.
     pub(super) categories: &'a [Option<Categories>],
-    /// Whether it knows what a missing number is.
-    pub(super) knows_missing: bool,
-    /// The text by which its categories know a missing one.
-    pub(super) missing_text: Option<&'a str>,
+    /// By input: the value that it takes for a missing one.
+    pub(super) missing: &'a [Option<Missing>],
 }
 
 impl<'a> Trained<'a> {
-    pub(super) fn of(model: &'a Model, format: Format) -> Self {
+    pub(super) fn of(model: &'a Model) -> Self {
         let summary = model.summary();
-        Trained {
-            columns: &summary.features,
-            categories: &summary.categories,
-            knows_missing: matches!(format, Format::Xgboost | Format::Lightgbm),
-            missing_text: summary.missing_text,
-        }
+        Trained { columns: &summary.features, categories: &summary.categories, missing: &summary.missing }
     }
 }
 
@@ -91,10 +84,17 @@ impl Features {
     /// Matches columns to inputs, by name where the names agree, then by order.
     pub(super) fn find(table: &Table, ports: &[Port], trained: Trained<'_>) -> Result<Features> {
         let kinds = ports.iter().map(element_kind).collect::<Result<Vec<ElementKind>>>()?;
-        let inputs = match (ports, &kinds[..], trained.columns) {
+        let mut inputs = match (ports, &kinds[..], trained.columns) {
             ([port], [kind], [_, ..]) => vec![Input::trained(port, *kind, table, trained)?],
-            _ => by_port(table, ports, kinds, trained)?,
+            _ => by_port(table, ports, kinds)?,
         };
+        for (input, missing) in inputs.iter_mut().zip(trained.missing) {
+            match missing {
+                Some(Missing::Nan) => input.passes_missing = true,
+                Some(Missing::Text(text)) => input.missing = Some((*text).to_owned()),
+                None => {}
+            }
+        }
         inputs.iter().try_for_each(|input| input.check_missing(table))?;
         let key = table.key.name();
         let reads_key = inputs.iter().any(|input| input.columns.iter().any(|column| column == key));
@@ -157,12 +157,7 @@ impl Features {
 }
 
 /// The inputs of a model that does not name its columns: by the names of its ports, or by their order.
-fn by_port(
-    table: &Table,
-    ports: &[Port],
-    kinds: Vec<ElementKind>,
-    trained: Trained<'_>,
-) -> Result<Vec<Input>> {
+fn by_port(table: &Table, ports: &[Port], kinds: Vec<ElementKind>) -> Result<Vec<Input>> {
     let mut free: Vec<&Seen> = table.columns.iter().collect();
     let mut named = Vec::new();
     for (port, kind) in ports.iter().zip(&kinds) {
@@ -185,9 +180,9 @@ fn by_port(
     let mut texts = InOrder::new(texts, open(true), table, "texts")?;
     let mut numbers = InOrder::new(numbers, open(false), table, "numbers")?;
     let inputs = ports.iter().zip(kinds).zip(named).map(|((port, kind), named)| match (named, kind) {
-        (Some(column), _) => Input::new(port, kind, &[column], Found::ByName, trained),
-        (None, ElementKind::Str) => texts.fill(port, kind, trained),
-        (None, _) => numbers.fill(port, kind, trained),
+        (Some(column), _) => Input::new(port, kind, &[column], Found::ByName),
+        (None, ElementKind::Str) => texts.fill(port, kind),
+        (None, _) => numbers.fill(port, kind),
     });
     Ok(inputs.collect())
 }
@@ -244,9 +239,9 @@ impl<'t> InOrder<'t> {
     }
 
     /// An input of the next ones.
-    fn fill(&mut self, port: &Port, kind: ElementKind, trained: Trained<'_>) -> Input {
+    fn fill(&mut self, port: &Port, kind: ElementKind) -> Input {
         let taken: Vec<&Seen> = self.columns.by_ref().take(width(port).unwrap_or(usize::MAX)).collect();
-        Input::new(port, kind, &taken, self.found, trained)
+        Input::new(port, kind, &taken, self.found)
     }
 }
 
@@ -311,18 +306,17 @@ fn alike(a: &str, b: &str) -> bool {
 }
 
 impl Input {
-    fn new(port: &Port, kind: ElementKind, columns: &[&Seen], found: Found, trained: Trained<'_>) -> Self {
+    fn new(port: &Port, kind: ElementKind, columns: &[&Seen], found: Found) -> Self {
         let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
         let has_nulls = columns.iter().any(|column| column.empty > 0);
-        let missing = trained.missing_text.filter(|_| kind == ElementKind::Str && has_nulls);
         Input {
             name: port.name.clone(),
             kind,
             columns: columns.iter().map(|column| column.name.clone()).collect(),
             found,
             text_categories: Vec::new(),
-            passes_missing: is_float && (has_nulls || trained.knows_missing),
-            missing: missing.map(str::to_owned),
+            passes_missing: is_float && has_nulls,
+            missing: None,
         }
     }
 
@@ -335,7 +329,7 @@ impl Input {
             true => trained.categories.iter().map(|known| are_texts(known.as_ref())).collect(),
             false => Vec::new(),
         };
-        Ok(Input { text_categories, ..Input::new(port, kind, &columns, Found::ByName, trained) })
+        Ok(Input { text_categories, ..Input::new(port, kind, &columns, Found::ByName) })
     }
 
     /// Null becomes NaN where the model or the rows know missing numbers.

@@ -65,11 +65,11 @@ impl Init {
     pub(super) fn run(self, context: &Context) -> Result {
         check_name("map", &self.map)?;
         let bytes = std::fs::read(&self.model).map_err(|error| unreadable(&self.model, &error))?;
-        let format = Format::of(&self.model);
+        let format = Format::detect(&self.model, &bytes);
         let model = Model::load(&bytes, format, &Options::default())
             .map_err(|error| Error::from(error).within(self.model.display()))?;
         let table = Table::read(&self.rows, &self.map, self.key.as_deref(), &self.dialect)?;
-        let features = Features::find(&table, model.inputs(), Trained::of(&model, format))?;
+        let features = Features::find(&table, model.inputs(), Trained::of(&model))?;
         let name = self.model_name();
         let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;
         let scores = Scores::choose(&table, &signature.outputs)?;

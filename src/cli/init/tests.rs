@@ -233,7 +233,7 @@ fn texts_are_matched_apart_from_numbers() {
         refusal(&[port("words", DType::Str, 1), port("X", DType::F32, 2)]),
         "the column `note` has 1 empty cells, and the model has no category for a missing one"
     );
-    let trained = Trained { missing_text: Some("none"), ..Trained::default() };
+    let trained = Trained { missing: &[Some(embergrid_engine::Missing::Text("none"))], ..Trained::default() };
     let ports = [port("words", DType::Str, 1), port("X", DType::F32, 2)];
     let inputs = Features::find(&table, &ports, trained).unwrap().inputs;
     assert_eq!((inputs[0].columns[0].as_str(), inputs[0].missing.as_deref()), ("note", Some("none")));
@@ -279,7 +279,7 @@ fn bundled_models_bind_without_an_edit() {
         let rows = Path::new(rows);
         let table = Table::read(rows, "things", None, &Dialect::default()).unwrap();
         assert_eq!(table.key, Key::Column { name: "id".into(), kind: KeyKind::I64 });
-        let features = Features::find(&table, loaded.inputs(), Trained::of(&loaded, format)).unwrap();
+        let features = Features::find(&table, loaded.inputs(), Trained::of(&loaded)).unwrap();
         let signature = Signature::of(&loaded, Some(&features.manifest("m", format))).unwrap();
         let chosen = Scores::choose(&table, &signature.outputs).unwrap();
         assert_eq!(chosen.columns.iter().filter(|score| score.stored).count(), scores);
@@ -320,7 +320,7 @@ fn scores_are_compared_with_what_the_library_gave() {
         std::fs::write(&rows, text).unwrap();
         let table = Table::read(&rows, "things", None, &Dialect::default()).unwrap();
         let model = load();
-        let features = Features::find(&table, model.inputs(), Trained::of(&model, format)).unwrap();
+        let features = Features::find(&table, model.inputs(), Trained::of(&model)).unwrap();
         let signature = Signature::of(&model, Some(&features.manifest("m", format))).unwrap();
         let scores = Scores::choose(&table, &signature.outputs).unwrap();
         let sketch = Sketch {

@@ -37,7 +37,7 @@ impl ModelFile {
         let bytes = golden::read_file(&path, Limits::default().bytes)?;
         let format = match &manifest {
             Some(manifest) => format_of(manifest.kind),
-            None => Format::of(&path),
+            None => Format::detect(&path, &bytes),
         };
         Ok(ModelFile { path, format, bytes, manifest, folder: folder.to_owned() })
     }

@@ -96,7 +96,7 @@ impl Input<'_> {
                 "the feature `{}` is {value}, a category that the model does not know",
                 feature.name
             ))
-            .hint(format!("the model `{}` was trained without it", self.binding.model.name))),
+            .hint(format!("the model `{}` {}", self.binding.model.name, codes.why_unknown()))),
         };
         match of {
             Source::Expression(expression) => code(self.eval(feature, expression)?.scalar()),

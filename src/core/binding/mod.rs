@@ -20,6 +20,7 @@ mod tests;
 mod unbound;
 
 pub use admit::{admit, compile_all};
+pub use codes::Codes;
 pub use compile::compile;
 pub use compiled::{Compiled, ModelKey, OutputPlan};
 pub use features::{Features, Matrix};

@@ -126,7 +126,9 @@ fn texts_and_whole_numbers_fill_inputs_of_text() {
 
 #[test]
 fn categories_become_codes_and_a_missing_text_has_its_word() {
-    let known = |values, unseen_is_missing| Some(Arc::new(Categories { values, unseen_is_missing }));
+    let known = |values, unseen_is_missing| {
+        Some(Arc::new(Categories { values, unseen_is_missing, alternatives: Vec::new() }))
+    };
     let features = |unseen_is_missing| {
         let countries = CategoryValues::Texts(vec!["DE".into(), "FR".into()]);
         let counts = CategoryValues::Integers(vec![9, 7, 5]);

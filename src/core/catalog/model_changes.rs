@@ -108,6 +108,9 @@ fn values(categories: Option<&Categories>) -> Vec<String> {
     match categories.map(|categories| &categories.values) {
         Some(CategoryValues::Texts(texts)) => texts.clone(),
         Some(CategoryValues::Integers(numbers)) => numbers.iter().map(i64::to_string).collect(),
+        Some(CategoryValues::Floats(bits)) => {
+            bits.iter().map(|bits| f64::from_bits(*bits).to_string()).collect()
+        }
         None => Vec::new(),
     }
 }

@@ -76,7 +76,7 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
         Node::Not(of) => Ok(truth(&eval(of, source)?).map_or(Value::Null, |truth| Value::Bool(!truth))),
         Node::And(of) => junction(of, source, false),
         Node::Or(of) => junction(of, source, true),
-        Node::IsNull { of, negated } => Ok(Value::Bool((eval(of, source)? == Value::Null) != *negated)),
+        Node::IsNull { of, negated } => Ok(Value::Bool(is_missing(&eval(of, source)?) != *negated)),
         Node::Is { of, value, negated } => {
             Ok(Value::Bool((truth(&eval(of, source)?) == Some(*value)) != *negated))
         }
@@ -207,10 +207,15 @@ impl Comparand {
     }
 }
 
+/// Null, or NaN, which data frames write for a missing number.
+fn is_missing(value: &Value<'_>) -> bool {
+    matches!(value, Value::Null) || matches!(value, Value::Float(number) if number.is_nan())
+}
+
 fn first_value<'v>(of: &'v [Node], source: &Source<'v>) -> Result<'v> {
     for node in of {
         match eval(node, source)? {
-            Value::Null => {}
+            value if is_missing(&value) => {}
             value => return Ok(value),
         }
     }

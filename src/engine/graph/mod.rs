@@ -3,6 +3,7 @@
 mod body;
 mod branch;
 mod compute;
+mod missing;
 pub(super) mod passes;
 mod sequence;
 mod sort;
@@ -17,6 +18,7 @@ use std::{
 use super::{DType, Dim, Labels, Port, Tensor, forest::Ensemble, operators::Link};
 
 pub(super) use body::Body;
+pub use missing::Missing;
 pub(super) use sort::sort;
 pub(super) use types::infer;
 
@@ -221,22 +223,6 @@ impl Graph {
             operators.extend(node.bodies().flat_map(|body| body.graph.operators()));
         }
         operators
-    }
-
-    /// The word for a missing text among the keys and categories of its operators. Exporters write pandas' missing values as one of
-    /// these.
-    pub(super) fn missing_text(&self) -> Option<&'static str> {
-        const WORDS: [&str; 6] = ["", "nan", "NaN", "None", "<NA>", "missing"];
-        let known = |name: &str| ["keys_strings", "cats_strings"].contains(&name);
-        let attributes =
-            || self.nodes.iter().flat_map(|node| &node.attributes).filter(|(name, _)| known(name));
-        let has = |word: &&str| {
-            attributes().any(|(_, attribute)| match attribute {
-                Attribute::Texts(texts) => texts.iter().any(|text| text == word),
-                _ => false,
-            })
-        };
-        WORDS.into_iter().find(has)
     }
 
     /// Elements of all constants together, those of graphs inside of nodes included.

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::{super::Error, text::Entry};
+use super::{super::Error, placement, text::Entry};
 use embergrid_base::types::{Categories, CategoryValues};
 
 const KEY: &[u8] = b"pandas_categorical:";
@@ -18,21 +18,15 @@ pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categori
     let invalid = |reason: String| Error::invalid("`pandas_categorical`", reason);
     let lists: Option<Vec<Vec<Value>>> =
         serde_json::from_slice(lists).map_err(|error| invalid(format!("it is not read: {error}")))?;
-    let lists = lists.unwrap_or_default();
-    // A column whose values are all the same is `none`, whatever it holds.
-    let is_category = |info: &str| info.contains(':') && !info.starts_with('[');
-    let sure = infos.iter().filter(|info| is_category(info)).count();
-    let constant = infos.iter().filter(|info| **info == "none").count();
-    let with_constant = lists.len() == sure + constant;
-    if lists.len() != sure && !with_constant && !lists.is_empty() {
-        return Err(invalid(format!("it has {} lists, and {sure} columns are of categories", lists.len())));
-    }
-    let mut lists = lists.into_iter();
-    let of = |info: &&str| match is_category(info) || (with_constant && **info == *"none") {
-        true => lists.next().map(|values| categories(values).map_err(invalid)).transpose(),
-        false => Ok(None),
-    };
-    infos.iter().map(of).collect()
+    let lists = lists.unwrap_or_default().into_iter().map(categories);
+    let lists = lists.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    let declared = lines.find_map(|line| line.strip_prefix(b"[categorical_feature: ")?.strip_suffix(b"]"));
+    let declared = String::from_utf8_lossy(declared.unwrap_or_default());
+    let places =
+        placement::columns(&lists, &infos, &declared).map_err(|reason| invalid(reason.to_owned()))?;
+    let mut by_column = vec![None; infos.len()];
+    places.into_iter().zip(lists).for_each(|(column, list)| by_column[column] = Some(list));
+    Ok(by_column)
 }
 
 fn categories(values: Vec<Value>) -> Result<Categories, String> {
@@ -44,18 +38,13 @@ fn categories(values: Vec<Value>) -> Result<Categories, String> {
             .as_i64()
             .or_else(|| value.as_f64().filter(|value| value.fract() == 0.0).map(|value| value as i64)),
     };
-    let texts: Option<Vec<String>> = values.iter().map(text).collect();
-    let values = match texts {
-        Some(texts) => CategoryValues::Texts(texts),
-        None => CategoryValues::Integers(
-            values
-                .iter()
-                .map(integer)
-                .collect::<Option<_>>()
-                .ok_or("categories are texts or whole numbers, all of one kind")?,
-        ),
-    };
-    Ok(Categories { values, unseen_is_missing: true })
+    let float = |value: &Value| value.as_f64().map(f64::to_bits);
+    let texts = values.iter().map(text).collect::<Option<_>>().map(CategoryValues::Texts);
+    let values = texts
+        .or_else(|| values.iter().map(integer).collect::<Option<_>>().map(CategoryValues::Integers))
+        .or_else(|| values.iter().map(float).collect::<Option<_>>().map(CategoryValues::Floats))
+        .ok_or("categories are texts or numbers, all of one kind")?;
+    Ok(Categories { values, unseen_is_missing: true, alternatives: Vec::new() })
 }
 
 #[cfg(test)]
@@ -85,6 +74,10 @@ mod tests {
         assert_eq!(known("-1:0:1 [0:9] 1:0", lists).unwrap(), [texts(&["a", "b"]), None, integers.clone()]);
         // Of a constant column nothing says what it holds, but the number of lists.
         assert_eq!(known("-1:0:1 [0:9] none", lists).unwrap(), [texts(&["a", "b"]), None, integers]);
+        // Ordered categories are numbers to LightGBM, and a column of codes may have no list.
+        let one = "pandas_categorical:[[\"a\", \"b\"]]";
+        assert_eq!(known("0:1:2 none [0:1]", one).unwrap(), [None, None, texts(&["a", "b"])]);
+        assert!(known("[0:1] [0:1]", one).is_err());
         for none in ["pandas_categorical:null", "pandas_categorical:[]", "parameters end"] {
             assert_eq!(known("-1:0:1 [0:9]", none).unwrap(), [None, None]);
         }

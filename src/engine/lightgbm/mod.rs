@@ -10,6 +10,7 @@
 
 mod categories;
 mod objective;
+mod placement;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -1,7 +1,7 @@
 //! What the codes of categories stood for in the data frame that a model was trained on: `CatContainer` in XGBoost's source.
 
 use super::{super::Error, document::Encoding};
-use embergrid_base::types::{Categories, CategoryValues};
+use embergrid_base::types::{Categories, CategoryValues, TruncatedText};
 
 /// The categories of each column, if it has any.
 pub(super) fn read(encodings: Vec<Encoding>, columns: usize) -> Result<Vec<Option<Categories>>, Error> {
@@ -14,23 +14,29 @@ pub(super) fn read(encodings: Vec<Encoding>, columns: usize) -> Result<Vec<Optio
 
 fn of_column(encoding: Encoding) -> Result<Option<Categories>, Error> {
     let Encoding { offsets, values } = encoding;
-    let values = match offsets {
-        Some(offsets) => CategoryValues::Texts(
-            texts(&offsets, &values).ok_or_else(|| Error::invalid("`cats`", "they are no texts in UTF-8"))?,
-        ),
-        None => CategoryValues::Integers(values),
+    let (values, alternatives) = match offsets {
+        Some(offsets) => texts(&offsets, &values)
+            .ok_or_else(|| Error::invalid("`cats`", "their offsets are out of range"))?,
+        None => (CategoryValues::Integers(values), Vec::new()),
     };
-    Ok((!values.is_empty()).then_some(Categories { values, unseen_is_missing: false }))
+    Ok((!values.is_empty()).then_some(Categories { values, unseen_is_missing: false, alternatives }))
 }
 
-/// Bytes are written as signed numbers.
-fn texts(offsets: &[i64], bytes: &[i64]) -> Option<Vec<String>> {
+/// The texts, with the offsets read as bytes, and beyond ASCII also as characters. Bytes are written as signed numbers.
+///
+/// Of a pandas frame XGBoost 3.2 counts characters, and then keeps only that many bytes: the end of the list is lost. Nothing
+/// in the file tells the two readings apart.
+fn texts(offsets: &[i64], bytes: &[i64]) -> Option<(CategoryValues, Vec<TruncatedText>)> {
     let bytes: Vec<u8> = bytes.iter().map(|byte| *byte as u8).collect();
-    let text = |ends: &[i64]| {
-        let range = usize::try_from(ends[0]).ok()?..usize::try_from(ends[1]).ok()?;
-        String::from_utf8(bytes.get(range)?.to_vec()).ok()
-    };
-    offsets.windows(2).map(text).collect()
+    let mut characters = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid()).chars();
+    let (mut texts, mut alternatives) = (Vec::new(), Vec::new());
+    for ends in offsets.windows(2) {
+        let text = bytes.get(usize::try_from(ends[0]).ok()?..usize::try_from(ends[1]).ok()?)?;
+        texts.push(String::from_utf8_lossy(text).into_owned());
+        let prefix: String = characters.by_ref().take(text.len()).collect();
+        alternatives.push(TruncatedText { lost: text.len() - prefix.chars().count(), prefix });
+    }
+    Some((CategoryValues::Texts(texts), if bytes.is_ascii() { Vec::new() } else { alternatives }))
 }
 
 #[cfg(test)]

@@ -47,6 +47,8 @@ fn values() {
         ("absent <> absent", "null"),
         ("nan = nan", "false"),
         ("nan <> nan", "true"),
+        ("nan IS NULL", "true"),
+        ("COALESCE(nan, 2.5)", "2.5"),
         ("nan > 0", "false"),
         ("at > '2024-02-29T00:00:00Z'", "true"),
         ("'2024-02-29T00:00:00+01:00' < at", "true"),

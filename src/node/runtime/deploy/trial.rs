@@ -52,7 +52,8 @@ pub(super) fn prepare(
         .get(file)
         .ok_or_else(|| Error::invalid(format!("the upload lacks the model file `{file}`")))?
         .clone();
-    let kind = manifest.as_ref().map_or(kind_of(Format::of(file.as_ref())), |manifest| manifest.kind);
+    let kind =
+        manifest.as_ref().map_or(kind_of(Format::detect(file.as_ref(), &bytes)), |manifest| manifest.kind);
     let place = |error: Error| error.within(file);
     let model = Model::load(&bytes, format_of(kind), options).map_err(Error::from).map_err(place)?;
     let signature = match (&manifest, known.version_before(number)) {

@@ -1,0 +1,86 @@
+//! How each input takes a missing value, told by the first operators that look at it.
+
+use std::collections::BTreeSet;
+
+use super::{Attribute, Graph, Node, ValueId};
+use crate::{DType, operators::TREES};
+
+/// What exporters write for pandas' missing values, the likeliest first.
+const WORDS: [&str; 6] = ["", "nan", "NaN", "None", "<NA>", "missing"];
+/// Operators that hand a missing value on as it is.
+const TRANSPARENT: [&str; 12] = [
+    "ArrayFeatureExtractor",
+    "Cast",
+    "Concat",
+    "Flatten",
+    "Gather",
+    "Identity",
+    "Reshape",
+    "Scaler",
+    "Slice",
+    "Split",
+    "Squeeze",
+    "Unsqueeze",
+];
+/// Inputs beyond so many are not traced, which bounds the work.
+const MAX_INPUTS: usize = 256;
+
+/// The value that an input takes for a missing one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// NaN: an imputer replaces it, or trees have learnt where it goes.
+    Nan,
+    /// This text.
+    Text(&'static str),
+}
+
+impl Graph {
+    /// By input: the value for a missing one, if the graph shows that there is one. The nodes must be sorted.
+    pub(crate) fn missing_values(&self) -> Vec<Option<Missing>> {
+        let words: Vec<_> = self.nodes.iter().map(word).collect();
+        let takes_nan: Vec<_> = self.nodes.iter().map(takes_nan).collect();
+        let inputs = self.inputs.iter().take(MAX_INPUTS).map(|(input, port)| {
+            let readers = self.readers(*input);
+            if port.dtype == DType::Str {
+                let known: BTreeSet<_> = readers.iter().filter_map(|at| words[*at]).collect();
+                return known.first().copied().filter(|_| known.len() == 1).map(Missing::Text);
+            }
+            let is_tested = readers.iter().any(|at| self.nodes[*at].op.name == "IsNaN");
+            let is_known = is_tested || (!readers.is_empty() && readers.iter().all(|at| takes_nan[*at]));
+            (port.dtype.is_float() && is_known).then_some(Missing::Nan)
+        });
+        inputs.collect()
+    }
+
+    /// The nodes that read a value, directly or through transparent ones.
+    fn readers(&self, value: ValueId) -> Vec<usize> {
+        let mut is_reached = vec![false; self.values.len()];
+        is_reached[value.index()] = true;
+        let mut readers = Vec::new();
+        for (at, node) in self.nodes.iter().enumerate() {
+            if !node.inputs.iter().flatten().any(|input| is_reached[input.index()]) {
+                continue;
+            }
+            match TRANSPARENT.contains(&node.op.name.as_str()) {
+                true => node.outputs.iter().flatten().for_each(|output| is_reached[output.index()] = true),
+                false => readers.push(at),
+            }
+        }
+        readers
+    }
+}
+
+/// The word for a missing text among the keys or categories of a node. Of free text it is the empty one.
+fn word(node: &Node) -> Option<&'static str> {
+    match ["keys_strings", "cats_strings"].into_iter().find_map(|name| node.attributes.get(name)) {
+        Some(Attribute::Texts(texts)) => WORDS.into_iter().find(|word| texts.iter().any(|text| text == word)),
+        _ => matches!(node.op.name.as_str(), "StringNormalizer" | "Tokenizer").then_some(""),
+    }
+}
+
+fn takes_nan(node: &Node) -> bool {
+    let attribute = |name: &str| node.attributes.get(name);
+    node.op.parts() == TREES
+        || matches!(attribute("replaced_value_float"), Some(Attribute::Float(value)) if value.is_nan())
+        || matches!(attribute("nodes_missing_value_tracks_true"), Some(Attribute::Ints(tracks)) if tracks.contains(&1))
+}
