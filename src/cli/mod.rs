@@ -34,7 +34,6 @@ mod token;
 mod trust;
 mod usage;
 mod user;
-mod writer;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 

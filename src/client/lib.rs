@@ -27,6 +27,7 @@ mod unary;
 mod users;
 pub mod wire;
 mod write;
+mod writer;
 
 pub use admin::Deployment;
 pub use cluster::Client;
@@ -46,3 +47,4 @@ pub use score::{Binding, Score};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
 pub use write::Put;
+pub use writer::RetryingWriter;

@@ -83,6 +83,11 @@ impl Map {
         self.put_op(key, v1::PutOp { value, ..Default::default() }).await
     }
 
+    /// Stores a packed row, or a plain map's bytes, that expires. Returns the scores.
+    pub async fn set_raw_expiring(&self, key: impl IntoKey, value: Bytes, ttl: Duration) -> Result<Put> {
+        self.put_op(key, v1::PutOp { value, ttl_ms: millis(ttl), ..Default::default() }).await
+    }
+
     /// Stores rows in one batch; each has its own result. They may take effect in any order.
     pub async fn put_all<K, T>(&self, entries: impl IntoIterator<Item = (K, T)>) -> Result<Vec<Result<Put>>>
     where

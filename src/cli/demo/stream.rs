@@ -21,12 +21,12 @@ use super::{
     marks::Marks,
     phase::{Answer, Outage, Phase},
 };
-use crate::cli::{clock::now, payments::Simulator, writer::RetryingWriter};
+use crate::cli::{clock::now, payments::Simulator};
 use embergrid_base::{
     row::Schema,
     types::{Error, Key, Result},
 };
-use embergrid_client::Map;
+use embergrid_client::{Map, RetryingWriter};
 
 /// The most payments that wait for their answers at the same time.
 const IN_FLIGHT: usize = 128;

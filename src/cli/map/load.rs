@@ -16,10 +16,9 @@ use crate::cli::{
     interrupt::Interrupt,
     output::Output,
     rows::{self, Dialect, Format, Line, Parsed, Shape},
-    writer::RetryingWriter,
 };
 use embergrid_base::types::{self, Error, Key};
-use embergrid_client::Description;
+use embergrid_client::{Description, RetryingWriter};
 
 /// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
 const BATCH: usize = 2048;

@@ -10,8 +10,8 @@ use std::{
 
 use bytes::Bytes;
 
+use super::{Map, Put};
 use embergrid_base::types::{Backoff, Class, Error, Key, Result};
-use embergrid_client::{Map, Put};
 
 /// Rows are given up after so many batches in a row of which none was stored.
 const MAX_STALLS: u32 = 20;
@@ -20,19 +20,21 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_mi
 
 /// Writes rows into one map, in batches of adaptive size.
 #[derive(Debug)]
-pub(super) struct RetryingWriter {
+pub struct RetryingWriter {
     map: Map,
     max_batch: usize,
     batch: usize,
 }
 
 impl RetryingWriter {
-    pub(super) fn new(map: Map, max_batch: usize) -> Self {
+    /// A writer whose batches have at most `max_batch` rows.
+    pub fn new(map: Map, max_batch: usize) -> Self {
+        let max_batch = max_batch.max(1);
         RetryingWriter { map, max_batch, batch: max_batch }
     }
 
     /// Puts rows; their answers come in their order. Of two rows with one key the later is put after the earlier.
-    pub(super) async fn put(&mut self, rows: &[(Key, Bytes)]) -> Result<Vec<Result<Put>>> {
+    pub async fn put(&mut self, rows: &[(Key, Bytes)]) -> Result<Vec<Result<Put>>> {
         let mut answers: Vec<Option<Result<Put>>> = rows.iter().map(|_| None).collect();
         let mut waiting: VecDeque<usize> = (0..rows.len()).collect();
         let (mut stalls, mut backoff) = (0, RETRY);
