@@ -3,9 +3,13 @@
 import json
 import os
 import subprocess
+import zlib
 from collections.abc import Iterator
 
+import examples
 import pytest
+
+import embergrid
 
 
 @pytest.fixture(scope="session")
@@ -17,3 +21,42 @@ def address() -> Iterator[str]:
             yield json.loads(node.stdout.readline())["addr"]
         finally:
             node.kill()
+
+
+@pytest.fixture(scope="session")
+def grid(address):
+    """A client with patience for a development build on a busy machine."""
+    with embergrid.connect(address, timeout=120) as grid:
+        yield grid
+
+
+@pytest.fixture
+def name(request) -> str:
+    """A name for a map or a model that no other test uses."""
+    return f"t{zlib.crc32(request.node.nodeid.encode()):x}"
+
+
+@pytest.fixture(scope="session")
+def model(grid):
+    """A pipeline over `amount`, which must not be null, and `country`; deployed as `risk@champion`."""
+    frame, fraud = examples.payments()
+    trained = examples.pipeline().fit(frame[["amount", "country"]], fraud)
+    grid.deploy("risk", trained, sample=frame.head(100), alias="champion")
+    return trained
+
+
+@pytest.fixture
+def frame():
+    return examples.payments()[0]
+
+
+@pytest.fixture
+def bind(grid, model, name):
+    """Has the test's own map scored, for rows like those of a sample."""
+    defaults = {"key": "id", "model": "risk@champion", "deadline": 60}
+    return lambda sample, **options: grid.score_on_write(name, sample=sample, **(defaults | options))
+
+
+@pytest.fixture
+def payments(bind, frame):
+    return bind(frame)

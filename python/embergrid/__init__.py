@@ -1,0 +1,59 @@
+"""Embergrid: an in-memory data grid that scores.
+
+Example::
+
+    grid = embergrid.local()  # or embergrid.connect("127.0.0.1:7700")
+    grid.deploy("fraud", model, sample=X.head(100), alias="champion")
+    payments = grid.score_on_write("payments", key="payment_id", model="fraud@champion", sample=frame.head(100))
+    payments.put(17, {"card": "c-17", "amount": 120.0}).scores["fraud"]
+"""
+
+from importlib.metadata import version as _version
+
+from ._async_grid import AsyncGrid, connect_async
+from ._async_map import AsyncMap
+from ._grid import Grid, connect, local
+from ._map import Map
+from ._results import Deployed, Event, Put, Rows
+from ._subscription import AsyncSubscription, Subscription
+from .errors import (
+    ConflictError,
+    DeadlineError,
+    DeniedError,
+    Error,
+    ExportError,
+    InvalidError,
+    NotFoundError,
+    OverloadedError,
+    PutAllError,
+    UnauthenticatedError,
+    UnavailableError,
+)
+
+__version__ = _version("embergrid")
+__all__ = [
+    "AsyncGrid",
+    "AsyncMap",
+    "AsyncSubscription",
+    "ConflictError",
+    "DeadlineError",
+    "DeniedError",
+    "Deployed",
+    "Error",
+    "Event",
+    "ExportError",
+    "Grid",
+    "InvalidError",
+    "Map",
+    "NotFoundError",
+    "OverloadedError",
+    "Put",
+    "PutAllError",
+    "Rows",
+    "Subscription",
+    "UnauthenticatedError",
+    "UnavailableError",
+    "connect",
+    "connect_async",
+    "local",
+]

@@ -1,0 +1,169 @@
+"""The operations of a cluster."""
+
+from __future__ import annotations
+
+import hashlib
+import warnings
+from collections.abc import Mapping
+from typing import Any, Literal
+
+import pyarrow as pa
+
+from . import _native, _schema, _settings, _toml
+from ._async_map import AsyncMap
+from ._frames import NumpyFrame, listed, wrap
+from ._model import ModelVersion
+from ._results import Deployed
+from ._session import AsyncioSession, Session
+from ._settings import Address, File
+from ._values import MILLISECOND, Seconds, Zone, duration
+from .errors import InvalidError, NotFoundError
+
+MAX_NAME = 64
+
+
+async def connect_async(
+    address: Address = None,
+    *,
+    token: str | None = None,
+    ca: File | None = None,
+    cert: tuple[File, File] | None = None,
+    timeout: Seconds = 10,
+) -> AsyncGrid:
+    """`connect` for asyncio.
+
+    Example::
+
+        grid = await embergrid.connect_async("127.0.0.1:7700")
+        payments = await grid.map("payments")
+        put = await payments.put(17, {"card": "c-17", "amount": 120.0})
+    """
+    session = AsyncioSession(_settings.resolve(address, token, ca, cert, timeout))
+    await session.client()
+    return AsyncGrid(session)
+
+
+class AsyncGrid:
+    """A `Grid` for asyncio, from `connect_async`. It is not tied to one event loop."""
+
+    def __init__(self, session: Session) -> None:
+        self.address = ",".join(session.settings.addresses)
+        self._session = session
+
+    async def deploy(
+        self,
+        name: str,
+        model: Any,
+        *,
+        sample: Any,
+        alias: str | None = None,
+        converters: Mapping[type, tuple[Any, ...]] | None = None,
+        nulls: Literal["auto", "reject"] = "auto",
+        tolerance: float = 1e-5,
+    ) -> Deployed:
+        """See `Grid.deploy`."""
+        from ._export import export
+        from ._export.upload import upload
+
+        exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
+        version = await upload(self._session, name, exported, alias, tolerance)
+        return Deployed(name, version.version, alias, list(version.features), list(version.scores()))
+
+    async def set_alias(self, name: str, alias: str, version: int) -> None:
+        """See `Grid.set_alias`."""
+        await self._session.run((await self._session.client()).set_alias(name, alias, version))
+
+    async def predict(
+        self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None
+    ) -> Any:
+        """See `Grid.predict`."""
+        version, rows = await ModelVersion.resolve(self._session, model), wrap(frame)
+        if isinstance(rows, NumpyFrame) and not set(version.features) <= set(rows.names):
+            if len(rows.names) != len(version.features):
+                raise InvalidError(
+                    f"the array has {len(rows.names)} columns", f"the model takes {listed(version.features)}"
+                )
+            rows.names = list(version.features)
+        scores = version.scores(score)
+        elements = await version.predict(self._session, rows, timezone)
+        return rows.like(pa.table({name: elements[each.element] for name, each in scores.items()}))
+
+    async def score_on_write(
+        self,
+        name: str,
+        *,
+        key: str,
+        model: str,
+        sample: Any,
+        score: str | Mapping[str, Any] | None = None,
+        deadline: Seconds | None = None,
+        timezone: Zone = None,
+    ) -> AsyncMap:
+        """See `Grid.score_on_write`."""
+        session, client = self._session, await self._session.client()
+        scored = AsyncMap(session, name, timezone)
+        version = await ModelVersion.resolve(session, model)
+        scores, present = version.scores(score), await self._describe(name)
+        owners = (
+            [binding for binding, columns in present["bindings"].items() if {*columns} == {*scores}] if present else []
+        )
+        binding = owners[0] if owners else _binding_name(name, list(scores))
+        definition = _toml.document(
+            name=binding,
+            map=name,
+            model=model if "@" in model else version.pinned,
+            deadline_ms=None if deadline is None else duration("deadline", deadline) // MILLISECOND,
+            features={key: "__key"} if key in version.features else None,
+            outputs={column: each.element for column, each in scores.items()},
+        )
+        rows = wrap(sample)
+        if schema := _schema.plan(name, key, rows, version, scores, present):
+            if not present:
+                await version.check_types(session, rows)
+            await session.run(client.create_map(name, schema))
+        if (unscored := await session.run(client.apply_binding(definition))) and not owners:
+            command = f"embergrid job score {name} --binding {binding} --addr {self.address}"
+            warnings.warn(f"{unscored:,} stored rows lack the score: put them again, or run `{command}`", stacklevel=2)
+        await session.open(name)
+        return scored
+
+    async def _describe(self, name: str) -> _native.MapInfo | None:
+        try:
+            return await self._session.run((await self._session.open(name)).refresh())
+        except NotFoundError:
+            return None
+
+    async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
+        """See `Grid.map`."""
+        await self._session.open(name)
+        return AsyncMap(self._session, name, timezone)
+
+    async def maps(self) -> list[str]:
+        """See `Grid.maps`."""
+        return await self._session.run((await self._session.client()).maps())
+
+    async def drop_map(self, name: str) -> None:
+        """See `Grid.drop_map`."""
+        await self._session.run((await self._session.client()).drop_map(name))
+        self._session.maps.pop(name, None)
+
+    async def close(self) -> None:
+        """See `Grid.close`."""
+        self._session.close()
+
+    async def __aenter__(self) -> AsyncGrid:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def __repr__(self) -> str:
+        return f"<embergrid.AsyncGrid {self.address}>"
+
+
+def _binding_name(map_name: str, scores: list[str]) -> str:
+    """`map-score` where that is a valid and unambiguous name. Names of bindings are global."""
+    name = f"{map_name}-{''.join(scores)}"
+    if len(scores) == 1 and scores[0].isidentifier() and name.isascii() and len(name) <= MAX_NAME:
+        return name
+    return f"{map_name[: MAX_NAME - 9]}-{hashlib.sha256(repr((map_name, scores)).encode()).hexdigest()[:8]}"

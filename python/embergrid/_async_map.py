@@ -1,0 +1,116 @@
+"""The operations of a map."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from . import _native
+from ._columns import to_table
+from ._frames import Frame, listed, wrap
+from ._results import Put, Rows
+from ._session import Session
+from ._subscription import AsyncSubscription
+from ._values import Key, Row, Seconds, Zone, duration, to_tzinfo
+from .errors import InvalidError, PutAllError, _of_class
+
+
+class AsyncMap:
+    """A `Map` for asyncio. Concurrent calls share the connections and travel together."""
+
+    def __init__(self, session: Session, name: str, timezone: Zone) -> None:
+        self.name = name
+        self._session = session
+        self._timezone = None if timezone is None else to_tzinfo(timezone)
+
+    async def _open(self) -> _native.Map:
+        return self._session.maps.get(self.name) or await self._session.open(self.name)
+
+    async def put(
+        self,
+        key: Key,
+        row: Mapping[str, Any],
+        *,
+        ttl: Seconds | None = None,
+        timezone: Zone = None,
+        affinity: Key | None = None,
+    ) -> Put:
+        """See `Map.put`."""
+        native = await self._open()
+        lifetime = None if ttl is None else duration("ttl", ttl)
+        arguments = (key, affinity), dict(row), lifetime, timezone or self._timezone
+        schema = native.schema_id()
+        try:
+            return Put(*await self._session.run(native.put(*arguments)))
+        except InvalidError:
+            # The map may have gained columns since it was opened.
+            await self._session.run(native.refresh())
+            if native.schema_id() == schema:
+                raise
+        return Put(*await self._session.run(native.put(*arguments)))
+
+    async def put_all(self, frame: Any, *, timezone: Zone = None, affinity: str | None = None) -> Any:
+        """See `Map.put_all`."""
+        native, rows = await self._open(), wrap(frame)
+        info = await self._session.run(native.refresh())
+        encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
+        columns, refusals = await self._session.run(native.put_all(*encoded))
+        scores = rows.like(to_table(columns))
+        if errors := {position: _of_class(kind, text) for position, kind, text in refusals}:
+            raise PutAllError(rows.take(list(errors)), errors, scores)
+        return scores
+
+    def _encode(
+        self, frame: Frame, info: _native.MapInfo, zone: Zone, affinity: str | None
+    ) -> tuple[_native.Keys, list[tuple[str, _native.InputColumn]]]:
+        keys: _native.Keys = {
+            "rows": frame.rows,
+            "payloads": frame.column(info["key"], "key").encode(zone),
+            "affinities": frame.column(affinity, "affinity").encode(zone) if affinity else None,
+        }
+        is_score = {column["name"]: column["is_score"] for column in info["columns"]}
+        if unknown := [name for name in frame.names if name not in is_score and name not in (info["key"], affinity)]:
+            hint = "drop it from the frame, or call `score_on_write` with a sample that has it"
+            raise InvalidError(f"the map `{self.name}` has no column {listed(unknown)}", hint)
+        if scores := [name for name in frame.names if is_score.get(name)]:
+            raise InvalidError(f"the frame has the score {listed(scores)}, which the grid writes", "drop or rename it")
+        columns = (frame.find(name) for name in is_score if not is_score[name])
+        return keys, [(column.name, column.encode(zone)) for column in columns if column]
+
+    async def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+        """See `Map.get`."""
+        return await self._session.run((await self._open()).get((key, affinity)))
+
+    async def remove(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+        """See `Map.remove`."""
+        return await self._session.run((await self._open()).remove((key, affinity)))
+
+    async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> Row:
+        """See `Map.execute`."""
+        return await self._session.run((await self._open()).execute((key, affinity), update))
+
+    async def size(self) -> int:
+        """See `Map.size`."""
+        return await self._session.run((await self._open()).size())
+
+    async def query(self, where: str = "", *, limit: int | None = None) -> Rows:
+        """See `Map.query`."""
+        if limit is not None and limit < 0:
+            raise InvalidError(f"limit={limit} is negative", "leave it out for all rows")
+        return Rows(to_table(await self._session.run((await self._open()).query(where, limit))))
+
+    async def subscribe(
+        self, where: str = "", *, snapshot: bool = True, resume: str | None = None
+    ) -> AsyncSubscription:
+        """See `Map.subscribe`.
+
+        Example::
+
+            async for event in await payments.subscribe("fraud > 0.9"):
+                print(event.key)
+        """
+        native = await self._session.run((await self._open()).subscribe(where, snapshot, resume))
+        return AsyncSubscription(self._session, native)
+
+    def __repr__(self) -> str:
+        return f"<embergrid.AsyncMap {self.name}>"

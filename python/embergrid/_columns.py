@@ -1,0 +1,160 @@
+"""Columns to and from the extension. `src/columns.rs` is the other side."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ._values import ZONE_HINT, Zone, normalize, to_tzinfo
+from .errors import InvalidError
+
+if TYPE_CHECKING:
+    from ._native import InputColumn, OutputColumn
+
+ARROW_TYPES = {
+    "bool": pa.bool_(),
+    "i32": pa.int32(),
+    "i64": pa.int64(),
+    "f32": pa.float32(),
+    "f64": pa.float64(),
+    "str": pa.large_string(),
+    "bytes": pa.large_binary(),
+    "timestamp": pa.timestamp("ms", "UTC"),
+}
+#: Arrow's types that are handed over as buffers, and the grid's type for each.
+BUFFERED = {
+    pa.types.is_floating: "f64",
+    pa.types.is_integer: "i64",
+    pa.types.is_boolean: "bool",
+    pa.types.is_string: "str",
+    pa.types.is_large_string: "str",
+    pa.types.is_string_view: "str",
+    pa.types.is_timestamp: "timestamp",
+    pa.types.is_date: "timestamp",
+}
+BUILTINS = {bool: "bool", int: "i64", float: "f64", str: "str", bytes: "bytes"}
+
+
+@dataclass(frozen=True)
+class TypedColumn:
+    """An Arrow array of one of the grid's types."""
+
+    name: str
+    array: pa.Array
+    buffered: str
+
+    def kind(self) -> str | None:
+        return self.buffered
+
+    def is_all_null(self) -> bool:
+        return bool(self.array.null_count == len(self.array))
+
+    def encode(self, zone: Zone) -> InputColumn:
+        if self.is_all_null():
+            return [None] * len(self.array), zone
+        try:
+            array = self._instants(zone) if self.buffered == "timestamp" else self.array
+            array = array.cast(ARROW_TYPES[self.buffered])
+        except pa.ArrowException:
+            # Some value does not fit. Only its row is to be refused.
+            return self.array.to_pylist(), zone
+        nulls = array.is_null().to_numpy(zero_copy_only=False).tobytes() if array.null_count else b""
+        if self.buffered == "bool":
+            return "bool", nulls, array.fill_null(False).to_numpy(zero_copy_only=False).tobytes(), b""
+        if self.buffered == "str":
+            offsets = np.frombuffer(array.buffers()[1], np.int64, len(array) + 1, 8 * array.offset)
+            text = array.buffers()[2][int(offsets[0]) : int(offsets[-1])]
+            return "str", nulls, text.to_pybytes(), (offsets - offsets[0]).tobytes()
+        return self.buffered, nulls, array.buffers()[1].slice(8 * array.offset, 8 * len(array)).to_pybytes(), b""
+
+    def _instants(self, zone: Zone) -> pa.Array:
+        array = self.array.cast(pa.timestamp("ms")) if pa.types.is_date(self.array.type) else self.array
+        if array.type.tz is None:
+            if zone is None:
+                raise InvalidError(f"the times in the column `{self.name}` have no time zone", ZONE_HINT)
+            array = pc.assume_timezone(array, str(to_tzinfo(zone)))
+        return pc.floor_temporal(array.cast(pa.timestamp(array.type.unit, "UTC")), unit="millisecond")
+
+
+@dataclass(frozen=True)
+class ObjectColumn:
+    """Python objects, each of which is taken or refused by itself."""
+
+    name: str
+    objects: list[Any]
+
+    def kind(self) -> str | None:
+        """The grid's type of the values; None if all are null."""
+        try:
+            kinds = {kind for value in self.objects if (kind := _kind_of(value))}
+        except ValueError as error:
+            raise InvalidError(f"the column `{self.name}`: {error}") from None
+        if kinds == {"i64", "f64"}:
+            return "f64"
+        if len(kinds) > 1:
+            mixed = " and ".join(sorted(kinds)[:3])
+            raise InvalidError(f"the column `{self.name}` mixes {mixed}", "give it one type, with `astype`")
+        return next(iter(kinds), None)
+
+    def is_all_null(self) -> bool:
+        return self.kind() is None
+
+    def encode(self, zone: Zone) -> InputColumn:
+        return self.objects, zone
+
+
+Column = TypedColumn | ObjectColumn
+
+
+def _kind_of(value: Any) -> str | None:
+    if value is None or (isinstance(value, float) and value != value):
+        return None
+    for builtin, kind in BUILTINS.items():
+        if isinstance(value, builtin):
+            return kind
+    form, plain = normalize(value, "UTC")
+    if form == "plain":
+        return _kind_of(plain)
+    return f"vector<f32,{len(plain) // 4}>" if form == "vector" else form
+
+
+def from_pandas(name: str, values: pd.Series | pd.Index) -> Column:
+    dtype = values.dtype.categories.dtype if isinstance(values.dtype, pd.CategoricalDtype) else values.dtype
+    # Arrow guesses a type for objects, and would take a time without a zone for UTC.
+    if not pd.api.types.is_object_dtype(dtype) and not isinstance(dtype, pd.IntervalDtype | pd.PeriodDtype):
+        with suppress(pa.ArrowException, TypeError):
+            return from_arrow(name, pa.array(values, from_pandas=True))
+    return ObjectColumn(name, values.tolist())
+
+
+def from_arrow(name: str, array: pa.Array | pa.ChunkedArray) -> Column:
+    if isinstance(array, pa.ChunkedArray):
+        array = array.combine_chunks()
+    if pa.types.is_dictionary(array.type):
+        array = array.dictionary_decode()
+    for matches, kind in BUFFERED.items():
+        if matches(array.type):
+            return TypedColumn(name, array, kind)
+    return ObjectColumn(name, array.to_pylist())
+
+
+def to_table(columns: list[OutputColumn]) -> pa.Table:
+    return pa.table({column["name"]: _to_array(column) for column in columns})
+
+
+def _to_array(column: OutputColumn) -> pa.Array:
+    kind, data, nulls = column["kind"], column["data"], np.frombuffer(column["nulls"], bool)
+    if kind == "bool":
+        return pa.array(np.frombuffer(data, bool), mask=nulls)
+    validity = pa.py_buffer(np.packbits(~nulls, bitorder="little"))
+    if kind.startswith("vector"):
+        vectors = pa.list_(pa.float32(), int(kind.removeprefix("vector<f32,").removesuffix(">")))
+        return pa.Array.from_buffers(vectors, len(nulls), [validity], children=[pa.array(np.frombuffer(data, "f4"))])
+    buffers = [column["offsets"], data] if kind in ("str", "bytes") else [data]
+    return pa.Array.from_buffers(ARROW_TYPES[kind], len(nulls), [validity, *map(pa.py_buffer, buffers)])

@@ -1,0 +1,99 @@
+"""XGBoost and LightGBM, in their own formats: the grid reads those exactly."""
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from .._frames import is_instance
+from .package import Input, Output, Package
+from .sample import Golden, Sample
+
+
+def is_xgboost(model: Any) -> bool:
+    # The file does not say that a number such as -999 means missing. A graph can.
+    is_estimator = is_instance(model, "xgboost", "XGBModel") and pd.isna(model.missing)
+    return is_estimator or is_instance(model, "xgboost", "Booster")
+
+
+def is_lightgbm(model: Any) -> bool:
+    return is_instance(model, "lightgbm", "LGBMModel") or is_instance(model, "lightgbm", "Booster")
+
+
+def export_xgboost(model: Any, sample: Sample) -> Package:
+    import xgboost
+
+    is_booster = isinstance(model, xgboost.Booster)
+    booster = model.copy() if is_booster else predicting_trees(model)
+    booster.set_attr(scikit_learn=None)
+    sample = sample.select(booster.feature_names)
+
+    def predict(frame: pd.DataFrame) -> Any:
+        rows = frame if booster.feature_names else frame.to_numpy(float)
+        return model.predict(xgboost.DMatrix(rows, enable_categorical=True)) if is_booster else _predict(model, rows)
+
+    golden, features = Golden(sample, predict), list(sample.frame)
+    inputs = [Input("features", "f32", features, _probe(golden, features), _xgboost_categories(booster))]
+    output = Output("prediction", "f32", _labels(model, golden))
+    return Package("xgboost", bytes(booster.save_raw("ubj")), inputs, output, golden, f"xgboost=={xgboost.__version__}")
+
+
+def predicting_trees(estimator: Any) -> Any:
+    """A booster that predicts as an XGBoost estimator does: up to the best iteration, and probabilities."""
+    booster = estimator.get_booster()
+    booster = booster[: booster.best_iteration + 1] if booster.attr("best_iteration") else booster.copy()
+    if estimator.objective == "multi:softmax":
+        booster.set_param({"objective": "multi:softprob", "num_class": estimator.n_classes_})
+    return booster
+
+
+def _xgboost_categories(booster: Any) -> dict[str, list[Any]]:
+    # Before 3.1 a booster does not know them.
+    if not (booster.feature_names and "c" in (booster.feature_types or ()) and hasattr(booster, "get_categories")):
+        return {}
+    known = booster.get_categories(export_to_arrow=True)
+    return (
+        {} if known.empty() else {name: values.to_pylist() for name, values in known.to_arrow() if values is not None}
+    )
+
+
+def export_lightgbm(model: Any, sample: Sample) -> Package:
+    import lightgbm
+
+    booster = model if isinstance(model, lightgbm.Booster) else model.booster_
+    sample = sample.select(_lightgbm_features(booster.feature_name(), sample))
+    golden, features = Golden(sample, lambda frame: _predict(model, frame)), list(sample.frame)
+    categories = dict(zip(sample.frame.select_dtypes("category"), booster.pandas_categorical or (), strict=False))
+    inputs = [Input("features", "f64", features, _probe(golden, features), categories)]
+    output = Output("prediction", "f64", _labels(model, golden))
+    return Package(
+        "lightgbm", booster.model_to_string().encode(), inputs, output, golden, f"lightgbm=={lightgbm.__version__}"
+    )
+
+
+def _lightgbm_features(names: list[str], sample: Sample) -> Sequence[str] | None:
+    """LightGBM numbers columns without names, and writes `_` for a space."""
+    if all(re.fullmatch(r"Column_\d+", name) for name in names):
+        return None
+    spelled = {name.replace(" ", "_"): name for name in sample.frame}
+    return [name if name in sample.frame else spelled.get(name, name) for name in names]
+
+
+def _predict(model: Any, rows: Any) -> Any:
+    if not hasattr(model, "predict_proba"):
+        return model.predict(rows)
+    probabilities = model.predict_proba(rows)
+    # Of two classes a booster gives the second alone, unless it was trained as for many.
+    is_binary = probabilities.shape[1:] == (2,) and np.allclose(probabilities.sum(axis=1), 1)
+    return probabilities[:, 1] if is_binary and not str(model.objective).startswith("multi") else probabilities
+
+
+def _probe(golden: Golden, features: list[str]) -> bool:
+    return bool(golden.probe_nulls(features))
+
+
+def _labels(model: Any, golden: Golden) -> list[str]:
+    classes, width = list(getattr(model, "classes_", ())), golden.predictions().shape[1]
+    return [str(label) for label in classes[-width:]] if len(classes) >= width else []

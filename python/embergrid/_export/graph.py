@@ -1,0 +1,136 @@
+"""An ONNX graph under construction, whose values are columns."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import onnx
+from onnx import TensorProto, helper, numpy_helper
+
+from .._frames import listed
+from .package import DTYPES, Input, Output
+
+ML = "ai.onnx.ml"
+FRAME = "frame"
+OPSETS = {"": 18, ML: 3}
+ELEMENTS = {"f32": TensorProto.FLOAT, "f64": TensorProto.DOUBLE, "i64": TensorProto.INT64, "str": TensorProto.STRING}
+
+
+class Unsupported(Exception):
+    """Why a step cannot be converted. The pipeline adds which step it is."""
+
+
+@dataclass(frozen=True)
+class Matrix:
+    """A value of shape (rows, width)."""
+
+    name: str
+    kind: str
+    width: int
+
+    def columns(self, sources: Iterable[str]) -> list[Column]:
+        shared = tuple(sources)
+        return [Column(self, at, shared) for at in range(self.width)]
+
+
+@dataclass(frozen=True)
+class Column:
+    matrix: Matrix
+    at: int
+    #: The frame's columns that it is computed from.
+    sources: tuple[str, ...]
+
+
+def sources(columns: Iterable[Column]) -> list[str]:
+    return list(dict.fromkeys(itertools.chain.from_iterable(dict.fromkeys(column.sources for column in columns))))
+
+
+class Graph:
+    def __init__(self) -> None:
+        self.nodes: list[onnx.NodeProto] = []
+        self.constants: list[onnx.TensorProto] = []
+        #: The features that each value stands for. Inputs are laid out last, when it is known which are read.
+        self._reads: dict[str, list[str]] = {}
+        self._names = (f"v{number}" for number in itertools.count())
+
+    def feature(self, name: str, kind: str) -> Column:
+        """A column of the frame."""
+        return Column(Matrix(FRAME, kind, 0), 0, (name,))
+
+    def features_read(self) -> set[str]:
+        return set(itertools.chain.from_iterable(self._reads.values()))
+
+    def add(self, operator: str, *inputs: str, **attributes: Any) -> str:
+        """Adds a node, and returns the name of its output."""
+        output = next(self._names)
+        self.nodes.append(helper.make_node(operator, inputs, [output], **attributes))
+        return output
+
+    def constant(self, values: Any, kind: str) -> str:
+        name = next(self._names)
+        self.constants.append(numpy_helper.from_array(np.asarray(values, DTYPES[kind]), name))
+        return name
+
+    def cast(self, value: str, kind: str) -> str:
+        return self.add("Cast", value, to=ELEMENTS[kind])
+
+    def gather(self, columns: Sequence[Column], kind: str) -> str:
+        """The columns side by side, with elements of `kind`."""
+        accepted = ("str",) if kind == "str" else ("f32", "f64", "i64")
+        if misfits := [column for column in columns if column.matrix.kind not in accepted]:
+            wanted = "texts" if kind == "str" else "numbers"
+            raise Unsupported(f"it can be exported for {wanted}, and {listed(sources(misfits))} holds none")
+        parts = []
+        for matrix, run in itertools.groupby(columns, lambda column: column.matrix):
+            part = self._slice(matrix, list(run))
+            parts.append(part if matrix.kind == kind else self.cast(part, kind))
+        return parts[0] if len(parts) == 1 else self.add("Concat", *parts, axis=1)
+
+    def _slice(self, matrix: Matrix, columns: list[Column]) -> str:
+        if matrix.name == FRAME:
+            name = next(self._names)
+            self._reads[name] = [column.sources[0] for column in columns]
+            return name
+        places = [column.at for column in columns]
+        if places == list(range(matrix.width)):
+            return matrix.name
+        return self.add("Gather", matrix.name, self.constant(places, "i64"), axis=1)
+
+    def _connect(self, inputs: list[Input]) -> None:
+        """Puts nodes in front that take the features out of the inputs."""
+        body, self.nodes = self.nodes, []
+        located: dict[str, Column] = {}
+        for each in inputs:
+            located.update(
+                zip(each.features, Matrix(each.name, each.kind, len(each.features)).columns(()), strict=True)
+            )
+        for name, features in self._reads.items():
+            value = self.gather([located[feature] for feature in features], located[features[0]].matrix.kind)
+            self.nodes.append(helper.make_node("Identity", [value], [name]))
+        self.nodes += body
+
+    def inline(self, model: onnx.ModelProto, argument: str, output: int) -> str:
+        """Adds a model of one input, and returns the name of its output at this position."""
+        graph = onnx.compose.add_prefix_graph(model.graph, f"{next(self._names)}_")
+        self.nodes += [helper.make_node("Identity", [argument], [graph.input[0].name]), *graph.node]
+        self.constants += graph.initializer
+        name = graph.output[output].name
+        unzipped = (node.input[0] for node in graph.node if node.op_type == "ZipMap" and name in node.output)
+        return str(next(unzipped, name))
+
+    def serialize(self, inputs: list[Input], result: str, output: Output, width: int) -> bytes:
+        self._connect(inputs)
+        shaped = [self.cast(result, output.kind) if output.kind != "str" else result, self.constant([-1, width], "i64")]
+        nodes = [*self.nodes, helper.make_node("Reshape", shaped, [output.name])]
+        ports = [_port(each.name, each.kind, len(each.features)) for each in inputs]
+        graph = helper.make_graph(nodes, "pipeline", ports, [_port(output.name, output.kind, width)], self.constants)
+        opsets = [helper.make_opsetid(domain, version) for domain, version in OPSETS.items()]
+        return bytes(helper.make_model(graph, opset_imports=opsets, ir_version=9).SerializeToString())
+
+
+def _port(name: str, kind: str, width: int) -> onnx.ValueInfoProto:
+    return helper.make_tensor_value_info(name, ELEMENTS[kind], ["rows", width])

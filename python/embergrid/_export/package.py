@@ -1,0 +1,91 @@
+"""A model version as it is uploaded: the model file, its manifest and a golden sample."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import pandas as pd
+from onnx import numpy_helper
+
+from .. import _toml
+from .sample import Golden
+
+#: Stands for a null text in the graphs that are written here.
+NULL_TEXT = "\u2400null"
+FILES = {"onnx": "model.onnx", "xgboost": "model.ubj", "lightgbm": "model.txt"}
+GOLDEN = "test_data_set_0"
+DTYPES = {"f32": np.float32, "f64": np.float64, "i64": np.int64, "str": object}
+
+
+@dataclass(frozen=True)
+class Input:
+    """A tensor of shape (rows, features)."""
+
+    name: str
+    kind: str
+    features: list[str]
+    nullable: bool
+    #: For features that the model takes as codes, the value of each code.
+    categories: dict[str, list[Any]] = field(default_factory=dict)
+
+    def manifest(self) -> dict[str, Any]:
+        policy = {"missing": NULL_TEXT} if self.kind == "str" else {"null": "nan"}
+        return {"name": self.name, "type": self.kind, "features": self.features} | (policy if self.nullable else {})
+
+    def tensor(self, rows: pd.DataFrame) -> Any:
+        return np.array([self._column(name, rows[name]) for name in self.features], DTYPES[self.kind]).T
+
+    def _column(self, name: str, values: pd.Series) -> list[Any]:
+        if self.kind == "str":
+            return [NULL_TEXT if pd.isna(value) else str(value) for value in values]
+        if name in self.categories:
+            codes = {value: code for code, value in enumerate(self.categories[name])}
+            return [codes.get(value, np.nan) for value in values]
+        return [np.nan if pd.isna(value) else value for value in values]
+
+
+@dataclass(frozen=True)
+class Output:
+    name: str
+    kind: str
+    #: Empty: the elements are numbered.
+    labels: list[str]
+
+
+@dataclass(frozen=True)
+class Package:
+    kind: str
+    content: bytes
+    inputs: list[Input]
+    output: Output
+    golden: Golden
+    #: `name==version`
+    library: str
+
+    def manifest(self, name: str, version: int, atol: float) -> str:
+        return _toml.document(
+            name=name,
+            version=version,
+            file=FILES[self.kind],
+            kind=self.kind,
+            inputs=[each.manifest() for each in self.inputs],
+            outputs=[{"name": self.output.name, "labels": self.output.labels}],
+            golden={"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
+            training={"library": self.library},
+        )
+
+    def expected(self) -> Any:
+        """Shape (rows, elements)."""
+        return self.golden.predictions().astype(DTYPES[self.output.kind])
+
+    def files(self) -> list[tuple[str, bytes]]:
+        rows, expected = self.golden.rows(), self.expected()
+        tensors = {f"input_{at}": each.tensor(rows) for at, each in enumerate(self.inputs)}
+        # Boosters give a vector where a row has one prediction.
+        tensors["output_0"] = expected.ravel() if self.kind != "onnx" and expected.shape[1] == 1 else expected
+        golden = [
+            (f"{GOLDEN}/{name}.pb", numpy_helper.from_array(data).SerializeToString()) for name, data in tensors.items()
+        ]
+        return [(FILES[self.kind], self.content), *golden]

@@ -1,0 +1,106 @@
+"""The user's sample, and probes: rows made from it with what a sample seldom has."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from .._frames import NumpyFrame, listed, wrap
+from ..errors import ExportError, InvalidError
+
+MAX_ROWS = 1000
+Predict = Callable[[pd.DataFrame], Any]
+
+
+@dataclass(frozen=True)
+class Sample:
+    #: Its columns are named by texts.
+    frame: pd.DataFrame
+    is_array: bool
+    takes_nulls: bool
+
+    @staticmethod
+    def of(rows: Any, takes_nulls: bool) -> Sample:
+        given = wrap(rows)
+        if not (given.rows and given.names):
+            raise InvalidError("the sample is empty", "give some rows as the model takes them: sample=X.head(100)")
+        frame = given.to_pandas().head(MAX_ROWS).set_axis(given.names, axis=1).reset_index(drop=True)
+        numbers = frame.infer_objects().select_dtypes(["number", "bool"])
+        return Sample(frame.astype(numbers.dtypes.to_dict()), isinstance(given, NumpyFrame), takes_nulls)
+
+    def select(self, features: Sequence[str] | None) -> Sample:
+        """The columns that the model was trained on, in its order; all if it does not know their names."""
+        if features is None:
+            return self
+        if self.is_array and len(features) == self.frame.shape[1]:
+            return replace(self, frame=self.frame.set_axis(list(features), axis=1))
+        if lacking := [name for name in features if name not in self.frame]:
+            raise InvalidError(f"the sample lacks {listed(lacking)}", "give it the columns of the training")
+        return replace(self, frame=self.frame[list(features)])
+
+    def null(self, name: str) -> float | None:
+        """How the library sees a missing value of this column. scikit-learn tells None from NaN."""
+        return None if any(value is None for value in self.frame[name]) else np.nan
+
+
+class Golden:
+    """Rows and the library's predictions for them: the sample, then the probes."""
+
+    def __init__(self, sample: Sample, predict: Predict) -> None:
+        self._sample, self._predict = sample, predict
+        try:
+            self._predictions = [self._ask(sample.frame)]
+        except Exception as error:
+            raise ExportError(f"the model itself cannot predict the sample: {type(error).__name__}: {error}") from error
+        self._frames = [sample.frame]
+        #: What each row is, for messages.
+        self.origins = [f"row {at} of the sample" for at in range(len(sample.frame))]
+
+    def rows(self) -> pd.DataFrame:
+        return pd.concat([frame.astype(object) for frame in self._frames], ignore_index=True)
+
+    def predictions(self) -> Any:
+        """Shape (rows, elements)."""
+        return np.concatenate(self._predictions)
+
+    def probe_nulls(self, names: Iterable[str]) -> set[str]:
+        """Adds rows with nulls. Returns the columns in which the library takes them."""
+        if not self._sample.takes_nulls:
+            return set()
+        return self._probe([(name, self._sample.null(name)) for name in names])
+
+    def _probe(self, changes: list[tuple[str, Any]]) -> set[str]:
+        """One row for each change. If the library refuses them, bisects to find those that it takes."""
+        frame = self._sample.frame
+        positions = np.arange(len(changes))
+        probes = frame.iloc[positions % len(frame)].reset_index(drop=True)
+        for at, (name, value) in enumerate(changes):
+            column = probes[name].astype(float) if probes[name].dtype == bool else probes[name]
+            probes[name] = column.mask(positions == at, value)
+        predictions = self._try(probes)
+        if predictions is None:
+            half = len(changes) // 2
+            return self._probe(changes[:half]) | self._probe(changes[half:]) if half else set()
+        self._frames.append(probes)
+        self._predictions.append(predictions)
+        self.origins += [f"a row in which `{name}` is null" for name, _ in changes]
+        return {name for name, _ in changes}
+
+    def _try(self, frame: pd.DataFrame) -> Any:
+        try:
+            predictions = self._ask(frame)
+        except Exception:  # Each library has its own exceptions for a value that it does not take.
+            return None
+        return None if pd.isna(predictions).any() else predictions
+
+    def _ask(self, frame: pd.DataFrame) -> Any:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            # A step may change its input in place.
+            predictions = self._predict(frame.copy())
+        return np.asarray(predictions).reshape(len(frame), -1)

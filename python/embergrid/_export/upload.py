@@ -1,0 +1,71 @@
+"""Uploads a package, and compares the grid with the library twice.
+
+Every node runs the golden tensors before the version exists. Then the same rows go the way of a write, through column
+types, nulls and categories. Only after that does the alias move.
+"""
+
+import math
+import re
+
+import numpy as np
+
+from .._frames import PandasFrame
+from .._model import ModelVersion
+from .._session import Session
+from ..errors import Error, ExportError, InvalidError, NotFoundError
+from .package import FILES, Package
+
+
+async def upload(session: Session, name: str, package: Package, alias: str | None, tolerance: float) -> ModelVersion:
+    atol = _absolute(tolerance, package)
+    client, files = await session.client(), await session.compute(package.files)
+    try:
+        number = (await session.run(client.model(name)))["next_version"]
+    except NotFoundError:
+        number = 1
+    try:
+        await session.run(client.deploy(name, package.manifest(name, number, atol), FILES[package.kind], files))
+    except InvalidError as error:
+        if found := re.search(r"disagree.*element (\d+): .*given (.*)", error.message):
+            raise _difference(package, int(found[1]), found[2]) from None
+        raise ExportError(error.message, error.hint) from None
+    try:
+        version = await ModelVersion.resolve(session, f"{name}@{number}")
+        await _compare(session, version, package, atol)
+        if alias is not None:
+            await session.run(client.set_alias(name, alias, number))
+    except Error:
+        await session.run(client.remove_model(name, number))
+        raise
+    return version
+
+
+def _absolute(tolerance: float, package: Package) -> float:
+    if not 0 <= tolerance < math.inf:
+        raise InvalidError(f"tolerance={tolerance} is not a finite number of at least 0")
+    expected = package.expected()
+    if expected.dtype.kind != "f":
+        return 0.0
+    return tolerance * float(np.abs(expected[np.isfinite(expected)]).max(initial=1))
+
+
+async def _compare(session: Session, version: ModelVersion, package: Package, atol: float) -> None:
+    try:
+        table = await version.predict(session, PandasFrame(package.golden.rows()), None)
+    except InvalidError as error:
+        raise ExportError(f"the grid cannot score the sample: {error.message}", "nothing was deployed") from None
+    given, expected = table.to_pandas().to_numpy(), package.expected()
+    same = np.isclose(given, expected, rtol=0, atol=atol) if expected.dtype.kind == "f" else given == expected
+    if not same.all():
+        element = int(np.argmin(same))
+        raise _difference(package, element, given.flat[element])
+
+
+def _difference(package: Package, element: int, given: object) -> ExportError:
+    expected = package.expected()
+    origin = package.golden.origins[element // expected.shape[1]]
+    remedy = 'nulls="reject" refuses such rows' if origin.endswith("null") else "if this is rounding, raise tolerance="
+    return ExportError(
+        f"the predictions differ for {origin}: {package.library} gives {expected.flat[element]!s}, the grid {given!s}",
+        f"nothing was deployed; {remedy}",
+    )

@@ -1,0 +1,147 @@
+"""One interface to the frames of pandas, polars and Arrow. Results go back in the kind that came in."""
+
+import sys
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+
+from ._columns import Column, from_arrow, from_pandas
+from .errors import InvalidError
+
+
+class Frame(ABC):
+    def __init__(self, names: Iterable[Any], rows: int) -> None:
+        self.names = [str(name) for name in names]
+        self.rows = rows
+        if repeated := [name for name, count in Counter(self.names).items() if count > 1]:
+            raise InvalidError(f"the frame has more than one column {listed(repeated)}", "rename or drop the others")
+
+    def column(self, name: str, role: str = "column") -> Column:
+        """The column of this name, else the index of this name."""
+        if (found := self.find(name)) is None:
+            raise InvalidError(f"the frame lacks the {role} `{name}`", f"its columns are {listed(self.names)}")
+        return found
+
+    @abstractmethod
+    def find(self, name: str) -> Column | None: ...
+
+    @abstractmethod
+    def like(self, table: pa.Table) -> Any:
+        """A table with a row for each of this frame's, in this frame's kind."""
+
+    @abstractmethod
+    def take(self, positions: list[int]) -> Any: ...
+
+    @abstractmethod
+    def to_pandas(self) -> pd.DataFrame: ...
+
+
+class PandasFrame(Frame):
+    def __init__(self, frame: pd.DataFrame) -> None:
+        super().__init__(frame.columns, len(frame))
+        self.frame = frame
+
+    def find(self, name: str) -> Column | None:
+        if name in self.names:
+            return from_pandas(name, self.frame.iloc[:, self.names.index(name)])
+        if name in self.frame.index.names:
+            return from_pandas(name, self.frame.index.get_level_values(name))
+        return None
+
+    def like(self, table: pa.Table) -> Any:
+        if not table.num_columns:
+            return pd.DataFrame(index=self.frame.index)
+        return table.to_pandas().set_axis(self.frame.index)
+
+    def take(self, positions: list[int]) -> Any:
+        return self.frame.iloc[positions]
+
+    def to_pandas(self) -> pd.DataFrame:
+        return self.frame
+
+
+class NumpyFrame(PandasFrame):
+    """A matrix, whose columns are called x0, x1, .. as in scikit-learn."""
+
+    def __init__(self, matrix: Any) -> None:
+        if matrix.ndim != 2:
+            raise InvalidError(f"the array has the shape {matrix.shape}", "give it the shape (rows, features)")
+        super().__init__(pd.DataFrame(matrix).add_prefix("x"))
+
+    def like(self, table: pa.Table) -> Any:
+        return super().like(table).to_numpy()
+
+
+class ArrowFrame(Frame):
+    def __init__(self, table: pa.Table) -> None:
+        # `Table.from_pandas` keeps an index without a name under such a one.
+        self.table = table.drop_columns([name for name in table.column_names if name.startswith("__index_level_")])
+        super().__init__(self.table.column_names, table.num_rows)
+
+    def find(self, name: str) -> Column | None:
+        return from_arrow(name, self.table[name]) if name in self.names else None
+
+    def like(self, table: pa.Table) -> Any:
+        return table if table.num_columns else self.table.select([])
+
+    def take(self, positions: list[int]) -> Any:
+        return self.table.take(positions)
+
+    def to_pandas(self) -> pd.DataFrame:
+        frame = self.table.to_pandas(ignore_metadata=True)
+        # Libraries see the missing texts of such a frame as None, which they tell from NaN.
+        texts = [name for name, dtype in frame.dtypes.items() if isinstance(dtype, pd.StringDtype)]
+        return frame.assign(**{name: pd.Series(self.table[name].to_pylist(), dtype=object) for name in texts})
+
+
+class BatchFrame(ArrowFrame):
+    def like(self, table: pa.Table) -> Any:
+        return pa.record_batch({name: table[name].combine_chunks() for name in table.column_names})
+
+    def take(self, positions: list[int]) -> Any:
+        return self.like(super().take(positions))
+
+
+class PolarsFrame(ArrowFrame):
+    def like(self, table: pa.Table) -> Any:
+        return sys.modules["polars"].from_arrow(super().like(table))
+
+    def take(self, positions: list[int]) -> Any:
+        return self.like(super().take(positions))
+
+
+def wrap(data: Any) -> Frame:
+    if isinstance(data, pd.DataFrame):
+        return PandasFrame(data)
+    if isinstance(data, pd.Series) and isinstance(data.name, str):
+        return PandasFrame(data.to_frame())
+    if isinstance(data, np.ndarray):
+        return NumpyFrame(data)
+    if is_instance(data, "torch", "Tensor"):
+        return NumpyFrame(data.numpy(force=True))
+    if is_instance(data, "polars", "DataFrame"):
+        return PolarsFrame(data.to_arrow())
+    if isinstance(data, pa.RecordBatch):
+        return BatchFrame(pa.table(data))
+    if isinstance(data, list) and all(isinstance(row, Mapping) for row in data):
+        return PandasFrame(pd.DataFrame(data, dtype=object))
+    if hasattr(data, "__arrow_c_stream__") and type(data).__name__ != "Series":
+        return ArrowFrame(pa.table(data))
+    raise InvalidError(
+        f"a {type(data).__name__} is no frame", "give a frame of pandas or polars, an Arrow table, or a list of dicts"
+    )
+
+
+def is_instance(value: Any, library: str, name: str) -> bool:
+    """`isinstance` that does not import the library."""
+    return isinstance(value, getattr(sys.modules.get(library), name, ()))
+
+
+def listed(names: Iterable[Any], most: int = 12) -> str:
+    quoted = [f"`{name}`" for name in names]
+    return ", ".join(quoted[:most]) + (f" and {len(quoted) - most:,} more" if len(quoted) > most else "")

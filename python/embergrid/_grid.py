@@ -1,0 +1,203 @@
+"""The blocking interface to a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal
+
+from . import _settings
+from ._async_grid import AsyncGrid
+from ._map import Map
+from ._node import LocalNode
+from ._results import Deployed
+from ._session import BlockingSession, complete
+from ._settings import Address, File, Settings
+from ._values import Seconds, Zone, duration
+
+
+def connect(
+    address: Address = None,
+    *,
+    token: str | None = None,
+    ca: File | None = None,
+    cert: tuple[File, File] | None = None,
+    timeout: Seconds = 10,
+) -> Grid:
+    """Connects to a cluster. One node is enough to begin: the client learns the others from it.
+
+    Args:
+        address: `host:port`, or several. Default: `$EMBERGRID_ADDR`, else `127.0.0.1:7700`.
+        token: The access token. Default: `$EMBERGRID_TOKEN`, else the content of `$EMBERGRID_TOKEN_FILE`.
+        ca: Turns TLS on: a PEM file with the authorities to trust, or `"system"`. Default: `$EMBERGRID_CA`.
+        cert: The files of a client certificate and its key. Default: `$EMBERGRID_CLIENT_CERT`, `$EMBERGRID_CLIENT_KEY`.
+        timeout: Seconds that an operation may take, retries and failover included.
+
+    Raises:
+        UnavailableError: No node answers.
+        UnauthenticatedError: The cluster has users, and the token is none of theirs.
+
+    Example::
+
+        grid = embergrid.connect("grid-1:7700,grid-2:7700", ca="ca.pem", token=os.environ["TOKEN"])
+    """
+    return Grid(_settings.resolve(address, token, ca, cert, timeout))
+
+
+def local(*, timeout: Seconds = 10) -> Grid:
+    """Starts a node on free ports and connects to it. The node and all it holds end with `close`, or with this process.
+
+    Example::
+
+        with embergrid.local() as grid:
+            print(grid.address)  # for `connect_async`, other processes, and `embergrid --addr`
+    """
+    limit, node = duration("timeout", timeout), LocalNode()
+    return Grid(Settings([node.address], limit), node)
+
+
+class Grid:
+    """A connection to a cluster, from `connect` or `local`. Threads may share it, and it works on after `fork`."""
+
+    def __init__(self, settings: Settings, node: LocalNode | None = None) -> None:
+        session = BlockingSession(settings)
+        complete(session.client())
+        self._grid = AsyncGrid(session)
+        self._node = node
+        #: `host:port` of the given nodes, separated by commas.
+        self.address = self._grid.address
+
+    def deploy(
+        self,
+        name: str,
+        model: Any,
+        *,
+        sample: Any,
+        alias: str | None = None,
+        converters: Mapping[type, tuple[Any, ...]] | None = None,
+        nulls: Literal["auto", "reject"] = "auto",
+        tolerance: float = 1e-5,
+    ) -> Deployed:
+        """Deploys a trained model as the next version of `name`, if the grid predicts what its library does.
+
+        Args:
+            model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; or a PyTorch
+                module that takes one tensor of shape (rows, features).
+            sample: Rows as the model takes them. They name the features, and the first 1,000 are compared. The columns
+                of an array are called `x0`, `x1`, ..
+            alias: An alias to move to the new version. Maps that are bound to it switch at once.
+            converters: skl2onnx's hooks for steps of your own: `{Step: (shape_calculator, converter)}`, with a parser
+                as an optional third.
+            nulls: `auto`: a feature may be null if the library takes that. `reject`: none may be.
+            tolerance: How far predictions may differ, times the largest in the sample if that is above 1.
+
+        Raises:
+            ExportError: A step has no converter, or the grid's predictions differ. Nothing is deployed.
+
+        Example::
+
+            grid.deploy("fraud", pipeline, sample=X.head(100), alias="champion")
+        """
+        return complete(
+            self._grid.deploy(
+                name, model, sample=sample, alias=alias, converters=converters, nulls=nulls, tolerance=tolerance
+            )
+        )
+
+    def set_alias(self, name: str, alias: str, version: int) -> None:
+        """Moves an alias: to go live after a trial, or to roll back.
+
+        Example::
+
+            grid.set_alias("fraud", "champion", 2)
+        """
+        complete(self._grid.set_alias(name, alias, version))
+
+    def predict(
+        self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None
+    ) -> Any:
+        """Scores rows as `put_all` would, and stores nothing.
+
+        Args:
+            model: `name@alias`, `name@2`, or `name` for the highest version.
+            frame: Rows with a column for each feature; others are ignored. An array has them in the model's order.
+            score: See `score_on_write`.
+            timezone: The zone of times that have none.
+
+        Returns:
+            The same kind of frame, in the same order and with the same index: one column for each score.
+
+        Raises:
+            InvalidError: A feature is missing, or a row cannot be scored. The message has its position.
+
+        Example::
+
+            grid.predict("fraud", X)["fraud"]  # model.predict_proba(X)[:, 1]
+        """
+        return complete(self._grid.predict(model, frame, score=score, timezone=timezone))
+
+    def score_on_write(
+        self,
+        name: str,
+        *,
+        key: str,
+        model: str,
+        sample: Any,
+        score: str | Mapping[str, Any] | None = None,
+        deadline: Seconds | None = None,
+        timezone: Zone = None,
+    ) -> Map:
+        """Creates the map `name` or adds the columns that it lacks, and has a model score every write. Idempotent.
+
+        A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
+        or the probability of the positive class. With more classes there is a column `model_class` for each.
+
+        Args:
+            key: The sample's column or index that identifies a row.
+            model: `name@alias` follows the alias. `name@2` stays with that version, `name` with the highest of today.
+            sample: Rows as they will be written, for their names and types. They are not stored.
+            score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`.
+            deadline: Seconds that a write waits for its score. Default: 0.05.
+            timezone: The zone of times that have none, in all writes through the returned map.
+
+        Raises:
+            InvalidError: The sample lacks the key or a feature, or has a column with the name of a score.
+            ConflictError: The map has another key.
+
+        Example::
+
+            payments = grid.score_on_write("payments", key="payment_id", model="fraud@champion", sample=frame.head(100))
+        """
+        return Map(
+            complete(
+                self._grid.score_on_write(
+                    name, key=key, model=model, sample=sample, score=score, deadline=deadline, timezone=timezone
+                )
+            )
+        )
+
+    def map(self, name: str, *, timezone: Zone = None) -> Map:
+        """Opens a map, or raises `NotFoundError`. `timezone` is the zone of written times that have none."""
+        return Map(complete(self._grid.map(name, timezone=timezone)))
+
+    def maps(self) -> list[str]:
+        """The names of all maps."""
+        return complete(self._grid.maps())
+
+    def drop_map(self, name: str) -> None:
+        """Drops a map with its rows and its bindings, without asking."""
+        complete(self._grid.drop_map(name))
+
+    def close(self) -> None:
+        """Closes the connections once calls and subscriptions have ended, and stops the node of `local`."""
+        complete(self._grid.close())
+        if self._node:
+            self._node.stop()
+
+    def __enter__(self) -> Grid:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<embergrid.Grid {self.address}>"

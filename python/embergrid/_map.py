@@ -1,0 +1,116 @@
+"""The blocking interface to a map."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ._async_map import AsyncMap
+from ._results import Put, Rows
+from ._session import complete
+from ._subscription import Subscription
+from ._values import Key, Row, Seconds, Zone
+
+
+class Map:
+    """Typed rows by key, from `Grid.score_on_write` or `Grid.map`. Threads may share it.
+
+    `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
+    An `affinity` is a part of the key that keeps related rows in one partition.
+    """
+
+    def __init__(self, rows: AsyncMap) -> None:
+        self.name = rows.name
+        self._rows = rows
+
+    def put(
+        self,
+        key: Key,
+        row: Mapping[str, Any],
+        *,
+        ttl: Seconds | None = None,
+        timezone: Zone = None,
+        affinity: Key | None = None,
+    ) -> Put:
+        """Stores a row together with its scores, and returns them. Columns that are left out are null.
+
+        Args:
+            ttl: Seconds after which the row expires.
+            timezone: The zone of times that have none.
+
+        Raises:
+            InvalidError: The map or the model does not take the row. Nothing is stored.
+            DeadlineError: The score or the answer did not come in time.
+
+        Example::
+
+            payments.put(17, {"card": "c-17", "amount": 120.0}).scores["fraud"]
+        """
+        return complete(self._rows.put(key, row, ttl=ttl, timezone=timezone, affinity=affinity))
+
+    def put_all(self, frame: Any, *, timezone: Zone = None, affinity: str | None = None) -> Any:
+        """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
+
+        Args:
+            frame: A frame of pandas or polars, an Arrow table, or a list of dicts (answered as pandas). The key is the
+                column with the name of the map's key, else the index of that name.
+            timezone: The zone of times that have none.
+            affinity: The column with the keys' affinities.
+
+        Returns:
+            The same kind of frame, in the same order and with the same index: one column for each score.
+
+        Raises:
+            InvalidError: The frame's columns do not fit the map. Nothing is stored.
+            PutAllError: Some rows were refused. The others are stored.
+
+        Example::
+
+            scored = frame.join(payments.put_all(frame))
+        """
+        return complete(self._rows.put_all(frame, timezone=timezone, affinity=affinity))
+
+    def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+        """The row's columns and scores, with times in UTC; None if there is no such row."""
+        return complete(self._rows.get(key, affinity=affinity))
+
+    def remove(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+        """Removes a row and returns it; None if there was none."""
+        return complete(self._rows.remove(key, affinity=affinity))
+
+    def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> Row:
+        """Updates a row atomically, scores it again, and returns it.
+
+        Example::
+
+            payments.execute(17, "SET amount = amount + 5")["fraud"]
+        """
+        return complete(self._rows.execute(key, update, affinity=affinity))
+
+    def size(self) -> int:
+        """The number of rows."""
+        return complete(self._rows.size())
+
+    def query(self, where: str = "", *, limit: int | None = None) -> Rows:
+        """The rows that satisfy an SQL condition; all rows without one.
+
+        Example::
+
+            payments.query("fraud > 0.9 and country = 'DE'").to_pandas()
+        """
+        return complete(self._rows.query(where, limit=limit))
+
+    def subscribe(self, where: str = "", *, snapshot: bool = True, resume: str | None = None) -> Subscription:
+        """The rows that satisfy an SQL condition, and then every change of them.
+
+        Args:
+            snapshot: Whether the rows that are already there come first.
+            resume: The `token` of an earlier subscription with the same condition, to go on after it.
+
+        Example::
+
+            for event in payments.subscribe("fraud > 0.9"):
+                print(event.kind, event.key, event.row)
+        """
+        return Subscription(complete(self._rows.subscribe(where, snapshot=snapshot, resume=resume)))
+
+    def __repr__(self) -> str:
+        return f"<embergrid.Map {self.name}>"

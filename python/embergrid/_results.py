@@ -1,0 +1,91 @@
+"""Results of calls."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import pandas as pd
+import pyarrow as pa
+
+from ._values import Key, Row
+
+
+@dataclass(slots=True)
+class Put:
+    """A stored row: its new `version`, and its `scores` by column."""
+
+    version: int
+    scores: dict[str, Any]
+
+
+@dataclass(slots=True)
+class Deployed:
+    """A deployed version, with the columns that it reads (`features`) and gives (`scores`)."""
+
+    name: str
+    version: int
+    alias: str | None
+    features: list[str]
+    scores: list[str]
+
+
+@dataclass(slots=True)
+class Event:
+    """A change among the rows that satisfy a condition.
+
+    Attributes:
+        kind: `snapshot`: the row was there before. `added`, `updated`, `removed`: it began to satisfy the condition,
+            changed, or ceased to. `overrun`: changes were not read in time, and a new snapshot follows.
+        key: The row's key; None for `overrun`.
+        row: Columns and scores; None if the row is gone.
+        old: The row before the change, if there was one.
+        version: The row's version.
+        affinity: The key's affinity, if it has one.
+    """
+
+    kind: Literal["snapshot", "added", "updated", "removed", "overrun"]
+    key: Key | None
+    row: Row | None
+    old: Row | None
+    version: int
+    affinity: bytes | None
+
+
+class Rows:
+    """The result of a query, in no order: key, columns and scores. Iterating gives dicts. Times are in UTC.
+
+    Where keys have affinities, the column `__affinity` holds them.
+    """
+
+    def __init__(self, table: pa.Table) -> None:
+        self._table = table
+
+    def to_arrow(self) -> pa.Table:
+        """The rows as an Arrow table."""
+        return self._table
+
+    def to_pandas(self) -> pd.DataFrame:
+        """The rows as a pandas frame. Integers with nulls become `Int64`, so that none is rounded."""
+        frame = self._table.to_pandas()
+        for name, column in zip(self._table.column_names, self._table.columns, strict=True):
+            if column.null_count and pa.types.is_integer(column.type):
+                frame[name] = column.cast(pa.int64()).to_pandas(types_mapper=lambda _: pd.Int64Dtype())
+        return frame
+
+    def to_polars(self) -> Any:
+        """The rows as a polars frame."""
+        import polars
+
+        return polars.from_arrow(self._table)
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self._table.__arrow_c_stream__(requested_schema)
+
+    def __len__(self) -> int:
+        return len(self._table)
+
+    def __iter__(self) -> Iterator[Row]:
+        yield from self._table.to_pylist()
+
+    def __repr__(self) -> str:
+        return f"{len(self):,} rows\n{self._table.slice(0, 5).to_pandas()}"

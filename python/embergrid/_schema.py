@@ -1,0 +1,54 @@
+"""The schema that a map needs to hold a sample's rows and a model's scores."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from . import _native, _toml
+from ._frames import Frame, listed
+from ._model import ModelVersion, Score
+from .errors import ConflictError, InvalidError
+
+
+def plan(
+    name: str, key: str, sample: Frame, model: ModelVersion, scores: dict[str, Score], present: _native.MapInfo | None
+) -> str | None:
+    """The text of the schema file; None if the `present` map lacks nothing."""
+    if present and present["key"] != key:
+        raise ConflictError(f"the key of the map `{name}` is `{present['key']}`, not `{key}`")
+    key_type = present["key_type"] if present else _key_type(sample, key)
+    columns = {column["name"]: column for column in (present["columns"] if present else [])}
+    known = len(columns)
+    for column in [*sample.names, *model.features]:
+        if column != key and column not in columns:
+            columns[column] = _data_column(column, sample, model)
+    if taken := [score for score in scores if score == key or (score in columns and not columns[score]["is_score"])]:
+        hint = 'drop or rename the column, or give the score another name: score="risk"'
+        raise InvalidError(f"{listed(taken)} names both a column and a score", hint)
+    for column, score in scores.items():
+        columns.setdefault(column, {"name": column, "type": score.kind, "is_score": True})
+    if len(columns) == known:
+        return None
+    return _toml.document(
+        map=name,
+        key={"name": key, "type": key_type},
+        columns=[column | {"is_score": None} for column in columns.values() if not column["is_score"]],
+        scores=[{"name": column["name"], "type": column["type"]} for column in columns.values() if column["is_score"]],
+    )
+
+
+def _key_type(sample: Frame, key: str) -> str:
+    kind = sample.column(key, "key").kind()
+    if kind not in ("i64", "str", "bytes"):
+        hint = 'keys are integers, texts or bytes: convert it, for example with `astype("Int64")`'
+        raise InvalidError(f"the key `{key}` is {kind or 'null'} in the sample", hint)
+    return kind
+
+
+def _data_column(name: str, sample: Frame, model: ModelVersion) -> dict[str, Any]:
+    kind = model.column_kind(sample.column(name, "feature"))
+    if kind is None:
+        hint = "take a sample in which it has a value, or give it a type with `astype`"
+        raise InvalidError(f"the column `{name}` has neither a type nor a value in the sample", hint)
+    # Whether a feature may be null is for the model's manifest to say, version by version.
+    return {"name": name, "type": kind, "nullable": True, "is_score": False}

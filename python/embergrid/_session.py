@@ -1,0 +1,135 @@
+"""Sessions: a connection, and the way in which calls wait for it.
+
+All logic is written once, as coroutines. Those of a blocking session never suspend, so `complete` runs them without an
+event loop, also inside a notebook's. A forked child has none of the parent's threads: it connects anew on first use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine
+from typing import Any, NoReturn, TypeVar
+from weakref import WeakKeyDictionary, WeakSet
+
+from . import _native
+from ._settings import Settings
+from .errors import InvalidError
+
+T = TypeVar("T")
+
+
+class Session(ABC):
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        #: Open maps, by name.
+        self.maps: dict[str, _native.Map] = {}
+        self._client: _native.Client | None = None
+        self._is_closed = False
+        _sessions.add(self)
+
+    @abstractmethod
+    async def run(self, call: _native.Call[T]) -> T:
+        """Sends a request and waits for its answer."""
+
+    @abstractmethod
+    async def compute(self, work: Callable[[], T]) -> T:
+        """Does processor-bound work without holding up an event loop."""
+
+    async def client(self) -> _native.Client:
+        if self._is_closed:
+            raise InvalidError("the connection is closed", "connect again")
+        if self._client is None:
+            client = await self.run(_native.connect(self.settings))
+            self._client = self._client or client
+        return self._client
+
+    async def open(self, name: str) -> _native.Map:
+        self.maps[name] = opened = await self.run((await self.client()).map(name))
+        return opened
+
+    def disconnect(self) -> None:
+        self._client = None
+        self.maps.clear()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.disconnect()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a connection cannot be pickled: pass `grid.address`, and connect in the other process")
+
+
+class BlockingSession(Session):
+    async def run(self, call: _native.Call[T]) -> T:
+        return _runtime(_native.Runtime.blocking).wait(call)
+
+    async def compute(self, work: Callable[[], T]) -> T:
+        return work()
+
+
+class AsyncioSession(Session):
+    async def run(self, call: _native.Call[T]) -> T:
+        loop = asyncio.get_running_loop()
+        if loop not in _dispatchers:
+            _dispatchers[loop] = Dispatcher(loop)
+        return await _dispatchers[loop].run(call, loop.create_future())
+
+    async def compute(self, work: Callable[[], T]) -> T:
+        return await asyncio.to_thread(work)
+
+
+class Dispatcher:
+    """Wakes the tasks of one event loop whose calls have ended."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._completions = _native.Completions()
+        self._ids = itertools.count()
+        self._waiting: dict[int, asyncio.Future[None]] = {}
+        loop.add_reader(self._completions.fileno(), self._wake)
+
+    async def run(self, call: _native.Call[T], ended: asyncio.Future[None]) -> T:
+        number = next(self._ids)
+        task = _runtime(_native.Runtime.background).start(call, self._completions, number)
+        self._waiting[number] = ended
+        try:
+            await ended
+            return task.result()
+        finally:
+            # Dropping the task cancels its call. A traceback would keep it alive.
+            del self._waiting[number], task
+
+    def _wake(self) -> None:
+        for number in self._completions.drain():
+            if (ended := self._waiting.get(number)) and not ended.done():
+                ended.set_result(None)
+
+
+def complete(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine of a blocking session."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+def _runtime(start: Callable[[], _native.Runtime]) -> _native.Runtime:
+    # `setdefault` is atomic: threads that race here end up with the same runtime.
+    return _runtimes.get(start) or _runtimes.setdefault(start, start())
+
+
+def _after_fork() -> None:
+    _runtimes.clear()
+    _dispatchers.clear()
+    for session in _sessions:
+        session.disconnect()
+
+
+_runtimes: dict[object, _native.Runtime] = {}
+_dispatchers: WeakKeyDictionary[asyncio.AbstractEventLoop, Dispatcher] = WeakKeyDictionary()
+_sessions: WeakSet[Session] = WeakSet()
+os.register_at_fork(after_in_child=_after_fork)

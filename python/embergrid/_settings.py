@@ -1,0 +1,59 @@
+"""Connection settings: the arguments, else the environment variables that the command `embergrid` reads."""
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import timedelta
+from pathlib import Path
+
+from ._values import Seconds, duration
+from .errors import InvalidError
+
+Address = str | Sequence[str] | None
+File = str | os.PathLike[str]
+
+
+@dataclass(frozen=True)
+class Settings:
+    addresses: list[str]
+    timeout: timedelta
+    token: str | None = field(default=None, repr=False)
+    #: Certificates in PEM, or `system`.
+    ca: str | None = None
+    #: The client's certificate and private key, in PEM.
+    identity: tuple[str, str] | None = field(default=None, repr=False)
+
+
+def resolve(
+    address: Address, token: str | None, ca: File | None, cert: tuple[File, File] | None, timeout: Seconds
+) -> Settings:
+    address = address or os.environ.get("EMBERGRID_ADDR") or "127.0.0.1:7700"
+    addresses = [part.strip() for part in (address.split(",") if isinstance(address, str) else address)]
+    ca = ca or os.environ.get("EMBERGRID_CA") or None
+    if cert and not ca:
+        raise InvalidError("cert= needs TLS", 'name the authorities to trust: ca="ca.pem", or ca="system"')
+    return Settings(
+        addresses,
+        duration("timeout", timeout),
+        (token or _token()).strip() or None,
+        None if ca is None else "system" if ca == "system" else _read(ca),
+        _identity(cert) if ca else None,
+    )
+
+
+def _token() -> str:
+    file = os.environ.get("EMBERGRID_TOKEN_FILE", "")
+    return os.environ.get("EMBERGRID_TOKEN") or (_read(file) if os.path.exists(file) else "")
+
+
+def _identity(cert: tuple[File, File] | None) -> tuple[str, str] | None:
+    certificate, key = cert or (os.environ.get("EMBERGRID_CLIENT_CERT"), os.environ.get("EMBERGRID_CLIENT_KEY"))
+    if certificate and key:
+        return _read(certificate), _read(key)
+    if certificate or key:
+        raise InvalidError("only one of EMBERGRID_CLIENT_CERT and EMBERGRID_CLIENT_KEY is set", "set both, or none")
+    return None
+
+
+def _read(file: File) -> str:
+    return Path(file).read_text(errors="replace")

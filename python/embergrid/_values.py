@@ -1,0 +1,81 @@
+"""Single values. The extension reads None, bool, int, float, str and bytes itself, and asks here about the rest."""
+
+from datetime import date, datetime, timedelta, timezone, tzinfo
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import numpy as np
+import pandas as pd
+
+from .errors import InvalidError
+
+Key = int | str | bytes | UUID
+Row = dict[str, Any]
+Zone = str | tzinfo | None
+Seconds = float | timedelta
+
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+MILLISECOND = timedelta(milliseconds=1)
+ZONE_HINT = 'say where the clock stood: timezone="UTC", or timezone="Europe/Paris"'
+
+
+def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
+    """Returns `("plain", builtin)`, `("timestamp", epoch milliseconds)` or `("vector", little-endian f32)`."""
+    if isinstance(value, np.datetime64):
+        value = pd.Timestamp(value)
+    if value is pd.NA or value is pd.NaT:
+        return "plain", None
+    if isinstance(value, date):
+        return "timestamp", (_aware(value, zone) - EPOCH) // MILLISECOND
+    if isinstance(value, np.generic) and value.dtype.kind in "biu":
+        return "plain", value.item()
+    if isinstance(value, Decimal) and value.as_tuple().exponent == 0:
+        return "plain", int(value)
+    if isinstance(value, np.floating | Decimal):
+        return "plain", float(value)
+    if isinstance(value, UUID | pd.Interval):
+        return "plain", str(value)
+    if isinstance(value, bytearray | memoryview):
+        return "plain", bytes(value)
+    if isinstance(value, list | tuple | np.ndarray):
+        vector = np.asarray(value)
+        if vector.ndim == 1 and vector.dtype.kind in "biuf":
+            return "vector", vector.astype("<f4").tobytes()
+    raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a text")
+
+
+def _aware(value: date, zone: Zone) -> datetime:
+    if isinstance(value, pd.Timestamp):
+        value = value.to_pydatetime(warn=False)
+    moment = value if isinstance(value, datetime) else datetime(value.year, value.month, value.day)
+    if moment.utcoffset() is not None:
+        return moment
+    if zone is None:
+        raise InvalidError(f"{value} has no time zone", ZONE_HINT)
+    moment = moment.replace(tzinfo=to_tzinfo(zone))
+    if moment.replace(fold=0).utcoffset() != moment.replace(fold=1).utcoffset():
+        raise InvalidError(f"clocks in {zone} skipped or repeated {value}", "give this time its offset")
+    return moment
+
+
+def to_tzinfo(zone: str | tzinfo) -> tzinfo:
+    # A zone of pytz has a wrong offset when it is attached with `replace`: take its name.
+    zone = getattr(zone, "zone", None) or zone
+    try:
+        return zone if isinstance(zone, tzinfo) else ZoneInfo(zone)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise InvalidError(f"there is no time zone `{zone}`", ZONE_HINT) from None
+
+
+def from_epoch_ms(milliseconds: int) -> datetime:
+    return EPOCH + milliseconds * MILLISECOND
+
+
+def duration(name: str, value: Seconds) -> timedelta:
+    """Reads the argument `name`, which must be positive and finite."""
+    seconds = value.total_seconds() if isinstance(value, timedelta) else float(value)
+    if not 0 < seconds < timedelta.max.total_seconds():
+        raise InvalidError(f"{name}={value!r} is no duration", "give seconds above 0, or a timedelta")
+    return timedelta(seconds=seconds)

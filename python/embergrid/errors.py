@@ -1,0 +1,88 @@
+"""Exceptions: one for each of the grid's error classes, and two of this package."""
+
+from typing import Any
+
+
+class Error(Exception):
+    """Base of all exceptions. `message` says what happened and where, `hint` what to do."""
+
+    def __init__(self, message: str, hint: str | None = None) -> None:
+        super().__init__(f"{message} ({hint})" if hint else message)
+        self.message = message
+        self.hint = hint
+
+
+class InvalidError(Error, ValueError):
+    """The request can never succeed as it stands."""
+
+
+class NotFoundError(Error, LookupError):
+    """The map, model or row does not exist."""
+
+
+class ConflictError(Error):
+    """The request contradicts what the grid has."""
+
+
+class OverloadedError(Error):
+    """The grid has no room. The request had no effect, and may be retried."""
+
+
+class UnavailableError(Error, ConnectionError):
+    """No node can serve the request now."""
+
+
+class DeadlineError(Error, TimeoutError):
+    """The request did not finish in time."""
+
+
+class UnauthenticatedError(Error):
+    """The access token is missing or unknown."""
+
+
+class DeniedError(Error):
+    """The user lacks the grant."""
+
+
+class ExportError(InvalidError):
+    """The grid cannot compute the model as its library does. Nothing was deployed."""
+
+
+class PutAllError(Error):
+    """Some rows of a frame were refused. The others are stored.
+
+    Attributes:
+        failed: The refused rows, as a frame of the given kind with their index.
+        errors: The error of each refused row, by its position in the given frame.
+        scores: What `put_all` would have returned, with nulls for the refused rows.
+    """
+
+    def __init__(self, failed: Any, errors: dict[int, Error], scores: Any) -> None:
+        position, first = next(iter(errors.items()))
+        super().__init__(
+            f"{len(errors):,} of {len(scores):,} rows were refused, the first at position {position:,}: {first}",
+            "the others are stored; see `.failed`, `.errors` and `.scores`",
+        )
+        self.failed = failed
+        self.errors = errors
+        self.scores = scores
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.failed, self.errors, self.scores)
+
+
+_CLASSES: dict[str, type[Error]] = {
+    "invalid": InvalidError,
+    "not_found": NotFoundError,
+    "conflict": ConflictError,
+    "not_primary": UnavailableError,
+    "overloaded": OverloadedError,
+    "unavailable": UnavailableError,
+    "deadline": DeadlineError,
+    "unauthenticated": UnauthenticatedError,
+    "denied": DeniedError,
+}
+
+
+def _of_class(name: str, message: str, hint: str | None = None) -> Error:
+    return _CLASSES.get(name, Error)(message, hint)

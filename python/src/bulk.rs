@@ -1,0 +1,101 @@
+//! Bulk load: a frame is stored in its order, and the next batch is packed while the nodes score this one.
+
+use bytes::Bytes;
+use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar};
+use pyo3::prelude::*;
+
+use crate::{
+    columns::{InputColumn, OutputColumn, Packer},
+    value,
+};
+
+const BATCH_ROWS: usize = 4096;
+const BATCH_BYTES: usize = 4 << 20;
+/// Packing lets the connections work after so many rows.
+const YIELD_ROWS: usize = 128;
+
+/// The keys of a frame.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Keys {
+    rows: usize,
+    payloads: InputColumn,
+    affinities: Option<InputColumn>,
+}
+
+impl Keys {
+    fn get(&self, row: usize) -> Result<Key> {
+        let affinity = self.affinities.as_ref().map_or(Ok(Scalar::Null), |column| column.get(row))?;
+        value::key(self.payloads.get(row).map_err(|error| error.within("the key"))?, affinity)
+    }
+}
+
+/// Consecutive rows of a frame.
+#[derive(Default)]
+struct Batch {
+    /// For each row, why it could not be packed.
+    refusals: Vec<Option<Error>>,
+    packed: Vec<(Key, Bytes)>,
+}
+
+impl Batch {
+    async fn pack(first: usize, keys: &Keys, packer: &Packer<'_>) -> Batch {
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        for row in (first..keys.rows).take(BATCH_ROWS) {
+            if row % YIELD_ROWS == 0 {
+                tokio::task::yield_now().await;
+            }
+            let entry = keys.get(row).and_then(|key| Ok((key, packer.pack(row)?)));
+            bytes += entry.as_ref().map_or(0, |(_, packed)| packed.len());
+            batch.refusals.push(entry.map(|entry| batch.packed.push(entry)).err());
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        batch
+    }
+}
+
+/// Stores a frame. Returns the score columns, and the position, class and text of each refusal.
+pub(crate) async fn put_all(
+    map: Map,
+    keys: Keys,
+    columns: Vec<(String, InputColumn)>,
+) -> Result<(Vec<OutputColumn>, Vec<(usize, &'static str, String)>)> {
+    let schema = map.description().require_schema()?.clone();
+    let puts = store(map, &keys, &Packer::new(&schema, columns)?).await?;
+    let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
+        let values = puts.iter().map(|put| put.as_ref().ok()?.score(&column.name));
+        OutputColumn::new(&column.name, column.kind, values.map(|value| value.unwrap_or(Scalar::Null)))
+    });
+    let refusals = puts.iter().enumerate().filter_map(|(row, put)| {
+        put.as_ref().err().map(|error| (row, error.class.name(), error.to_string()))
+    });
+    Ok((scores.collect(), refusals.collect()))
+}
+
+async fn store(map: Map, keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
+    let mut writer = RetryingWriter::new(map, BATCH_ROWS);
+    let mut puts = Vec::with_capacity(keys.rows);
+    let mut batch = Batch::pack(0, keys, packer).await;
+    while puts.len() < keys.rows {
+        let packing = Batch::pack(puts.len() + batch.refusals.len(), keys, packer);
+        let (answers, next) = tokio::join!(writer.put(&batch.packed), packing);
+        let mut answers = answers?.into_iter();
+        let outage = outage(answers.as_slice());
+        puts.extend(
+            batch.refusals.into_iter().filter_map(|refusal| refusal.map(Err).or_else(|| answers.next())),
+        );
+        if let Some(outage) = outage {
+            puts.resize(keys.rows, Err(outage.within("not sent")));
+        }
+        batch = next;
+    }
+    Ok(puts)
+}
+
+/// The error of a cluster that could take no row at all. Each further batch would wait for its whole timeout.
+fn outage(answers: &[Result<Put>]) -> Option<Error> {
+    let error = answers.first()?.as_ref().err()?;
+    answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)).then(|| error.clone())
+}

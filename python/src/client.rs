@@ -1,0 +1,166 @@
+//! The client: maps, models and bindings.
+
+use std::time::Duration;
+
+use embergrid_base::{row::Column, types::SchemaId};
+use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar, Schema, Tls, Values};
+use pyo3::prelude::*;
+
+use crate::{
+    columns::{InputColumn, OutputColumn, Packer},
+    describe::ModelInfo,
+    map::Map,
+    runtime::{Call, ForkSafe},
+};
+
+/// `embergrid._settings.Settings`
+#[derive(FromPyObject)]
+pub(crate) struct Settings {
+    addresses: Vec<String>,
+    timeout: Duration,
+    token: Option<String>,
+    ca: Option<String>,
+    identity: Option<(String, String)>,
+}
+
+impl Settings {
+    fn tls(&self) -> Result<Option<Tls>> {
+        let tls = match self.ca.as_deref() {
+            None => return Ok(None),
+            Some("system") => Tls::trusting_system(),
+            Some(authorities) => Tls::trusting(authorities).map_err(|error| error.within("ca"))?,
+        };
+        match &self.identity {
+            Some((certificate, key)) => tls.showing(certificate, key).map(Some),
+            None => Ok(Some(tls)),
+        }
+    }
+}
+
+#[pyfunction]
+pub(crate) fn connect(settings: Settings) -> Call {
+    Call::new(async move {
+        let (tls, token) = (settings.tls()?, settings.token.as_deref().map(str::parse).transpose()?);
+        let options = Options { tls, token, timeout: settings.timeout, ..Options::new(settings.addresses) };
+        Ok(Client(ForkSafe::new(embergrid_client::Client::with_options(options).await?)))
+    })
+}
+
+#[pyclass(frozen)]
+pub(crate) struct Client(ForkSafe<embergrid_client::Client>);
+
+#[pymethods]
+impl Client {
+    fn map(&self, name: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            let map = client.map(&name).await?;
+            if map.description().schema.is_none() {
+                return Err(Error::invalid(format!(
+                    "the map `{name}` is plain: its values are bytes, not rows"
+                ))
+                .hint("this package works with maps that have columns"));
+            }
+            Ok(Map(ForkSafe::new(map)))
+        })
+    }
+
+    fn maps(&self) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { Ok(Vec::from_iter(client.maps().await?.into_iter().map(|map| map.name))) })
+    }
+
+    fn create_map(&self, name: String, schema: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.create_map(&name, Some(&schema)).await.map(drop) })
+    }
+
+    /// Deletes the map's bindings too.
+    fn drop_map(&self, name: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            for binding in client.describe(&name).await?.bindings {
+                client.delete_binding(&binding.name).await?;
+            }
+            client.drop_map(&name).await
+        })
+    }
+
+    fn apply_binding(&self, definition: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.apply_binding(&definition).await.map(|(_, unscored)| unscored) })
+    }
+
+    fn model(&self, name: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.model(&name).await.map(ModelInfo::from) })
+    }
+
+    fn deploy(
+        &self,
+        name: String,
+        manifest: String,
+        model_file: String,
+        files: Vec<(String, Vec<u8>)>,
+    ) -> Call {
+        let client = self.0.clone();
+        let files = files.into_iter().map(|(path, content)| (path, content.into())).collect();
+        let model = Deployment { name, manifest: Some(manifest), model_file, files, ..Deployment::default() };
+        Call::new(async move { client.deploy(model).await.map(drop) })
+    }
+
+    fn set_alias(&self, name: String, alias: String, version: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.set_alias(&name, &alias, version).await.map(drop) })
+    }
+
+    fn remove_model(&self, name: String, version: u32) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.remove_model(&name, Some(version)).await })
+    }
+
+    /// Gives a column `output[index]` for each element of each output. `kinds` has the type of each column.
+    fn predict(
+        &self,
+        model: String,
+        rows: usize,
+        columns: Vec<(String, InputColumn)>,
+        kinds: Vec<String>,
+    ) -> Call {
+        let client = self.0.clone();
+        Call::new(async move {
+            let declared = columns
+                .iter()
+                .zip(kinds)
+                .map(|((name, _), kind)| Ok(Column::new(name, kind.parse()?).nullable()));
+            let schema = Schema::new(SchemaId(1), declared.collect::<Result<_>>()?)?;
+            let packer = Packer::new(&schema, columns)?;
+            let mut packed = Vec::with_capacity(rows);
+            for row in 0..rows {
+                packed.push(packer.pack(row).map_err(|error| error.within(format_args!("row {row}")))?);
+                tokio::task::consume_budget().await;
+            }
+            let prediction = client.predict(&model, &schema, packed).await?;
+            Ok(Vec::from_iter(prediction.outputs.iter().flat_map(elements)))
+        })
+    }
+}
+
+fn elements(output: &Output) -> Vec<OutputColumn> {
+    let (kind, values): (_, Vec<_>) = match &output.values {
+        Values::F32(values) => (Kind::F32, values.iter().copied().map(Scalar::F32).collect()),
+        Values::F64(values) => (Kind::F64, values.iter().copied().map(Scalar::F64).collect()),
+        Values::I64(values) => (Kind::I64, values.iter().copied().map(Scalar::I64).collect()),
+        Values::Bool(values) => (Kind::Bool, values.iter().copied().map(Scalar::Bool).collect()),
+        Values::Str(values) => (Kind::Str, values.iter().map(|text| Scalar::Str(text)).collect()),
+    };
+    let width = output.labels.len();
+    let element = |at| {
+        OutputColumn::new(
+            &format!("{}[{at}]", output.name),
+            kind,
+            values.iter().skip(at).step_by(width).copied(),
+        )
+    };
+    (0..width).map(element).collect()
+}

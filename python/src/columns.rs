@@ -1,0 +1,141 @@
+//! Columns of frames, as buffers in Arrow's layout but with a byte for each bit. `embergrid/_columns.py` is the other side.
+
+use bytes::Bytes;
+use embergrid_base::row::Builder;
+use embergrid_client::{Error, Kind, Result, Scalar, Schema, Timestamp};
+use pyo3::{prelude::*, pybacked::PyBackedBytes};
+
+use crate::{
+    exception,
+    value::{Value, float},
+};
+
+/// A column from Python. It can be read without the GIL.
+pub(crate) enum InputColumn {
+    /// From `(kind, nulls, data, offsets)`.
+    Typed(Buffers),
+    /// From `(objects, timezone)`: each is taken or refused by itself.
+    Objects(Vec<Result<Value>>),
+}
+
+pub(crate) struct Buffers {
+    kind: Kind,
+    /// Empty if no value is null.
+    nulls: PyBackedBytes,
+    data: PyBackedBytes,
+    offsets: PyBackedBytes,
+}
+
+impl<'py> FromPyObject<'_, 'py> for InputColumn {
+    type Error = PyErr;
+
+    fn extract(column: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        if column.len()? == 2 {
+            let (objects, timezone) = (column.get_item(0)?, column.get_item(1)?);
+            let values = objects.try_iter()?.map(|object| Value::read(&object?, &timezone));
+            return values.collect::<PyResult<_>>().map(InputColumn::Objects);
+        }
+        let (kind, nulls, data, offsets): (String, _, _, _) = column.extract()?;
+        Ok(InputColumn::Typed(Buffers { kind: kind.parse().map_err(exception)?, nulls, data, offsets }))
+    }
+}
+
+impl InputColumn {
+    #[inline]
+    pub(crate) fn get(&self, row: usize) -> Result<Scalar<'_>> {
+        let value = match self {
+            InputColumn::Typed(buffers) => buffers.get(row),
+            InputColumn::Objects(values) => {
+                values.get(row).map(Result::as_ref).transpose().map_err(Clone::clone)?.map(Value::scalar)
+            }
+        };
+        value.ok_or_else(|| Error::invalid("the frame's data is malformed"))
+    }
+}
+
+impl Buffers {
+    #[inline]
+    fn get(&self, row: usize) -> Option<Scalar<'_>> {
+        let word = |bytes: &[u8], at: usize| bytes.as_chunks::<8>().0.get(at).copied();
+        let offset = |at| usize::try_from(i64::from_ne_bytes(word(&self.offsets, at)?)).ok();
+        Some(match self.kind {
+            _ if self.nulls.get(row) == Some(&1) => Scalar::Null,
+            Kind::Bool => Scalar::Bool(*self.data.get(row)? != 0),
+            Kind::I64 => Scalar::I64(i64::from_ne_bytes(word(&self.data, row)?)),
+            Kind::F64 => float(f64::from_ne_bytes(word(&self.data, row)?)),
+            Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_ne_bytes(word(&self.data, row)?))),
+            Kind::Str => Scalar::Str(str::from_utf8(self.data.get(offset(row)?..offset(row + 1)?)?).ok()?),
+            Kind::I32 | Kind::F32 | Kind::Bytes | Kind::Vector(_) => return None,
+        })
+    }
+}
+
+/// Packs the rows of a frame by a schema.
+pub(crate) struct Packer<'s> {
+    schema: &'s Schema,
+    /// Each with its place in the schema.
+    columns: Vec<(usize, InputColumn)>,
+}
+
+impl<'s> Packer<'s> {
+    pub(crate) fn new(schema: &'s Schema, columns: Vec<(String, InputColumn)>) -> Result<Self> {
+        let columns = columns.into_iter().map(|(name, column)| Ok((schema.require(&name)?, column)));
+        Ok(Packer { schema, columns: columns.collect::<Result<_>>()? })
+    }
+
+    pub(crate) fn pack(&self, row: usize) -> Result<Bytes> {
+        let mut builder = Builder::new(self.schema);
+        for (at, column) in &self.columns {
+            let value =
+                column.get(row).map_err(|error| in_column(error, &self.schema.columns()[*at].name))?;
+            builder.set(*at, value)?;
+        }
+        Ok(builder.finish()?.into())
+    }
+}
+
+pub(crate) fn in_column(error: Error, name: &str) -> Error {
+    error.within(format_args!("the column `{name}`"))
+}
+
+/// A column for Python, where it is a dict of these fields.
+#[derive(IntoPyObject)]
+pub(crate) struct OutputColumn {
+    name: String,
+    kind: String,
+    nulls: Vec<u8>,
+    data: Vec<u8>,
+    /// For texts and bytes.
+    offsets: Vec<u8>,
+}
+
+impl OutputColumn {
+    /// Collects values of `kind`. Numbers are cast to it: scores arrive in the width of the wire.
+    pub(crate) fn new<'a>(name: &str, kind: Kind, values: impl Iterator<Item = Scalar<'a>>) -> Self {
+        let (mut nulls, mut data, mut offsets) = (Vec::new(), Vec::new(), vec![0; 8]);
+        for value in values {
+            nulls.push(u8::from(append(&mut data, kind, value).is_none()));
+            match kind.fixed_bytes() {
+                Some(width) => data.resize(nulls.len() * width, 0),
+                None => offsets.extend((data.len() as i64).to_ne_bytes()),
+            }
+        }
+        OutputColumn { name: name.to_owned(), kind: kind.to_string(), nulls, data, offsets }
+    }
+}
+
+/// `None` for null.
+fn append(data: &mut Vec<u8>, kind: Kind, value: Scalar<'_>) -> Option<()> {
+    match (kind, value) {
+        (Kind::I32, _) => data.extend((value.as_i64()? as i32).to_ne_bytes()),
+        (Kind::I64 | Kind::Timestamp, _) => data.extend(value.as_i64()?.to_ne_bytes()),
+        (Kind::F32, _) => data.extend(value.as_f32()?.to_ne_bytes()),
+        (Kind::F64, _) => data.extend(value.as_f64()?.to_ne_bytes()),
+        (_, Scalar::Bool(flag)) => data.push(flag.into()),
+        (_, Scalar::Str(text)) => data.extend(text.as_bytes()),
+        (_, Scalar::Bytes(bytes)) => data.extend(bytes),
+        (_, Scalar::Vector(vector)) => data.extend(vector.iter().flat_map(f32::to_ne_bytes)),
+        _ => return None,
+    }
+    Some(())
+}

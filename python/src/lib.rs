@@ -1,0 +1,36 @@
+//! `embergrid._native`: the Rust SDK for the Python package beside it.
+//!
+//! Every request is a lazy [`Call`](runtime::Call), which Python waits for or starts in the background. No thread of this module
+//! ever attaches to the interpreter, so none can outlive it or an event loop. `embergrid/_native.pyi` has the signatures.
+
+mod bulk;
+mod client;
+mod columns;
+mod describe;
+mod map;
+mod runtime;
+mod subscription;
+mod value;
+
+use embergrid_client::Error;
+use pyo3::prelude::*;
+
+#[pymodule]
+mod _native {
+    #[pymodule_export]
+    use super::{
+        client::{Client, connect},
+        map::Map,
+        runtime::{Call, Completions, Runtime, Task},
+        subscription::Subscription,
+    };
+}
+
+/// The Python exception of an error's class. Only for threads that Python has called.
+fn exception(error: Error) -> PyErr {
+    Python::attach(|py| {
+        let parts = (error.class.name(), error.message, error.hint);
+        let made = py.import("embergrid.errors").and_then(|errors| errors.call_method1("_of_class", parts));
+        made.map_or_else(|failure| failure, PyErr::from_value)
+    })
+}

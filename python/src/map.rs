@@ -1,0 +1,156 @@
+//! The operations of a map.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use embergrid_base::row::Builder;
+use embergrid_client::{Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe};
+use pyo3::{
+    IntoPyObjectExt,
+    prelude::*,
+    types::{PyDict, PyString},
+};
+
+use crate::{
+    bulk::{self, Keys},
+    columns::{InputColumn, OutputColumn, in_column},
+    describe::{MapInfo, key_kind},
+    exception,
+    runtime::{Call, ForkSafe},
+    subscription::Subscription,
+    value::{self, PyKey, PyRow, Value},
+};
+
+#[pyclass(frozen)]
+pub(crate) struct Map(pub(crate) ForkSafe<embergrid_client::Map>);
+
+#[pymethods]
+impl Map {
+    fn schema_id(&self) -> Option<u32> {
+        self.0.description().schema.as_ref().map(|schema| schema.id().0)
+    }
+
+    fn refresh(&self) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { MapInfo::new(&*map.refresh().await?) })
+    }
+
+    fn put(
+        &self,
+        key: PyKey,
+        row: &Bound<'_, PyDict>,
+        ttl: Option<Duration>,
+        timezone: &Bound<'_, PyAny>,
+    ) -> PyResult<Call> {
+        let map = self.0.clone();
+        let row = pack(&map.description(), &key.0, row, timezone)?;
+        Ok(Call::new(async move {
+            Ok(PyPut(match ttl {
+                Some(ttl) => map.set_raw_expiring(key.0, row, ttl).await?,
+                None => map.set_raw(key.0, row).await?,
+            }))
+        }))
+    }
+
+    fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>) -> Call {
+        Call::new(bulk::put_all(self.0.clone(), keys, columns))
+    }
+
+    fn get(&self, key: PyKey) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { Ok(map.get_raw(key.0).await?.map(PyRow)) })
+    }
+
+    fn remove(&self, key: PyKey) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { Ok(map.remove(key.0).await?.map(PyRow)) })
+    }
+
+    fn execute(&self, key: PyKey, update: String) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { map.execute_on_key(key.0, &update).await.map(PyRow) })
+    }
+
+    fn size(&self) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { map.size().await })
+    }
+
+    fn query(&self, predicate: String, limit: Option<u64>) -> Call {
+        let map = self.0.clone();
+        Call::new(async move {
+            let rows = match limit {
+                // On the wire 0 means no limit.
+                Some(0) => Vec::new(),
+                _ => map.query(&predicate, limit).await?.all().await?,
+            };
+            table(&map.description(), &rows)
+        })
+    }
+
+    fn subscribe(&self, predicate: String, snapshot: bool, from: Option<String>) -> Call {
+        let map = self.0.clone();
+        let what = Subscribe { predicate: Some(predicate), from, no_snapshot: !snapshot, token_each: false };
+        Call::new(async move { map.subscribe(what).await.map(Subscription::start) })
+    }
+}
+
+/// Packs a dict. It may repeat the key under the key's name, as the records of a frame do.
+fn pack(
+    map: &Description,
+    key: &Key,
+    row: &Bound<'_, PyDict>,
+    timezone: &Bound<'_, PyAny>,
+) -> PyResult<Bytes> {
+    let mut builder = Builder::new(map.require_schema().map_err(exception)?);
+    for (name, object) in row {
+        let name = name.cast_into::<PyString>().or_else(|other| other.into_inner().str())?;
+        let name = name.to_str()?;
+        let value = Value::read(&object, timezone)?.map_err(|error| exception(in_column(error, name)))?;
+        let taken = match map.key_name.as_deref() == Some(name) {
+            true => same_key(key, value.scalar()).map_err(|error| in_column(error, name)),
+            false => builder.set_named(name, value.scalar()),
+        };
+        taken.map_err(exception)?;
+    }
+    Ok(builder.finish().map_err(exception)?.into())
+}
+
+fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
+    if value::key(repeated, Scalar::Null)?.payload() == key.payload() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("{repeated} is not the key, {}", value::payload(key)))
+        .hint("leave the column out"))
+}
+
+/// The key, the columns and, if any key has one, `__affinity`.
+fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
+    let schema = map.require_schema()?;
+    let keys = || rows.iter().map(|(key, _)| key);
+    let rows: Vec<_> = rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
+    let key_name = map.key_name.as_deref().unwrap_or("__key");
+    let mut table = vec![OutputColumn::new(key_name, key_kind(map), keys().map(value::payload))];
+    for (at, column) in schema.columns().iter().enumerate() {
+        table.push(OutputColumn::new(&column.name, column.kind, rows.iter().map(|row| row.value(at))));
+    }
+    if keys().any(|key| key.affinity().is_some()) {
+        let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
+        table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
+    }
+    Ok(table)
+}
+
+/// In Python `(version, scores)`.
+struct PyPut(Put);
+
+impl<'py> IntoPyObject<'py> for PyPut {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values))?;
+        (self.0.version.0, scores).into_bound_py_any(py)
+    }
+}

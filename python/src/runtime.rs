@@ -1,0 +1,206 @@
+//! Runs the SDK's futures for blocking callers and for event loops.
+
+use std::{
+    io::{Read, Write},
+    ops::Deref,
+    os::{fd::AsRawFd, unix::net::UnixStream},
+    pin::Pin,
+    process,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use embergrid_client::{Error, Result};
+use parking_lot::Mutex;
+use pyo3::{IntoPyObjectExt, prelude::*};
+use tokio::{task::AbortHandle, time::timeout};
+
+use crate::exception;
+
+/// How often a blocked caller looks for Ctrl-C, and how often idle connections are served.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A result that becomes a Python object once a Python thread asks for it.
+type Reply = Result<Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>>;
+type Request = Pin<Box<dyn Future<Output = Reply> + Send>>;
+
+/// A request that has not been sent.
+#[pyclass(frozen)]
+pub(crate) struct Call(Mutex<Option<Request>>);
+
+impl Call {
+    pub(crate) fn new<T>(request: impl Future<Output = Result<T>> + Send + 'static) -> Self
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let request = async move {
+            let value = request.await?;
+            Reply::Ok(Box::new(|py| value.into_py_any(py)))
+        };
+        Call(Mutex::new(Some(Box::pin(request))))
+    }
+
+    fn take(&self) -> PyResult<Request> {
+        let request = self.0.lock().take();
+        request.ok_or_else(|| exception(Error::internal("a call was run twice")))
+    }
+}
+
+/// A single-threaded tokio runtime that lives as long as the process.
+#[pyclass(frozen)]
+pub(crate) struct Runtime(&'static tokio::runtime::Runtime);
+
+impl Runtime {
+    fn driven_by(drive: fn(&tokio::runtime::Runtime)) -> PyResult<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = &*Box::leak(Box::new(runtime));
+        thread::Builder::new().name("embergrid".into()).spawn(move || drive(runtime))?;
+        Ok(Runtime(runtime))
+    }
+}
+
+#[pymethods]
+impl Runtime {
+    /// For `wait`. Callers do their own I/O, which saves two thread switches a call. Between calls a thread keeps the
+    /// connections alive.
+    #[staticmethod]
+    fn blocking() -> PyResult<Self> {
+        Runtime::driven_by(|runtime| {
+            loop {
+                thread::sleep(TICK);
+                runtime.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
+            }
+        })
+    }
+
+    /// For `start`. A thread does all I/O.
+    #[staticmethod]
+    fn background() -> PyResult<Self> {
+        Runtime::driven_by(|runtime| runtime.block_on(std::future::pending()))
+    }
+
+    /// Runs a call to its end, without the GIL. An exception from a signal handler cancels it.
+    fn wait(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
+        let mut request = call.take()?;
+        loop {
+            match py.detach(|| self.0.block_on(async { timeout(TICK, &mut request).await })) {
+                Ok(reply) => return reply.map_err(exception)?(py),
+                Err(_) => py.check_signals()?,
+            }
+        }
+    }
+
+    /// Starts a call. When it has ended, `completions` has `id`.
+    fn start(&self, call: &Call, completions: &Completions, id: u64) -> PyResult<Task> {
+        let (request, reply) = (call.take()?, Arc::new(Mutex::new(None)));
+        let (slot, notice) = (reply.clone(), Notice { queue: completions.0.clone(), id });
+        let task = self.0.spawn(async move {
+            let _notice = notice;
+            let reply = request.await;
+            *slot.lock() = Some(reply);
+        });
+        Ok(Task { reply, _running: ForkSafe::new(AbortOnDrop(task.abort_handle())) })
+    }
+}
+
+/// A started call. Dropping it cancels the call.
+#[pyclass(frozen)]
+pub(crate) struct Task {
+    reply: Arc<Mutex<Option<Reply>>>,
+    _running: ForkSafe<AbortOnDrop>,
+}
+
+#[pymethods]
+impl Task {
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let reply = self.reply.lock().take();
+        reply.unwrap_or_else(|| Err(Error::internal("a call ended without an answer"))).map_err(exception)?(
+            py,
+        )
+    }
+}
+
+pub(crate) struct AbortOnDrop(pub(crate) AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Completion queue of one event loop. Its socket holds one byte while the queue is not empty.
+#[pyclass(frozen)]
+pub(crate) struct Completions(Arc<Queue>);
+
+struct Queue {
+    ids: Mutex<Vec<u64>>,
+    reader: UnixStream,
+    writer: UnixStream,
+}
+
+#[pymethods]
+impl Completions {
+    #[new]
+    fn new() -> PyResult<Self> {
+        let (reader, writer) = UnixStream::pair()?;
+        Ok(Completions(Arc::new(Queue { ids: Mutex::default(), reader, writer })))
+    }
+
+    fn fileno(&self) -> i32 {
+        self.0.reader.as_raw_fd()
+    }
+
+    fn drain(&self) -> PyResult<Vec<u64>> {
+        let mut ids = self.0.ids.lock();
+        if !ids.is_empty() {
+            (&self.0.reader).read_exact(&mut [0])?;
+        }
+        Ok(std::mem::take(&mut ids))
+    }
+}
+
+/// Reports the end of a call when dropped, so also after a panic.
+struct Notice {
+    queue: Arc<Queue>,
+    id: u64,
+}
+
+impl Drop for Notice {
+    fn drop(&mut self) {
+        let mut ids = self.queue.ids.lock();
+        if ids.is_empty() {
+            // The socket is empty, and the queue owns its other end: this cannot fail.
+            let _ = (&self.queue.writer).write_all(&[0]);
+        }
+        ids.push(self.id);
+    }
+}
+
+/// A value that a forked child never drops: its destructor takes locks that a thread of the parent may have held.
+pub(crate) struct ForkSafe<T> {
+    value: Arc<T>,
+    process: u32,
+}
+
+impl<T> ForkSafe<T> {
+    pub(crate) fn new(value: T) -> Self {
+        ForkSafe { value: Arc::new(value), process: process::id() }
+    }
+}
+
+impl<T> Deref for ForkSafe<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T> Drop for ForkSafe<T> {
+    fn drop(&mut self) {
+        if self.process != process::id() {
+            std::mem::forget(self.value.clone());
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Single values, keys and rows between Python and the SDK.
+
+use embergrid_base::{row::VectorRef, types::KeyRef};
+use embergrid_client::{Error, Key, Result, Row, Scalar, Timestamp};
+use pyo3::{
+    IntoPyObjectExt,
+    exceptions::{PyOverflowError, PyValueError},
+    prelude::*,
+    types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyString},
+};
+
+use crate::exception;
+
+/// An owned [`Scalar`].
+pub(crate) enum Value {
+    Fixed(Scalar<'static>),
+    Str(String),
+    Bytes(Vec<u8>),
+    Vector(Vec<u8>),
+}
+
+impl Value {
+    /// Reads a Python object. The inner error refuses this value alone.
+    pub(crate) fn read(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Result<Self>> {
+        let py = object.py();
+        match Value::convert(object, timezone) {
+            Err(error) if error.is_instance_of::<PyOverflowError>(py) => {
+                Ok(Err(Error::invalid("the number does not fit a signed 64-bit integer")))
+            }
+            Err(error) if error.is_instance_of::<PyValueError>(py) => {
+                Ok(Err(Error::invalid(error.value(py).to_string())))
+            }
+            other => other.map(Ok),
+        }
+    }
+
+    fn convert(object: &Bound<'_, PyAny>, timezone: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(if let Ok(number) = object.cast::<PyFloat>() {
+            Value::Fixed(float(number.value()))
+        } else if object.is_none() {
+            Value::Fixed(Scalar::Null)
+        } else if let Ok(flag) = object.cast::<PyBool>() {
+            Value::Fixed(Scalar::Bool(flag.is_true()))
+        } else if object.is_instance_of::<PyInt>() {
+            Value::Fixed(Scalar::I64(object.extract()?))
+        } else if object.is_instance_of::<PyString>() {
+            Value::Str(object.extract()?)
+        } else if let Ok(bytes) = object.cast::<PyBytes>() {
+            Value::Bytes(bytes.as_bytes().to_vec())
+        } else {
+            let normalized = values(object.py())?.call_method1("normalize", (object, timezone))?;
+            let (form, plain): (String, Bound<'_, PyAny>) = normalized.extract()?;
+            match form.as_str() {
+                "timestamp" => Value::Fixed(Scalar::Timestamp(Timestamp(plain.extract()?))),
+                "vector" => Value::Vector(plain.extract()?),
+                _ => Value::convert(&plain, timezone)?,
+            }
+        })
+    }
+
+    pub(crate) fn scalar(&self) -> Scalar<'_> {
+        match self {
+            Value::Fixed(scalar) => *scalar,
+            Value::Str(text) => Scalar::Str(text),
+            Value::Bytes(bytes) => Scalar::Bytes(bytes),
+            Value::Vector(bytes) => Scalar::Vector(VectorRef::from_le_bytes(bytes)),
+        }
+    }
+}
+
+fn values(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
+    py.import("embergrid._values")
+}
+
+/// NaN is null.
+pub(crate) fn float(number: f64) -> Scalar<'static> {
+    if number.is_nan() { Scalar::Null } else { Scalar::F64(number) }
+}
+
+pub(crate) fn to_python(py: Python<'_>, value: Scalar<'_>) -> PyResult<Py<PyAny>> {
+    match value {
+        Scalar::Null => Ok(py.None()),
+        Scalar::Bool(flag) => flag.into_py_any(py),
+        Scalar::I32(number) => number.into_py_any(py),
+        Scalar::I64(number) => number.into_py_any(py),
+        Scalar::F32(number) => number.into_py_any(py),
+        Scalar::F64(number) => number.into_py_any(py),
+        Scalar::Str(text) => text.into_py_any(py),
+        Scalar::Bytes(bytes) => bytes.into_py_any(py),
+        Scalar::Timestamp(at) => Ok(values(py)?.call_method1("from_epoch_ms", (at.0,))?.unbind()),
+        Scalar::Vector(vector) => vector.iter().collect::<Vec<_>>().into_py_any(py),
+    }
+}
+
+pub(crate) fn to_dict<'py, 'a>(
+    py: Python<'py>,
+    mut values: impl Iterator<Item = (&'a str, Scalar<'a>)>,
+) -> PyResult<Bound<'py, PyAny>> {
+    let dict = PyDict::new(py);
+    values.try_for_each(|(name, value)| dict.set_item(name, to_python(py, value)?))?;
+    Ok(dict.into_any())
+}
+
+pub(crate) fn key(payload: Scalar<'_>, affinity: Scalar<'_>) -> Result<Key> {
+    // From 2^53 on several integers share one float.
+    const EXACT: f64 = (1_u64 << 53) as f64;
+    let refuse = |what, value| {
+        Error::invalid(format!("the {what} is {value}")).hint("give an integer, a text or bytes")
+    };
+    let payload = match payload {
+        Scalar::I64(number) => KeyRef::I64(number),
+        // One missing value turns a column of integers into floats.
+        Scalar::F64(number) if number.fract() == 0.0 && number.abs() < EXACT => KeyRef::I64(number as i64),
+        Scalar::Str(text) => KeyRef::Str(text),
+        Scalar::Bytes(bytes) => KeyRef::Bytes(bytes),
+        other => return Err(refuse("key", other)),
+    };
+    Ok(match affinity {
+        Scalar::Null => Key::new(payload, None),
+        Scalar::I64(number) => Key::new(payload, Some(number.to_string().as_bytes())),
+        Scalar::Str(text) => Key::new(payload, Some(text.as_bytes())),
+        Scalar::Bytes(bytes) => Key::new(payload, Some(bytes)),
+        other => return Err(refuse("affinity", other)),
+    }?)
+}
+
+pub(crate) fn payload(key: &Key) -> Scalar<'_> {
+    match key.payload() {
+        KeyRef::I64(number) => Scalar::I64(number),
+        KeyRef::Str(text) => Scalar::Str(text),
+        KeyRef::Bytes(bytes) => Scalar::Bytes(bytes),
+    }
+}
+
+/// A key, which in Python is `(key, affinity)`.
+pub(crate) struct PyKey(pub(crate) Key);
+
+impl<'py> FromPyObject<'_, 'py> for PyKey {
+    type Error = PyErr;
+
+    fn extract(pair: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let no_zone = pair.py().None().into_bound(pair.py());
+        let part = |at| {
+            Value::read(&pair.get_item(at)?, &no_zone)?.map_err(|error| exception(error.within("the key")))
+        };
+        key(part(0)?.scalar(), part(1)?.scalar()).map(PyKey).map_err(exception)
+    }
+}
+
+/// A row, which in Python is a dict.
+pub(crate) struct PyRow(pub(crate) Row);
+
+impl<'py> IntoPyObject<'py> for PyRow {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let row = self.0.columns().map_err(exception)?;
+        to_dict(py, row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))
+    }
+}
