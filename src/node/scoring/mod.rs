@@ -15,4 +15,4 @@ pub use batch::{Batch, Batcher};
 pub use kind::{format_of, kind_of};
 pub use models::{Loaded, Models};
 pub use names::find_feature;
-pub use signature::{Signature, element_kind, takes_text, zeros};
+pub use signature::{Signature, element_kind, may_refuse_zeros, zeros};

@@ -189,7 +189,7 @@ pub fn element_kind(port: &Port) -> Result<ElementKind> {
 }
 
 /// Runs one row of zeros: what comes back tells the real widths of the outputs, which graphs often declare wrong. A
-/// model of text may refuse what it was not trained with, and so an empty text: of it the declared widths are taken.
+/// model may refuse a category that it was not trained with, such as 0 or an empty text: of it the declared widths are taken.
 fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     let zeros: Vec<Tensor> =
         model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, 1)).collect();
@@ -198,11 +198,12 @@ fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
         Ok(outputs) => return Ok(outputs),
         Err(refused) => refused,
     };
-    // Where the graph leaves a width open, the features may be too few: then this is no matter of the texts.
+    // Where the graph leaves a width open, the features may be too few: then this is no matter of the values.
     let is_known = || model.inputs().iter().all(|port| matches!(declared_width(port), Ok(Some(_))));
-    let by_text = takes_text(inputs) && matches!(refused, embergrid_engine::Error::Run { .. }) && is_known();
+    let by_value =
+        may_refuse_zeros(model) && matches!(refused, embergrid_engine::Error::Run { .. }) && is_known();
     let widths = model.outputs().iter().map(declared_output).collect::<Option<Vec<usize>>>();
-    match widths.filter(|widths| by_text && widths.iter().sum::<usize>() <= MAX_WIDTH) {
+    match widths.filter(|widths| by_value && widths.iter().sum::<usize>() <= MAX_WIDTH) {
         Some(widths) => {
             Ok(model.outputs().iter().zip(widths).map(|(port, width)| row_of(port, width)).collect())
         }
@@ -210,9 +211,10 @@ fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     }
 }
 
-/// Whether the model reads text. Then a row of zeros may not be one that it takes.
-pub fn takes_text(inputs: &[InputSignature]) -> bool {
-    inputs.iter().any(|input| input.kind == ElementKind::Str)
+/// Whether the model reads texts or encodes categories. Then a row of zeros may not be one that it takes.
+pub fn may_refuse_zeros(model: &Model) -> bool {
+    model.inputs().iter().any(|port| port.dtype == DType::Str)
+        || model.summary().operators.contains_key("ai.onnx.ml:OneHotEncoder")
 }
 
 /// Elements a row of an output as the graph declares it.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Package;
 use crate::{
     runtime::Clock,
-    scoring::{Loaded, Signature, format_of, kind_of, takes_text, zeros},
+    scoring::{Loaded, Signature, format_of, kind_of, may_refuse_zeros, zeros},
 };
 use embergrid_base::types::{Digest, Error, Result};
 use embergrid_core::catalog::{self, InputSignature, Manifest, ModelVersion};
@@ -141,8 +141,8 @@ fn try_out(model: &Model, inputs: &[InputSignature], clock: Clock) -> Result<u64
     let rows: Vec<Tensor> =
         model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, TRIAL_ROWS)).collect();
     let views: Vec<TensorView<'_>> = rows.iter().map(Tensor::view).collect();
-    if takes_text(inputs) && model.run(&views).is_err() {
-        // It takes the texts alone that it was trained with, and an empty one is not among them.
+    if may_refuse_zeros(model) && model.run(&views).is_err() {
+        // It takes only the categories that it was trained with, and 0 or an empty text is not among them.
         return Ok(UNKNOWN_NS);
     }
     let run_us = || -> Result<u64> {
