@@ -93,10 +93,7 @@ class ArrowFrame(Frame):
         return self.table.take(positions)
 
     def to_pandas(self) -> pd.DataFrame:
-        frame = self.table.to_pandas(ignore_metadata=True)
-        # Libraries see the missing texts of such a frame as None, which they tell from NaN.
-        texts = [name for name, dtype in frame.dtypes.items() if isinstance(dtype, pd.StringDtype)]
-        return frame.assign(**{name: pd.Series(self.table[name].to_pylist(), dtype=object) for name in texts})
+        return self.table.to_pandas(ignore_metadata=True)
 
 
 class BatchFrame(ArrowFrame):

@@ -90,6 +90,13 @@ ESTIMATORS = {
     "catboost": (catboost.CatBoostRegressor(**CAT), X[NUMBERS], TARGET),
     "array": (linear_model.LogisticRegression(max_iter=1000), PLAIN.to_numpy(), THIRDS),
     "polars": (prepared(linear_model.Ridge()), pl.from_pandas(X), TARGET),
+    "None is no NaN": (
+        make_pipeline(
+            SimpleImputer(strategy="constant"), pre.OneHotEncoder(handle_unknown="ignore"), linear_model.Ridge()
+        ),
+        X[["plan"]].astype(object).where(X.plan.notna(), None),
+        TARGET,
+    ),
     "32 bits": (make_pipeline(pre.StandardScaler(), xgboost.XGBRegressor(**TREES)), PLAIN.astype("f4") / 7, TARGET),
     "numbers as categories": (make_pipeline(pre.OneHotEncoder(), linear_model.Ridge()), X[["tier"]], TARGET),
 }

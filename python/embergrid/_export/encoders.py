@@ -29,7 +29,7 @@ def _encoder(graph: Graph, step: Step) -> list[Column]:
     for at, (column, width) in enumerate(zip(step.columns, widths, strict=True)):
         if width:
             table = _table(encoder, step, at)[:, len(encoded) : len(encoded) + width]
-            position = _position(graph, column, list(encoder.categories_[at]), step.values(at))
+            position = _position(graph, column, list(encoder.categories_[at]))
             if _is_strict(encoder):
                 position = _refuse_unknown(graph, column, position, len(encoder.categories_[at]))
             value = _one_hot(graph, table, position) if is_one_hot else _lookup(graph, table, position)
@@ -58,12 +58,14 @@ def _table(encoder: Any, step: Step, at: int) -> Any:
     )
 
 
-def _position(graph: Graph, column: Column, categories: list[Any], seen: Any) -> str:
+def _position(graph: Graph, column: Column, categories: list[Any]) -> str:
     """Shape (rows, 1): the place of each value among the categories, or their number if it is none of them."""
     unknown = len(categories)
     known = {value: at for at, value in enumerate(categories) if not pd.isna(value)}
     nulls = {value is None: at for at, value in enumerate(categories) if pd.isna(value)}
-    null = nulls.get(any(value is None for value in seen), next(iter(nulls.values()), unknown))
+    if list(nulls) == [True]:
+        graph.with_none.update(column.sources)
+    null = nulls.get(column.sources[0] in graph.with_none, next(iter(nulls.values()), unknown))
     if column.matrix.kind == "str":
         keys, places = [*map(str, known), NULL_TEXT], [*known.values(), null]
         texts = graph.gather([column], "str")

@@ -25,7 +25,6 @@ DOUBLE = (
     "sklearn.decomposition",
     "sklearn.naive_bayes",
     "sklearn.neural_network",
-    "sklearn.preprocessing._polynomial",
 )
 
 
@@ -52,7 +51,7 @@ def _skl2onnx(fitted: Any, tensor: Any, converters: Converters) -> onnx.ModelPro
     _register_boosters()
     try:
         return skl2onnx.convert_sklearn(
-            _without_names(fitted),
+            _convertible(fitted),
             initial_types=[("X", tensor)],
             target_opset=OPSETS,
             custom_shape_calculators={step: hooks[0] for step, hooks in converters.items()},
@@ -65,10 +64,11 @@ def _skl2onnx(fitted: Any, tensor: Any, converters: Converters) -> onnx.ModelPro
         raise Unsupported(f"its converter fails with {type(error).__name__}: {str(error)[:300]}") from error
 
 
-def _without_names(fitted: Any) -> Any:
-    """onnxmltools reads XGBoost's features by their numbers alone."""
+def _convertible(fitted: Any) -> Any:
+    """onnxmltools reads XGBoost's features by their numbers alone, and knows no missing value but NaN."""
     if is_instance(fitted, "xgboost", "XGBModel"):
         fitted = copy.deepcopy(fitted)
+        fitted.missing = np.nan
         fitted.get_booster().feature_names = fitted.get_booster().feature_types = None
     return fitted
 

@@ -50,7 +50,9 @@ def sources(columns: Iterable[Column]) -> list[str]:
 
 
 class Graph:
-    def __init__(self) -> None:
+    def __init__(self, with_none: set[str]) -> None:
+        #: The features whose nulls stand for None, not for NaN.
+        self.with_none = set(with_none)
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
         #: The features that each value stands for. Inputs are laid out last, when it is known which are read.

@@ -9,8 +9,10 @@ from sklearn.base import is_outlier_detector
 from sklearn.pipeline import Pipeline
 
 from .._columns import from_pandas
+from .._frames import NumpyFrame, PolarsFrame
 from ..errors import InvalidError
 from .foreign import Converters
+from .graph import Graph
 from .package import Input, Output, Package
 from .sample import Golden, Sample
 from .steps import Converter, Flow
@@ -27,13 +29,19 @@ def export(model: Any, sample: Sample, converters: Converters) -> Package:
     sample, method = sample.select(_feature_names(model)), _method(model)
     golden = Golden(sample, lambda frame: getattr(model, method)(_as_trained(model, frame, sample)))
     kinds = {name: _input_kind(name, values) for name, values in sample.frame.items()}
-    converter = Converter(converters)
-    flow = Flow([converter.graph.feature(*each) for each in kinds.items()], _as_trained(model, sample.frame, sample))
-    result = converter.predict(model, flow, method)
-    features = sorted(converter.graph.features_read(), key=list(kinds).index)
-    inputs, predictions = _inputs(features, kinds, golden.probe_nulls(features)), golden.predictions()
+
+    def convert(with_none: set[str]) -> tuple[Graph, str]:
+        graph = Graph(with_none)
+        flow = Flow([graph.feature(*each) for each in kinds.items()], _as_trained(model, sample.frame, sample))
+        result = Converter(graph, converters).predict(model, flow, method)
+        # An encoder may show that the training had None where the sample has no null. That concerns earlier steps.
+        return (graph, result) if graph.with_none == with_none else convert(graph.with_none)
+
+    graph, result = convert(sample.with_none())
+    features = sorted(graph.features_read(), key=list(kinds).index)
+    inputs, predictions = _inputs(features, kinds, golden.probe_nulls(features, graph.with_none)), golden.predictions()
     output = _output(model, method, predictions)
-    content = converter.graph.serialize(inputs, result, output, predictions.shape[1])
+    content = graph.serialize(inputs, result, output, predictions.shape[1])
     library = type(model).__module__.partition(".")[0]
     return Package(
         "onnx", content, inputs, output, golden, f"{library}=={getattr(sys.modules[library], '__version__', '?')}"
@@ -56,7 +64,9 @@ def _as_trained(model: Any, frame: pd.DataFrame, sample: Sample) -> Any:
     first = model[0] if isinstance(model, Pipeline) else model
     if type(first).__module__ == "sklearn.feature_extraction.text":
         return frame.squeeze(axis=1)
-    return frame.to_numpy() if sample.is_array and not _feature_names(model) else frame
+    if sample.origin is PolarsFrame:
+        return sys.modules["polars"].from_pandas(frame)
+    return frame.to_numpy() if sample.origin is NumpyFrame and not _feature_names(model) else frame
 
 
 def _input_kind(name: str, values: pd.Series) -> str:

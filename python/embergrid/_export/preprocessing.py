@@ -5,13 +5,14 @@ branch, and skl2onnx's 32-bit `Scaler` makes that difference.
 """
 
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Any
 
 import numpy as np
 import pandas as pd
 from sklearn import impute, preprocessing
 
-from .graph import ML, Column, Graph, Matrix, Unsupported
+from .graph import ML, Column, Graph, Matrix, Unsupported, sources
 from .package import NULL_TEXT
 
 
@@ -21,17 +22,12 @@ class Step:
 
     fitted: Any
     columns: list[Column]
-    #: The sample as it reaches the step.
-    given: Any
     #: The type and the number of the columns that it gives.
     kind: str
     width: int
 
-    def values(self, at: int) -> Any:
-        return np.asarray(self.given, object)[:, at]
-
-    def elementwise(self, value: str, kind: str | None = None) -> list[Column]:
-        matrix = Matrix(value, kind or self.kind, len(self.columns))
+    def elementwise(self, value: str) -> list[Column]:
+        matrix = Matrix(value, self.kind, len(self.columns))
         return [Column(matrix, at, column.sources) for at, column in enumerate(self.columns)]
 
 
@@ -85,6 +81,18 @@ def _scaler(graph: Graph, step: Step) -> list[Column]:
     return step.elementwise(compute(graph, graph.gather(step.columns, step.kind), step.kind, arithmetic))
 
 
+def _polynomial(graph: Graph, step: Step) -> list[Column]:
+    """Each term is a product of as many factors as the highest degree. A column of ones fills the gaps."""
+    count, powers = len(step.columns), step.fitted.powers_
+    padding = graph.constant([0, 0, 0, 1], "i64"), graph.constant(1, step.kind)
+    padded = graph.add("Pad", graph.gather(step.columns, step.kind), *padding)
+    terms = [np.repeat(np.arange(count), exponents)[::-1] for exponents in powers]
+    product = graph.constant(1, step.kind)
+    for factors in zip_longest(*terms, fillvalue=count):
+        product = graph.add("Mul", product, graph.add("Gather", padded, graph.constant(factors, "i64"), axis=1))
+    return Matrix(product, step.kind, step.width).columns(sources(step.columns))
+
+
 def _imputer(graph: Graph, step: Step) -> list[Column]:
     imputer, fills = step.fitted, step.fitted.statistics_
     if all(column.matrix.kind != "str" for column in step.columns) and not any(isinstance(fill, str) for fill in fills):
@@ -109,7 +117,7 @@ def _impute_column(graph: Graph, step: Step, at: int) -> list[Column]:
     values = graph.gather([column], kind)
     if kind == "str":
         # An imputer of NaN leaves None as it is.
-        imputes = not (isinstance(marker, float) and any(value is None for value in step.values(at)))
+        imputes = not (isinstance(marker, float) and column.sources[0] in graph.with_none)
         keys = [NULL_TEXT if pd.isna(marker) else str(marker)]
         found = graph.add(
             "LabelEncoder", values, domain=ML, keys_strings=keys, values_int64s=[int(imputes)], default_int64=0
@@ -134,6 +142,7 @@ CONVERTERS = {
     preprocessing.FunctionTransformer: _function,
     preprocessing.MaxAbsScaler: _scaler,
     preprocessing.MinMaxScaler: _scaler,
+    preprocessing.PolynomialFeatures: _polynomial,
     preprocessing.RobustScaler: _scaler,
     preprocessing.StandardScaler: _scaler,
 }

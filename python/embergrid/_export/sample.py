@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 import pandas as pd
 
-from .._frames import NumpyFrame, listed, wrap
+from .._frames import Frame, NumpyFrame, PolarsFrame, listed, wrap
 from ..errors import ExportError, InvalidError
 
 MAX_ROWS = 1000
@@ -21,7 +21,8 @@ Predict = Callable[[pd.DataFrame], Any]
 class Sample:
     #: Its columns are named by texts.
     frame: pd.DataFrame
-    is_array: bool
+    #: The kind of frame that the user gave.
+    origin: type[Frame]
     takes_nulls: bool
 
     @staticmethod
@@ -31,21 +32,23 @@ class Sample:
             raise InvalidError("the sample is empty", "give some rows as the model takes them: sample=X.head(100)")
         frame = given.to_pandas().head(MAX_ROWS).set_axis(given.names, axis=1).reset_index(drop=True)
         numbers = frame.infer_objects().select_dtypes(["number", "bool"])
-        return Sample(frame.astype(numbers.dtypes.to_dict()), isinstance(given, NumpyFrame), takes_nulls)
+        return Sample(frame.astype(numbers.dtypes.to_dict()), type(given), takes_nulls)
 
     def select(self, features: Sequence[str] | None) -> Sample:
         """The columns that the model was trained on, in its order; all if it does not know their names."""
         if features is None:
             return self
-        if self.is_array and len(features) == self.frame.shape[1]:
+        if self.origin is NumpyFrame and len(features) == self.frame.shape[1]:
             return replace(self, frame=self.frame.set_axis(list(features), axis=1))
         if lacking := [name for name in features if name not in self.frame]:
             raise InvalidError(f"the sample lacks {listed(lacking)}", "give it the columns of the training")
         return replace(self, frame=self.frame[list(features)])
 
-    def null(self, name: str) -> float | None:
-        """How the library sees a missing value of this column. scikit-learn tells None from NaN."""
-        return None if any(value is None for value in self.frame[name]) else np.nan
+    def with_none(self) -> set[str]:
+        """The columns whose missing values the library sees as None. scikit-learn tells that from NaN."""
+        if self.origin is PolarsFrame:
+            return set(self.frame.select_dtypes(exclude=["number", "bool"]))
+        return {name for name, values in self.frame.items() if any(value is None for value in values)}
 
 
 class Golden:
@@ -62,17 +65,19 @@ class Golden:
         self.origins = [f"row {at} of the sample" for at in range(len(sample.frame))]
 
     def rows(self) -> pd.DataFrame:
-        return pd.concat([frame.astype(object) for frame in self._frames], ignore_index=True)
+        rows = pd.concat([frame.astype(object) for frame in self._frames], ignore_index=True)
+        # A probe has turned bools into floats, to have room for NaN.
+        return rows.astype({name: float for name, dtype in self._sample.frame.dtypes.items() if dtype == np.bool_})
 
     def predictions(self) -> Any:
         """Shape (rows, elements)."""
         return np.concatenate(self._predictions)
 
-    def probe_nulls(self, names: Iterable[str]) -> set[str]:
+    def probe_nulls(self, names: Iterable[str], with_none: Container[str] = ()) -> set[str]:
         """Adds rows with nulls. Returns the columns in which the library takes them."""
         if not self._sample.takes_nulls:
             return set()
-        return self._probe([(name, self._sample.null(name)) for name in names])
+        return self._probe([(name, None if name in with_none else np.nan) for name in names])
 
     def _probe(self, changes: list[tuple[str, Any]]) -> set[str]:
         """One row for each change. If the library refuses them, bisects to find those that it takes."""
@@ -81,6 +86,8 @@ class Golden:
         probes = frame.iloc[positions % len(frame)].reset_index(drop=True)
         for at, (name, value) in enumerate(changes):
             column = probes[name].astype(float) if probes[name].dtype == bool else probes[name]
+            if value is None:
+                column = column.astype(object)
             probes[name] = column.mask(positions == at, value)
         predictions = self._try(probes)
         if predictions is None:

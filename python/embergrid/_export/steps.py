@@ -3,6 +3,7 @@
 The sample flows through the pipeline beside the graph's columns, and tells each step's width and precision.
 """
 
+import copy
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,7 +18,7 @@ from sklearn.feature_selection import SelectorMixin
 from sklearn.pipeline import FeatureUnion, Pipeline
 from sklearn.utils import _safe_indexing
 
-from .._frames import is_instance, listed
+from .._frames import listed
 from ..errors import ExportError
 from . import encoders, foreign, preprocessing
 from .graph import Column, Graph, Matrix, Unsupported, sources
@@ -44,8 +45,8 @@ class Flow:
 
 
 class Converter:
-    def __init__(self, converters: foreign.Converters) -> None:
-        self.graph = Graph()
+    def __init__(self, graph: Graph, converters: foreign.Converters) -> None:
+        self.graph = graph
         self._converters = converters
 
     def predict(self, model: Any, flow: Flow, method: str) -> str:
@@ -73,9 +74,7 @@ class Converter:
         if isinstance(step, Pipeline):
             return self._chain(step.steps, flow)
         with _naming(step, flow):
-            data = step.transform(flow.data.copy())
-            if is_instance(data, "polars", "DataFrame"):
-                data = data.to_pandas()
+            data = step.transform(copy.deepcopy(flow.data))
             return Flow(self._columns(step, flow, data), data)
 
     def _columns(self, step: Any, flow: Flow, result: Any) -> list[Column]:
@@ -89,7 +88,7 @@ class Converter:
         kind, width = "f32" if result.dtype == np.float32 else "f64", result.shape[1]
         # A `ColumnTransformer` passes columns through with a `FunctionTransformer` that has no function.
         if type(step) in CONVERTERS and (type(step) not in self._converters or getattr(step, "func", ...) is None):
-            return CONVERTERS[type(step)](self.graph, preprocessing.Step(step, flow.columns, flow.data, kind, width))
+            return CONVERTERS[type(step)](self.graph, preprocessing.Step(step, flow.columns, kind, width))
         value = foreign.convert(self.graph, step, flow.columns, flow.data, -1, self._converters)
         if result.dtype.kind in "OU" and any(isinstance(each, str) for each in result.flat):
             return Matrix(value, "str", width).columns(sources(flow.columns))
