@@ -1,8 +1,26 @@
 //! Compiles `proto/` with protox, in Rust: there is no protoc to install.
 
+/// The messages of the Open Inference Protocol that its REST form has as JSON.
+const SERIALIZED: [&str; 10] = [
+    "ServerMetadataResponse",
+    "ModelMetadataResponse",
+    "ModelConfig",
+    "ModelInput",
+    "ModelOutput",
+    "ModelStatisticsResponse",
+    "ModelStatistics",
+    "InferStatistics",
+    "StatisticDuration",
+    "RepositoryIndexResponse",
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const PROTOS: [&str; 3] =
-        ["embergrid/v1/value.proto", "embergrid/v1/grid.proto", "embergrid/v1/admin.proto"];
+    const PROTOS: [&str; 4] = [
+        "embergrid/v1/value.proto",
+        "embergrid/v1/grid.proto",
+        "embergrid/v1/admin.proto",
+        "inference/inference.proto",
+    ];
 
     println!("cargo::rerun-if-changed=../../proto");
     println!("cargo::rerun-if-changed=build.rs");
@@ -10,9 +28,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     compiler.include_imports(true).include_source_info(false).open_files(PROTOS)?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("embergrid.v1.bin"), compiler.encode_file_descriptor_set())?;
-    tonic_prost_build::configure()
+    let serialized = SERIALIZED.iter().fold(tonic_prost_build::configure(), |builder, message| {
+        builder.type_attribute(format!(".inference.{message}"), "#[derive(serde::Serialize)]")
+    });
+    serialized
+        .field_attribute("data_type", "#[serde(serialize_with = \"DataType::serialize_name\")]")
         .build_transport(false)
-        .bytes(".embergrid.v1")
+        .bytes(".")
+        .boxed(".inference.ModelInferRequest.InferInputTensor.contents")
         // Rare, and large: without them an answer is a third as long.
         .boxed(".embergrid.v1.Written.old")
         .boxed(".embergrid.v1.Written.row")

@@ -151,6 +151,8 @@ pub struct ModelsSection {
 pub struct ServerSection {
     /// Length of a gRPC message, and of the body of an HTTP request.
     pub frame_bytes: usize,
+    /// Length of the body of an HTTP request that holds a batch of rows, or tensors.
+    pub batch_bytes: usize,
     /// Operations of one session in progress.
     pub session_operations: usize,
     /// Bytes of the operations of one session in progress.
@@ -260,6 +262,7 @@ impl Default for ServerSection {
         let limits = server::Limits::default();
         ServerSection {
             frame_bytes: limits.frame_bytes,
+            batch_bytes: limits.batch_bytes,
             session_operations: limits.session_operations,
             session_bytes: limits.session_bytes,
             model_bytes: limits.model_bytes,

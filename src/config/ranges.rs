@@ -19,7 +19,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 28] {
+pub(super) fn ranges(config: &Config) -> [Range; 29] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, least, most| Range { key, value, least, most };
     let backups = usize::from(node.backup_count);
@@ -33,6 +33,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 28] {
         range("node.workers", node.workers.unwrap_or(1), 1, 1024),
         range("scoring.threads", scoring.threads.unwrap_or(1), 1, 1024),
         range("server.frame_bytes", server.frame_bytes, 1 << 16, 1 << 30),
+        range("server.batch_bytes", server.batch_bytes, 1 << 16, 1 << 30),
         range("server.session_operations", server.session_operations, 1, UNLIMITED),
         range("server.session_bytes", server.session_bytes, 2 << 20, UNLIMITED),
         range("server.model_bytes", server.model_bytes, 1, UNLIMITED),

@@ -104,6 +104,7 @@ impl Settings {
         node.partition.log_bytes = config.partition.retained_bytes;
         let server = server::Limits {
             frame_bytes: config.server.frame_bytes,
+            batch_bytes: config.server.batch_bytes,
             session_operations: config.server.session_operations,
             session_bytes: config.server.session_bytes,
             model_bytes: config.server.model_bytes,

@@ -1,6 +1,9 @@
 //! Middleware in front of every route, gRPC and HTTP alike.
+//!
+//! It wraps the router and is no layer within it: axum clones a route with all its layers, once for each layer and request.
 
 use std::{
+    convert::Infallible,
     panic::AssertUnwindSafe,
     pin::Pin,
     sync::Arc,
@@ -8,15 +11,16 @@ use std::{
 };
 
 use axum::{
+    Router,
     body::{Body, Bytes, HttpBody},
-    extract::{Request, State},
+    extract::Request,
     http::Version,
-    middleware::Next,
     response::Response,
 };
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use http_body::{Frame, SizeHint};
 use tokio::sync::oneshot;
+use tonic::codegen::Service;
 
 use super::{
     connections::{ActiveRequest, Connection},
@@ -31,19 +35,51 @@ use embergrid_node::runtime::{Clock, ReceiveBudget};
 /// A session's client may be silent for as long as it likes, and what it sends is bounded by the session's credit.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
 /// What a connection may ask for that is one too many.
-const HEALTH: &str = "/health/";
+const HEALTH: [&str; 2] = ["/health/", "/v2/health/"];
 
-/// What requests are checked against.
+/// The routes of a port, behind the checks of every request.
 #[derive(Clone)]
-pub(super) struct Entry {
-    hosts: Arc<Hosts>,
+pub(super) struct Entry(Arc<Admission>);
+
+struct Admission {
+    hosts: Hosts,
     budget: ReceiveBudget,
     clock: Clock,
+    routes: Router,
 }
 
 impl Entry {
-    pub(super) fn new(hosts: Hosts, budget: ReceiveBudget) -> Self {
-        Entry { hosts: Arc::new(hosts), budget, clock: Clock::start() }
+    pub(super) fn new(hosts: Hosts, budget: ReceiveBudget, routes: Router) -> Self {
+        // With their state, handlers become services once and not for each request.
+        Entry(Arc::new(Admission { hosts, budget, clock: Clock::start(), routes: routes.with_state(()) }))
+    }
+}
+
+impl Service<Request<tonic::body::Body>> for Entry {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, std::result::Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::result::Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
+        self.0.clone().admit(request.map(Body::new)).map(Ok).boxed()
+    }
+}
+
+impl Admission {
+    /// Lets a request in, or refuses it in its own protocol.
+    async fn admit(self: Arc<Self>, request: Request) -> Response<ResponseBody> {
+        let is_grpc = http::is_grpc(request.headers());
+        let active = request.extensions().get::<Connection>().map(Connection::begin);
+        let answered = match self.check(&request, active.as_ref()) {
+            Ok(()) => self.answer(request).await,
+            Err(error) => Err(error),
+        };
+        let response = answered.unwrap_or_else(|error| http::refusal(error, is_grpc));
+        response.map(|body| ResponseBody { body, _active: active })
     }
 
     fn check(&self, request: &Request, active: Option<&ActiveRequest>) -> Result<()> {
@@ -53,7 +89,8 @@ impl Entry {
         let is_own =
             |host: &str| is_encrypted || request.version() == Version::HTTP_2 || self.hosts.contain(host);
         cross_site::check(request.uri(), request.headers(), is_own)?;
-        if active.is_some_and(|active| !active.has_room) && !request.uri().path().starts_with(HEALTH) {
+        let is_health_check = || HEALTH.iter().any(|prefix| request.uri().path().starts_with(prefix));
+        if active.is_some_and(|active| !active.has_room) && !is_health_check() {
             return Err(Error::overloaded("the node has as many connections as it takes")
                 .hint("close some that are not needed; the limit is `server.connections`"));
         }
@@ -61,7 +98,7 @@ impl Entry {
     }
 
     /// Has the request answered, unless its body does not arrive as it should.
-    async fn answer(&self, request: Request, next: Next) -> Result<Response> {
+    async fn answer(&self, request: Request) -> Result<Response> {
         let (refuse, refused) = oneshot::channel();
         let share = Arc::new(self.budget.share());
         let request = match request.uri().path() == SESSION || request.body().is_end_stream() {
@@ -71,8 +108,9 @@ impl Entry {
                 request.map(|body| receiving.pass_on(body))
             }
         };
+        let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
         tokio::select! {
-            answered = AssertUnwindSafe(next.run(request)).catch_unwind() => answered.map_err(|_| fault()),
+            answered = answering => answered.map(|Ok(response)| response).map_err(|_| fault()),
             Ok(error) = refused => Err(error),
         }
     }
@@ -84,20 +122,8 @@ pub(super) fn fault() -> Error {
         .hint("the node's log has more; please report it")
 }
 
-/// Lets a request in, or refuses it in its own protocol.
-pub(super) async fn admit(State(entry): State<Entry>, request: Request, next: Next) -> Response {
-    let is_grpc = http::is_grpc(request.headers());
-    let active = request.extensions().get::<Connection>().map(Connection::begin);
-    let answered = match entry.check(&request, active.as_ref()) {
-        Ok(()) => entry.answer(request, next).await,
-        Err(error) => Err(error),
-    };
-    let response = answered.unwrap_or_else(|error| http::refusal(error, is_grpc));
-    response.map(|body| Body::new(ResponseBody { body, _active: active }))
-}
-
 /// The body of a response. Its request is under way until all of it is sent.
-struct ResponseBody {
+pub(super) struct ResponseBody {
     body: Body,
     _active: Option<ActiveRequest>,
 }
@@ -125,28 +151,25 @@ impl HttpBody for ResponseBody {
 #[cfg(test)]
 mod tests {
     use axum::{
-        Router,
         http::{HeaderMap, StatusCode, header::CONTENT_TYPE},
-        middleware::from_fn_with_state,
         routing::{get, post},
     };
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
-    use tonic::{Code, Status, codegen::Service as _};
+    use tonic::{Code, Status};
 
     use super::*;
 
     /// Routes behind an entry whose budget is so many bytes.
-    fn behind_entry(budget: usize) -> Router {
-        let entry = Entry::new(Hosts::any(), ReceiveBudget::new(budget));
-        Router::new()
+    fn behind_entry(budget: usize) -> Entry {
+        let routes = Router::new()
             .route("/fault", get(async || -> StatusCode { panic!("a fault in a handler") }))
-            .route("/length", post(async |body: Bytes| body.len().to_string()))
-            .layer(from_fn_with_state(entry, admit))
+            .route("/length", post(async |body: Bytes| body.len().to_string()));
+        Entry::new(Hosts::any(), ReceiveBudget::new(budget), routes)
     }
 
-    async fn answer(router: &Router, request: Request) -> Response {
-        router.clone().call(request).await.unwrap()
+    async fn answer(router: &Entry, request: Request) -> Response<ResponseBody> {
+        router.clone().call(request.map(tonic::body::Body::new)).await.unwrap()
     }
 
     #[tokio::test]

@@ -7,6 +7,8 @@ use embergrid_client::wire::MAX_FRAME_BYTES;
 pub struct Limits {
     /// The longest message, and the longest body of an HTTP request.
     pub frame_bytes: usize,
+    /// The longest body of an HTTP request that holds a batch of rows, or tensors.
+    pub batch_bytes: usize,
     /// The credit of a session: its operations between decoding and reply.
     pub session_operations: usize,
     /// The same in bytes.
@@ -23,6 +25,7 @@ impl Default for Limits {
     fn default() -> Self {
         Limits {
             frame_bytes: MAX_FRAME_BYTES,
+            batch_bytes: 32 << 20,
             session_operations: 16_384,
             session_bytes: 16 << 20,
             model_bytes: 512 << 20,

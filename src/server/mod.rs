@@ -1,9 +1,10 @@
 //! The client port: gRPC and HTTP.
 //!
-//! The path decides: `/embergrid.v1.*` and reflection are gRPC, everything else is HTTP. Both only translate:
+//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, everything else is HTTP. Both only translate:
 //!
 //! - [`pipeline`] executes operations on single rows, whichever protocol they came by;
 //! - [`query`], [`size`], [`replication`] and [`memory`] read all partitions of a map or of the cluster;
+//! - [`inference`] is the Open Inference Protocol, which runs models on tensors;
 //! - [`peers`] answers the same requests for other nodes.
 //!
 //! Every request comes in through one [`entry`]; the [`connections`] that it comes by are counted, and idle ones make room.
@@ -21,8 +22,10 @@ mod gather;
 mod grpc;
 mod hosts;
 mod http;
+mod inference;
 mod limits;
 mod memory;
+mod offload;
 mod peers;
 mod pipeline;
 mod query;
@@ -35,16 +38,17 @@ mod scan;
 mod service;
 mod size;
 mod startup;
+mod stream;
 mod tls;
 mod turn;
 
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, time::Duration};
 
-use axum::middleware::{from_fn_with_state, map_request_with_state};
+use axum::{Router, middleware::map_request_with_state};
 use futures_util::FutureExt;
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
-use tonic::{service::Routes, transport::server::Server as Transport};
+use tonic::transport::server::Server as Transport;
 
 pub use limits::Limits;
 pub use tls::TlsOptions;
@@ -145,17 +149,19 @@ impl Server {
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         tasks.spawn(renewing);
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
-        let entry = Entry::new(hosts, grid.receive_budget().clone());
         let service = Service { grid, limits, queries: OpenQueries::default(), has_operators_certificate };
-        let routes = routes(service, access, entry)?;
+        let grpc = grpc::routes(service.clone())?.into_axum_router();
         let mut serving = JoinSet::new();
         let mut threads = Vec::new();
         for runtime in lanes.runtimes() {
             let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
             let accepted = streams(accepted, tls.clone());
-            let transport = transport(limits).add_routes(routes.clone());
+            // Each thread has its own, so that threads do not contend for reference counts.
+            let routes = routes(grpc.clone(), &service, &access);
+            let entry = Entry::new(hosts.clone(), service.grid.receive_budget().clone(), routes);
             let stopped = shutdown.clone().cancelled_owned();
-            serving.spawn_on(transport.serve_with_incoming_shutdown(accepted, stopped), runtime);
+            serving
+                .spawn_on(transport(limits).serve_with_incoming_shutdown(entry, accepted, stopped), runtime);
             threads.push(sender);
         }
         let connections = Connections::new(limits.connections);
@@ -189,11 +195,8 @@ fn transport(limits: Limits) -> Transport {
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
 }
 
-/// Both protocols on one port, behind one entry. All but health checks are for callers that are known.
-fn routes(service: Service, access: Access, entry: Entry) -> Result<Routes> {
-    let grpc = grpc::routes(service.clone())?.into_axum_router();
-    let guarded = grpc.reset_fallback().merge(http::routes(&service, false));
-    let guarded = guarded.layer(map_request_with_state(access, access::identify));
-    let routes = guarded.merge(http::routes(&service, true)).fallback(http::unknown);
-    Ok(routes.layer(from_fn_with_state(entry, entry::admit)).into())
+/// Both protocols on one port.
+fn routes(grpc: Router, service: &Service, access: &Access) -> Router {
+    let grpc = grpc.reset_fallback().layer(map_request_with_state(access.clone(), access::identify));
+    grpc.merge(http::routes(service, access)).fallback(http::unknown)
 }

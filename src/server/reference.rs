@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use axum::response::IntoResponse;
 use expect_test::expect_file;
 
-use super::http::{Refusal, table};
+use super::http::{MAX_BATCH_ROWS, Refusal, table};
 use embergrid_base::{
     row::{MAX_COLUMNS, MAX_ROW_BYTES},
     types::{Class, Error, MAX_DOCUMENT_BYTES, MAX_KEY_BYTES},
@@ -26,23 +26,6 @@ In a cluster with users, a path that takes a grant takes an access token: `autho
 |---|---|---|---|
 ";
 
-const ROWS: &str = "
-Rows are JSON objects; the value of a plain map is a string of base64. In both, bytes are base64, timestamps RFC 3339, and floats may be
-`\"NaN\"`, `\"Infinity\"` and `\"-Infinity\"`. A row that was written with an affinity is read with the same: `?affinity=..`.
-
-```sh
-curl -s localhost:7700/v1/maps/screening/rows/1
-curl -s -X POST localhost:7700/v1/maps/notes/rows/hello -H 'content-type: application/json' -d '\"aGVsbG8=\"'
-```
-
-## Errors
-
-The body of an error is `{\"error\": \"what happened\", \"class\": \"..\", \"hint\": \"what to do\"}`.
-
-| class | HTTP | gRPC |
-|---|---|---|
-";
-
 const METRICS: &str = "\
 # Metrics
 
@@ -56,10 +39,10 @@ const METRICS: &str = "\
 fn reference_of_http() {
     let mut page = HTTP.to_owned();
     for route in table() {
-        let needs = route.needs.map(|grant| format!("`{grant}`")).unwrap_or_default();
-        writeln!(page, "| {} | `{}` | {needs} | {} |", route.method, route.path, route.says).unwrap();
+        let needs = route.grant().map(|grant| format!("`{grant}`")).unwrap_or_default();
+        writeln!(page, "| {} | `{}` | {needs} | {} |", route.method(), route.path, route.says).unwrap();
     }
-    page.push_str(ROWS);
+    page.push_str(include_str!("http/guide.md"));
     for class in Outcome::ALL.into_iter().filter_map(refused) {
         let error = Error::new(class, "");
         let (code, status) = (to_status(error.clone()).code(), Refusal(error).into_response().status());
@@ -113,12 +96,13 @@ These are fixed. [Settings] has those that can be changed. What exceeds one is r
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 15] {
+fn limits() -> [(&'static str, usize); 16] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
         ("columns of a map, scores included", MAX_COLUMNS),
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),
+        ("rows or keys of a batch over HTTP", MAX_BATCH_ROWS),
         ("maps", catalog::MAX_MAPS),
         ("models", catalog::MAX_MODELS),
         ("versions of a model", catalog::MAX_MODEL_VERSIONS),

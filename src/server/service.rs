@@ -35,11 +35,14 @@ impl Service {
         })
     }
 
+    /// The map as it is now: rows that were written since `map` was looked up may have a later schema, or other bindings.
+    pub(super) fn latest(&self, map: &Arc<MapView>) -> Arc<MapView> {
+        self.grid.view().maps.get(&map.map.id).unwrap_or(map).clone()
+    }
+
     /// Reads one row; none is an error.
     pub(super) async fn get(&self, caller: &Caller, map: &MapView, key: &Key) -> Result<Record> {
-        read_row(&self.grid, self.limits, caller, map, key).await?.ok_or_else(|| {
-            Error::not_found(format!("the map `{}` has no row with the key {key}", map.map.name))
-        })
+        read_row(&self.grid, self.limits, caller, map, key).await?.ok_or_else(|| no_row(map, key))
     }
 
     /// Stores one row; the outcome has the old one, if the caller may read.
@@ -79,6 +82,18 @@ impl Service {
         self.write(caller, (map, key), Verb::Execute(v1::ExecuteOp { update }), deadline_ms).await
     }
 
+    /// Gives one row a new time to live, 0 for none; no row is an error.
+    pub(super) async fn set_ttl(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        key: &Key,
+        ttl_ms: u64,
+    ) -> Result<Outcome> {
+        let outcome = self.write(caller, (map, key), Verb::SetTtl(v1::TtlOp { ttl_ms }), 0).await?;
+        if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
+    }
+
     async fn write(
         &self,
         caller: &Caller,
@@ -88,4 +103,8 @@ impl Service {
     ) -> Result<Outcome> {
         write_row(&self.grid, self.limits, caller, row, verb, deadline_ms).await
     }
+}
+
+pub(super) fn no_row(map: &MapView, key: &Key) -> Error {
+    Error::not_found(format!("the map `{}` has no row with the key {key}", map.map.name))
 }

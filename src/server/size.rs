@@ -1,4 +1,4 @@
-//! The size of a map: its rows, or those without a score, counted at the primaries.
+//! The size of a map: its rows, or some of them, counted at the primaries.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,17 @@ use super::{
     turn::Turns,
 };
 use embergrid_base::types::{BindingId, MapId, PartitionId, Result};
-use embergrid_core::store::Record;
+use embergrid_core::{catalog::Map, expr::StepBudget, filter::RowFilter, store::Record};
 use embergrid_node::{net::Net, runtime::Grid};
 
-/// The steps to look whether a row is scored.
-const ROW_STEPS: u64 = 50;
-
 /// Counts rows of a map.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Count {
     map: MapId,
     /// Only the rows that have no score of this binding.
     without_score: Option<BindingId>,
+    /// Only the rows that satisfy this SQL condition.
+    condition: Option<String>,
 }
 
 impl PartitionRequest for Count {
@@ -28,18 +27,22 @@ impl PartitionRequest for Count {
     type Part = u64;
 
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<u64> {
-        if !grid.view().maps.contains_key(&self.map) {
-            let error = no_map(grid, self.map);
-            return partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect();
-        }
-        let Some(binding) = self.without_score else {
+        let view = grid.view();
+        let map = view.maps.get(&self.map).ok_or_else(|| no_map(grid, self.map));
+        let filter = match map.and_then(|map| RowFilter::compile(&map.map, self.condition.as_deref())) {
+            Ok(filter) => filter,
+            Err(error) => {
+                return partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect();
+            }
+        };
+        if self.without_score.is_none() && self.condition.is_none() {
             let size = |partition| (partition, grid.size_of(self.map, partition));
             return partitions.into_iter().map(size).collect();
-        };
+        }
         let mut parts = Vec::with_capacity(partitions.len());
         let mut turns = Turns::begin().await;
         for partition in partitions {
-            parts.push((partition, unscored(grid, self.map, partition, binding, &mut turns).await));
+            parts.push((partition, scan(grid, &filter, partition, self.without_score, &mut turns).await));
         }
         parts
     }
@@ -47,12 +50,17 @@ impl PartitionRequest for Count {
 
 /// The number of rows that a map has in the cluster. Each partition counts once, or the result is an error.
 pub(super) async fn size(grid: &Grid, map: MapId) -> Result<u64> {
-    count(grid, Count { map, without_score: None }).await
+    count(grid, Count { map, without_score: None, condition: None }).await
 }
 
 /// The number of rows of a map that have no score of the binding.
 pub(super) async fn count_unscored(grid: &Grid, map: MapId, binding: BindingId) -> Result<u64> {
-    count(grid, Count { map, without_score: Some(binding) }).await
+    count(grid, Count { map, without_score: Some(binding), condition: None }).await
+}
+
+/// The number of rows of a map that satisfy a SQL condition, or of all.
+pub(super) async fn count_where(grid: &Grid, map: &Map, condition: Option<&str>) -> Result<u64> {
+    count(grid, Count { map: map.id, without_score: None, condition: condition.map(str::to_owned) }).await
 }
 
 async fn count(grid: &Grid, count: Count) -> Result<u64> {
@@ -66,20 +74,21 @@ pub(super) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<Count>(grid, net);
 }
 
-async fn unscored(
+async fn scan(
     grid: &Grid,
-    map: MapId,
+    filter: &RowFilter,
     partition: PartitionId,
-    binding: BindingId,
+    without_score: Option<BindingId>,
     turns: &mut Turns,
 ) -> Result<u64> {
-    let is_scored = |record: &Record| record.lineage().any(|lineage| lineage.binding == binding);
+    let is_scored = |record: &Record| record.lineage().any(|lineage| Some(lineage.binding) == without_score);
     let mut scan = PartitionScan::begin(partition, Order::Any);
     let mut rows = 0;
-    while scan.next_shard(grid, map)? {
+    while scan.next_shard(grid, filter.map())? {
         while let Some(record) = scan.next_record() {
-            rows += u64::from(!is_scored(record));
-            turns.spend(ROW_STEPS).await;
+            let steps = StepBudget::for_row();
+            rows += u64::from(filter.matches(record, &steps)? && !is_scored(record));
+            turns.spend(steps.spent()).await;
         }
     }
     Ok(rows)

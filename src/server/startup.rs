@@ -2,15 +2,14 @@
 
 use std::future::Future;
 
-use axum::{Router, http::HeaderMap, middleware::from_fn_with_state, response::Response, routing::get};
+use axum::{Router, http::HeaderMap, response::Response, routing::get};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 use super::{
     Limits, SHUTDOWN_GRACE, Server,
     connections::{ACCEPT_BACKLOG, Connections, accept, streams},
-    entry::{self, Entry},
+    entry::Entry,
     hosts::Hosts,
     http,
     tls::Tls,
@@ -28,9 +27,9 @@ impl Server {
         let connections = Connections::new(Limits::default().connections);
         let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
         let accepted = streams(accepted, Tls::none());
-        let transport = transport(Limits::default()).add_routes(Routes::from(routes()));
+        let transport = transport(Limits::default());
         let stopped = shutdown.clone().cancelled_owned();
-        let serving = tokio::spawn(transport.serve_with_incoming_shutdown(accepted, stopped));
+        let serving = tokio::spawn(transport.serve_with_incoming_shutdown(entry(), accepted, stopped));
         let mut started = std::pin::pin!(started);
         let node = tokio::select! {
             node = &mut started => node,
@@ -45,14 +44,14 @@ impl Server {
     }
 }
 
-fn routes() -> Router {
-    // No body is read.
-    let entry = Entry::new(Hosts::any(), ReceiveBudget::new(0));
-    Router::new()
-        .route("/health/live", get(http::live))
+fn entry() -> Entry {
+    let routes = Router::new()
+        .route("/health/live", get(async || http::live()))
         .route("/health/ready", get(async || http::not_ready(REASON)))
-        .fallback(refuse)
-        .layer(from_fn_with_state(entry, entry::admit))
+        .route("/v2/health/live", get(async || http::live()))
+        .fallback(refuse);
+    // No body is read.
+    Entry::new(Hosts::any(), ReceiveBudget::new(0), routes)
 }
 
 async fn refuse(headers: HeaderMap) -> Response {

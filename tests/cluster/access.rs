@@ -11,7 +11,7 @@ use embergrid_base::types::Class;
 use embergrid_client::{
     AccessToken, Client, Options, Subscribe,
     wire::{
-        ClientFrame,
+        ClientFrame, inference as v2,
         v1::{self, deploy_request::Part},
     },
 };
@@ -101,7 +101,8 @@ async fn calls(address: &str, call: &str, token: Option<&AccessToken>, message: 
     const UNAUTHENTICATED: u8 = 16;
     const DENIED: u8 = 7;
     let body = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
-    let request = format!("POST /embergrid.v1.{call}");
+    let package = if call.starts_with("GRPCInferenceService") { "inference" } else { "embergrid.v1" };
+    let request = format!("POST /{package}.{call}");
     let headers = "content-type: application/grpc\r\nte: trailers\r\n";
     let (status, grpc) = head(address, (&request, headers), token, &body).await;
     assert_eq!(status, 200, "{call}");
@@ -194,10 +195,34 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     ]
 }
 
+/// The same for the Open Inference Protocol.
+fn inference_table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
+    // The model is the first field of a request, or in the repository the second.
+    let named = || v2::ModelReadyRequest { name: MODEL.into(), ..Default::default() }.encode_to_vec();
+    let in_repository = || v2::RepositoryModelUnloadRequest { model_name: MODEL.into() }.encode_to_vec();
+    let (see, run) = ("predictor deployer monitor operator", "predictor deployer");
+    vec![
+        ("GRPCInferenceService/ServerLive", Vec::new(), "users"),
+        ("GRPCInferenceService/ServerReady", Vec::new(), "users"),
+        ("GRPCInferenceService/ServerMetadata", Vec::new(), "users"),
+        ("GRPCInferenceService/RepositoryIndex", Vec::new(), "users"),
+        ("GRPCInferenceService/ModelReady", named(), see),
+        ("GRPCInferenceService/ModelMetadata", named(), see),
+        ("GRPCInferenceService/ModelConfig", named(), see),
+        ("GRPCInferenceService/ModelStatistics", named(), see),
+        ("GRPCInferenceService/ModelInfer", named(), run),
+        ("GRPCInferenceService/RepositoryModelLoad", in_repository(), run),
+        ("GRPCInferenceService/RepositoryModelUnload", in_repository(), run),
+    ]
+}
+
 /// The calls that the services have.
 fn declared() -> BTreeSet<String> {
-    let protos =
-        [("Grid", text("proto/embergrid/v1/grid.proto")), ("Admin", text("proto/embergrid/v1/admin.proto"))];
+    let protos = [
+        ("Grid", text("proto/embergrid/v1/grid.proto")),
+        ("Admin", text("proto/embergrid/v1/admin.proto")),
+        ("GRPCInferenceService", text("proto/inference/inference.proto")),
+    ];
     let calls = protos.iter().flat_map(|(service, proto)| {
         let calls = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
         calls.map(move |call| format!("{service}/{call}"))
@@ -211,7 +236,7 @@ fn routes() -> Vec<(String, String)> {
     let rows = page.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
         let [_, method, path, grant, ..] = cells[..] else { return None };
-        let path = path.replace("{map}", MAP).replace("{key}", "1");
+        let path = path.replace("{map}", MAP).replace("{model}", MODEL).replace(['{', '}'], "");
         path.starts_with('/').then(|| (format!("{method} {path}"), grant.to_owned()))
     });
     rows.collect()
@@ -239,7 +264,7 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         roles.insert(role, Some(client.add_user(role, grants.iter().copied()).await.unwrap()));
     }
 
-    let table = table();
+    let table = [inference_table(), table()].concat();
     assert_eq!(table.iter().map(|(call, ..)| (*call).to_owned()).collect::<BTreeSet<_>>(), declared());
     for (call, message, expected) in table {
         let may = |role| match role {
@@ -262,14 +287,22 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
     assert!(routes.len() >= 7, "{routes:?}");
     for (route, grant) in routes {
         for (role, token) in &roles {
-            let may = matches!(
-                (grant.as_str(), *role),
-                ("", _)
-                    | (_, "administrator")
-                    | ("read", "reader" | "both")
-                    | ("write", "writer" | "both")
-                    | ("monitor", "monitor" | "operator")
-            );
+            let holds = |grant| {
+                matches!(
+                    (grant, *role),
+                    ("", _)
+                        | (_, "administrator")
+                        | ("read", "reader")
+                        | ("write", "writer")
+                        | ("read" | "write" | "read and write", "both")
+                        | ("admin", "definer")
+                        | ("predict", "predictor")
+                        | ("deploy", "deployer")
+                        | ("monitor", "monitor" | "operator")
+                )
+            };
+            let may = (grant == "any" && token.is_some())
+                || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
             let (status, _) = soon(head(address, (&route, ""), token.as_ref(), b"")).await;
             let refused = if token.is_some() { 403 } else { 401 };
             assert_eq!(status != refused, may, "{route} by {role}: {status}");
@@ -288,7 +321,20 @@ async fn lists_leave_out_what_a_user_may_not_see() {
         let token = client.add_user(&grant.replace([':', '*'], "-"), [grant]).await.unwrap();
         let user = guarded.client(&token).await;
         let (maps, models) = (user.maps().await.unwrap().len(), user.models().await.unwrap().len());
-        (maps, models, user.bindings().await.unwrap().len())
+        let bindings = user.bindings().await.unwrap().len();
+        let header = format!("authorization: Bearer {}\r\n", token.reveal());
+        for (method, path, list, count) in [
+            ("GET", "/v1/maps", "/maps", maps),
+            ("GET", "/v1/models", "/models", models),
+            ("GET", "/v1/bindings", "/bindings", bindings),
+            ("GET", "/v2/models/stats", "/model_stats", models),
+            ("POST", "/v2/repository/index", "", models),
+        ] {
+            let answer: Value =
+                http::request_with(&guarded.node.address, method, path, &header, "").await.1.parse().unwrap();
+            assert_eq!(answer.pointer(list).unwrap().as_array().unwrap().len(), count, "{path} by {grant}");
+        }
+        (maps, models, bindings)
     };
     assert_eq!(counts("read:notes").await, (1, 0, 0));
     assert_eq!(counts("write:screening").await, (1, 0, 1));

@@ -10,7 +10,7 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::{node, raw::channel};
+use crate::{node, nodes::Cluster, raw::channel};
 
 /// One request on a connection of its own: status and body.
 pub(crate) async fn request(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
@@ -35,7 +35,9 @@ pub(crate) async fn request_with(
     stream.read_to_string(&mut answer).await.unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, body.to_string())
+    // JSON has no line breaks of its own: every other line is the length of a chunk.
+    let is_chunked = head.contains("transfer-encoding: chunked");
+    (status, if is_chunked { body.split("\r\n").skip(1).step_by(2).collect() } else { body.to_string() })
 }
 
 pub(crate) async fn json_of(address: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
@@ -68,6 +70,42 @@ async fn rows_are_put_read_and_deleted_as_json() {
     assert_eq!(status, 404);
     assert_eq!(gone["error"], "the map `payments` has no row with the key 7");
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_queries_and_counts_reach_the_rows_of_all_nodes() {
+    let cluster = Cluster::found(2).await;
+    let ask = async |node: usize, method, path: &str, body: String| {
+        let path = format!("/v1/maps/payments{path}");
+        let (status, answer) = json_of(&cluster.nodes[node].address, method, &path, &body).await;
+        assert_eq!(status, 200, "{path}: {answer}");
+        answer
+    };
+    ask(0, "PUT", "", node::PAYMENTS.into()).await;
+    // Long enough for answers of several pages. Every hundredth key comes twice, and the second wins.
+    let row = |id: i64, amount: i64| json!({"id": id, "amount": amount, "country": "x".repeat(1_000)});
+    let rows =
+        (0..700).flat_map(|id| (id % 100 == 0).then(|| row(id, 9_999)).into_iter().chain([row(id, id)]));
+    assert_eq!(ask(0, "POST", "/rows", Value::from_iter(rows).to_string()).await["failed"], 0);
+
+    let amounts = |answer: Value| -> Vec<i64> {
+        answer["rows"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|row| row["row"]["amount"].as_f64().unwrap() as i64)
+            .collect()
+    };
+    assert_eq!(
+        amounts(ask(1, "POST", "/get", Value::from_iter(0..700).to_string()).await),
+        Vec::from_iter(0..700)
+    );
+    let mut found = amounts(ask(1, "GET", "/rows?where=amount%3E9", String::new()).await);
+    found.sort_unstable();
+    assert_eq!(found, Vec::from_iter(10..700));
+    assert_eq!(ask(0, "GET", "/count?where=amount%3E9", String::new()).await["count"], 690);
+    ask(1, "POST", "/delete", Value::from_iter(0..600).to_string()).await;
+    assert_eq!(ask(0, "GET", "/count", String::new()).await["count"], 100);
 }
 
 #[tokio::test(flavor = "multi_thread")]

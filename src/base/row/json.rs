@@ -66,7 +66,7 @@ fn symbol(value: f64) -> Value {
 }
 
 /// The float that `"NaN"`, `"Infinity"` or `"-Infinity"` stands for.
-pub(super) fn special(text: &str) -> Option<f64> {
+pub fn special(text: &str) -> Option<f64> {
     match text {
         "NaN" => Some(f64::NAN),
         "Infinity" => Some(f64::INFINITY),
@@ -151,8 +151,16 @@ impl Serialize for RowRef<'_> {
 
 /// Parses JSON as Python writes it, too: a missing number is the bare word `NaN` there, and null here.
 pub fn parse_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(text).or_else(|error| match without_nan(text) {
-        Some(text) => serde_json::from_slice(&text),
+    with_bare_nan(text, |text| serde_json::from_slice(text))
+}
+
+/// Calls `parse` on the text, and if that fails, once more with `null` for each bare `NaN`.
+pub fn with_bare_nan<T>(
+    text: &[u8],
+    mut parse: impl FnMut(&[u8]) -> serde_json::Result<T>,
+) -> serde_json::Result<T> {
+    parse(text).or_else(|error| match without_nan(text) {
+        Some(text) => parse(&text),
         None => Err(error),
     })
 }

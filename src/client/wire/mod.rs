@@ -12,7 +12,20 @@ pub mod v1 {
     tonic::include_proto!("embergrid.v1");
 }
 
-/// The descriptors of [`v1`], for reflection.
+/// The Open Inference Protocol of `proto/inference`, generated.
+#[cfg(feature = "server")]
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod inference {
+    tonic::include_proto!("inference");
+
+    impl DataType {
+        fn serialize_name<S: serde::Serializer>(number: &i32, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.serialize_str(DataType::try_from(*number).unwrap_or_default().as_str_name())
+        }
+    }
+}
+
+/// The descriptors of all services, for reflection.
 pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("embergrid.v1");
 
 pub use error::{from_status, to_status};

@@ -43,6 +43,14 @@ struct Owned<O: Owner> {
     batch: Vec<O::Message>,
 }
 
+struct DrainOnDrop<'a, O: Owner>(&'a Combiner<O>);
+
+impl<O: Owner> Drop for DrainOnDrop<'_, O> {
+    fn drop(&mut self) {
+        self.0.drain();
+    }
+}
+
 impl<O: Owner> Combiner<O> {
     pub(super) fn new(owner: O, clock: Clock) -> Self {
         let owner = Mutex::new(Owned { owner, batch: Vec::new() });
@@ -79,6 +87,17 @@ impl<O: Owner> Combiner<O> {
         }
         self.mailbox.lock().append(messages);
         self.drain();
+    }
+
+    /// Like [`Combiner::post_all`], but yields before it handles them: other tasks of the thread add theirs meanwhile.
+    /// They are handled even if the future is dropped there.
+    pub(super) async fn post_grouped(&self, messages: &mut Vec<O::Message>) {
+        if messages.is_empty() {
+            return;
+        }
+        self.mailbox.lock().append(messages);
+        let _drain = DrainOnDrop(self);
+        yield_now().await;
     }
 
     /// Handles what is there, unless somebody is already at it. What comes after [`TURN_US`] is left.
@@ -154,6 +173,18 @@ mod tests {
             let own: Vec<u32> = seen.iter().copied().filter(|n| n / 10_000 == sender).collect();
             assert_eq!(own, (sender * 10_000..(sender + 1) * 10_000).collect::<Vec<u32>>());
         }
+    }
+
+    #[test]
+    fn grouped_messages_are_one_batch_even_if_their_senders_go_away() {
+        let combiner = Combiner::new(Sum::default(), Clock::start());
+        let mut messages = [vec![1], vec![2]];
+        let mut senders = messages.each_mut().map(|messages| Box::pin(combiner.post_grouped(messages)));
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(senders.iter_mut().all(|sender| sender.as_mut().poll(&mut cx).is_pending()));
+        drop(senders);
+        let sum = &combiner.owner.lock().owner;
+        assert_eq!((&sum.seen[..], sum.batches), (&[1, 2][..], 1));
     }
 
     #[test]

@@ -436,13 +436,28 @@ impl Connection {
     /// Hands operations to the workers of their partitions, leaving the vector empty. `origin.tag` comes back
     /// with the answer; `origin.connection` is filled in here.
     pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
+        self.sort(requests);
+        for (number, messages) in self.sorted.iter_mut().enumerate() {
+            self.grid.inner.shared.post_all(number, messages);
+        }
+    }
+
+    /// Like [`submit`](Self::submit), with group commit: the workers run after the other tasks of this thread that are
+    /// ready, so that single writes of many connections are scored and replicated together.
+    pub async fn submit_grouped(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
+        self.sort(requests);
+        for (number, messages) in self.sorted.iter_mut().enumerate() {
+            if let Some(worker) = self.grid.inner.shared.worker(number) {
+                worker.post_grouped(messages).await;
+            }
+        }
+    }
+
+    fn sort(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
         let shared = &self.grid.inner.shared;
         for (partition, mut request) in requests.drain(..) {
             request.origin.connection = self.number;
             self.sorted[shared.worker_of(partition)].push(Input::Request(partition, request).into());
-        }
-        for (number, messages) in self.sorted.iter_mut().enumerate() {
-            shared.post_all(number, messages);
         }
     }
 

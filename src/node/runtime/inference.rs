@@ -84,6 +84,11 @@ impl Grid {
         self.inner.shared.models.require(&version.digest)
     }
 
+    /// The most rows that [`Grid::infer`] takes for a version.
+    pub fn max_inference_rows(&self, version: &ModelVersion) -> Result<usize> {
+        Ok(TENSORS.rows(version, &*self.loaded_model(version)?))
+    }
+
     /// Runs a version on tensors, one for each of its inputs and in their order; the first dimension counts the rows. They
     /// reach the model as they are: categories are codes. Returns all outputs, in the model's order.
     ///

@@ -184,7 +184,7 @@ impl Shared {
         usize::from(partition.0) % self.status.len()
     }
 
-    fn worker(&self, number: usize) -> Option<&Combiner<Driver>> {
+    pub(super) fn worker(&self, number: usize) -> Option<&Combiner<Driver>> {
         self.workers.get()?.get(number)
     }
 

@@ -116,7 +116,33 @@ pub struct ModelMetrics {
     infer_durations: Arc<Histogram>,
 }
 
+/// The counters of a model version at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ModelTotals {
+    /// Rows that were scored.
+    pub rows: u64,
+    /// Rows that were not.
+    pub failed_rows: u64,
+    /// Executions.
+    pub runs: u64,
+    /// How long they waited, in microseconds.
+    pub queue_us: u64,
+    /// How long they took, in microseconds.
+    pub infer_us: u64,
+}
+
 impl ModelMetrics {
+    /// Reads the counters.
+    pub fn totals(&self) -> ModelTotals {
+        ModelTotals {
+            rows: self.inference_count.value(),
+            failed_rows: self.request_failure.value(),
+            runs: self.exec_count.value(),
+            queue_us: self.queue_us.value(),
+            infer_us: self.infer_us.value(),
+        }
+    }
+
     /// Counts one execution over `rows` rows that had waited `queue_us` (the longest of them) and took `infer_us`.
     pub fn executed(&self, rows: u64, queue_us: u64, infer_us: u64) {
         self.request_success.add(rows);

@@ -16,7 +16,7 @@ mod tally;
 pub use available::available_bytes;
 pub use cluster::ClusterState;
 pub use logging::{Format, Options, start_logging};
-pub use metrics::{BindingMetrics, Metrics, ModelMetrics, Outcome};
+pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
 pub use peers::LaneMetrics;
 pub use process::{cpu_us, resident_bytes};
 pub use series::{Counter, Gauge};

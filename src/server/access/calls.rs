@@ -3,7 +3,7 @@
 use tonic::Streaming;
 
 use embergrid_base::types::{JobId, Result};
-use embergrid_client::wire::{ClientFrame, v1};
+use embergrid_client::wire::{ClientFrame, inference as v2, v1};
 use embergrid_core::catalog::{
     Action::{
         self, Connect, Define, Deploy, Describe, DescribeModel, Monitor, Operate, Predict, Read, Update,
@@ -56,7 +56,7 @@ calls! {
     "Grid/Query" v1::QueryRequest: |it, _| Read(&it.map);
     "Grid/Size" v1::SizeRequest: |it, _| Read(&it.map);
     "Grid/Subscribe" v1::SubscribeRequest: |it, _| Read(&it.map);
-    "Grid/Predict" v1::PredictRequest: |it, _| Predict(it.model.split('@').next().unwrap_or_default());
+    "Grid/Predict" v1::PredictRequest: |it, _| Predict(model_of(&it.model));
 
     "Admin/CreateMap" v1::CreateMapRequest: |it, _| Define(&it.name) => |it| it.name;
     "Admin/DropMap" v1::DropMapRequest: |it, _| Define(&it.name) => |it| it.name;
@@ -94,6 +94,24 @@ calls! {
     "Admin/ListAuthorities" v1::ListAuthoritiesRequest: |_, _| Connect;
     "Admin/RenewAuthority" v1::RenewAuthorityRequest: |_, _| Operate => |_| "announced";
     "Admin/SwitchAuthority" v1::SwitchAuthorityRequest: |_, _| Operate => |_| "in force";
+
+    "GRPCInferenceService/ServerLive" v2::ServerLiveRequest: |_, _| Connect;
+    "GRPCInferenceService/ServerReady" v2::ServerReadyRequest: |_, _| Connect;
+    "GRPCInferenceService/ServerMetadata" v2::ServerMetadataRequest: |_, _| Connect;
+    "GRPCInferenceService/ModelReady" v2::ModelReadyRequest: |it, _| DescribeModel(model_of(&it.name));
+    "GRPCInferenceService/ModelMetadata" v2::ModelMetadataRequest: |it, _| DescribeModel(model_of(&it.name));
+    "GRPCInferenceService/ModelConfig" v2::ModelConfigRequest: |it, _| DescribeModel(model_of(&it.name));
+    "GRPCInferenceService/ModelStatistics" v2::ModelStatisticsRequest: |it, _|
+        if it.name.is_empty() { Connect } else { DescribeModel(model_of(&it.name)) };
+    "GRPCInferenceService/ModelInfer" v2::ModelInferRequest: |it, _| Predict(model_of(&it.model_name));
+    "GRPCInferenceService/RepositoryIndex" v2::RepositoryIndexRequest: |_, _| Connect;
+    "GRPCInferenceService/RepositoryModelLoad" v2::RepositoryModelLoadRequest: |it, _| Predict(model_of(&it.model_name));
+    "GRPCInferenceService/RepositoryModelUnload" v2::RepositoryModelUnloadRequest: |it, _| Predict(model_of(&it.model_name));
+}
+
+/// The model's name in `name`, `name@alias` or `name@1`.
+pub(in crate::server) fn model_of(reference: &str) -> &str {
+    reference.split('@').next().unwrap_or_default()
 }
 
 fn map_of_job(catalog: &Catalog, job: u32) -> Result<&str> {
@@ -102,6 +120,6 @@ fn map_of_job(catalog: &Catalog, job: u32) -> Result<&str> {
 
 /// The call at a path. HTTP has keys in its paths, which belong in no log.
 pub(super) fn named(path: &str) -> &'static str {
-    let call = path.strip_prefix("/embergrid.v1.").unwrap_or_default();
+    let call = path.strip_prefix("/embergrid.v1.").or(path.strip_prefix("/inference.")).unwrap_or_default();
     CALLS.iter().find(|name| **name == call).copied().unwrap_or("HTTP")
 }

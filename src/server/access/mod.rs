@@ -1,6 +1,6 @@
 //! Access control: who calls, and what they may do.
 //!
-//! - [`identify`] finds the caller of every request by its access token, once, before anything else looks at the request.
+//! - [`Access::caller`] finds the caller of every request by its access token, once, before anything else looks at the request.
 //! - [`calls`] is the table of what each call needs; a handler gets its message after that was checked.
 //! - Operations on rows are checked one by one, in the [pipeline](super::pipeline).
 //!
@@ -15,13 +15,16 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, header::AUTHORIZATION},
+    http::{HeaderMap, header::AUTHORIZATION, request::Parts},
     response::Response,
 };
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::{caller::Caller, calls::Guarded};
+pub(super) use self::{
+    caller::Caller,
+    calls::{Guarded, model_of},
+};
 
 use self::logins::{Login, Logins};
 use super::{audit::Audit, connections::Connection, http};
@@ -55,6 +58,16 @@ impl Access {
         Access { grid: grid.clone(), logins, requires_tls, audit }
     }
 
+    /// Finds the caller of a request. A refusal is noted in the audit log.
+    pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
+        let connection = request.extensions.get::<Connection>();
+        let address = connection.and_then(|connection| connection.address);
+        let note =
+            |error: &Error| self.audit.refuse(None, address, calls::named(request.uri.path()), None, error);
+        let login = self.login(connection, &request.headers).await.inspect_err(note)?;
+        Ok(Caller::new(login, address, self.audit.clone()))
+    }
+
     async fn login(&self, connection: Option<&Connection>, headers: &HeaderMap) -> Result<Arc<Login>> {
         if self.requires_tls {
             check_private(connection)?;
@@ -76,23 +89,16 @@ impl Access {
     }
 }
 
-/// Finds the caller of a request. Without one, the request is refused in its own protocol.
+/// Middleware that gives a gRPC call its caller. Without one, the request is refused in its own protocol.
 pub(super) async fn identify(
     State(access): State<Access>,
-    mut request: Request,
+    request: Request,
 ) -> std::result::Result<Request, Response> {
-    let connection = request.extensions().get::<Connection>();
-    let address = connection.and_then(|connection| connection.address);
-    match access.login(connection, request.headers()).await {
-        Ok(login) => {
-            request.extensions_mut().insert(Caller::new(login, address, access.audit));
-            Ok(request)
-        }
-        Err(error) => {
-            access.audit.refuse(None, address, calls::named(request.uri().path()), None, &error);
-            Err(http::refusal(error, http::is_grpc(request.headers())))
-        }
-    }
+    let (mut head, body) = request.into_parts();
+    let caller =
+        access.caller(&head).await.map_err(|error| http::refusal(error, http::is_grpc(&head.headers)))?;
+    head.extensions.insert(caller);
+    Ok(Request::from_parts(head, body))
 }
 
 /// Refuses a request that others on the network can read, or change.

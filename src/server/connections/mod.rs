@@ -1,6 +1,7 @@
 //! Client connections: how many there may be, and which of them make room for others.
 
 mod accept;
+mod activity;
 mod stream;
 mod table;
 
@@ -16,10 +17,13 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use self::table::{ConnectionId, ConnectionTable};
 pub(super) use self::{
     accept::{ACCEPT_BACKLOG, Accepted, accept},
     stream::streams,
+};
+use self::{
+    activity::Activity,
+    table::{ConnectionId, ConnectionTable},
 };
 
 /// The client connections of a port. Clones share them.
@@ -35,17 +39,26 @@ impl Connections {
     /// Admits a connection; `None` if there is no room.
     fn admit(&self) -> Option<Place> {
         let (closer, closed) = oneshot::channel();
-        let id = self.0.lock().admit(closer)?;
-        let connection = Connection { id, all: self.clone(), address: None, is_encrypted: false };
+        let activity = Arc::<Activity>::default();
+        let id = self.0.lock().admit(closer, activity.clone())?;
+        let slot = Arc::new(Slot { id, all: self.clone(), activity });
+        let connection = Connection { slot, address: None, is_encrypted: false };
         Some(Place { connection, closed: Some(closed) })
     }
+}
+
+/// A connection's handle of its entry in the table. Requests clone this, and so write nothing that other threads use.
+#[derive(Debug)]
+struct Slot {
+    id: ConnectionId,
+    all: Connections,
+    activity: Arc<Activity>,
 }
 
 /// One connection, as its requests see it.
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
-    id: ConnectionId,
-    all: Connections,
+    slot: Arc<Slot>,
     /// The address of its client.
     pub(super) address: Option<IpAddr>,
     /// Whether it uses TLS.
@@ -55,8 +68,10 @@ pub(super) struct Connection {
 impl Connection {
     /// A request begins. Its connection is in use until the guard is dropped.
     pub(super) fn begin(&self) -> ActiveRequest {
-        let has_room = self.all.0.lock().begin(self.id);
-        ActiveRequest { connection: self.clone(), has_room }
+        let Slot { id, all, activity } = &*self.slot;
+        activity.begin();
+        let has_room = activity.is_regular() || all.0.lock().make_regular(*id);
+        ActiveRequest { slot: self.slot.clone(), has_room }
     }
 
     /// Whether nobody on the network can read what is sent: it is encrypted, or comes from the node's own machine.
@@ -68,14 +83,16 @@ impl Connection {
 /// A request that is under way.
 #[derive(Debug)]
 pub(super) struct ActiveRequest {
-    connection: Connection,
+    slot: Arc<Slot>,
     /// False on a connection too many, which may ask for the node's health alone.
     pub(super) has_room: bool,
 }
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        self.connection.all.0.lock().end(self.connection.id);
+        if self.slot.activity.end() {
+            self.slot.all.0.lock().requeue(self.slot.id);
+        }
     }
 }
 
@@ -107,7 +124,8 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.connection.all.0.lock().close(self.connection.id);
+        let Slot { id, all, .. } = &*self.connection.slot;
+        all.0.lock().close(*id);
     }
 }
 

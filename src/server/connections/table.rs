@@ -1,8 +1,16 @@
 //! PURE: connection table with idle eviction. At the limit the connection that has been idle for longest makes room for the next.
 //!
 //! A connection is idle while no request is under way on it. Time is counted in sweeps.
+//!
+//! Requests do not touch the table. They set a reference bit in their connection's [`Activity`], and a sweep or an eviction
+//! that finds it moves the connection to the back of the queue (second chance). So the order is exact to one sweep.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use super::activity::Activity;
 
 /// Connections past the limit. They are told that there is no room, and health checks are answered on them.
 const SPARE: usize = 32;
@@ -20,7 +28,7 @@ pub(super) struct ConnectionTable<H> {
     /// The open connections that are not spare.
     regular: usize,
     open: HashMap<ConnectionId, Entry<H>>,
-    /// The idle ones, in the order in which they became so.
+    /// The eviction queue: those that were idle when they were last looked at, oldest first.
     idle: BTreeMap<u64, ConnectionId>,
     /// The next id, and the next place in that order.
     next: u64,
@@ -30,13 +38,12 @@ pub(super) struct ConnectionTable<H> {
 #[derive(Debug)]
 struct Entry<H> {
     _closer: H,
-    requests: u32,
-    /// Its place among the idle ones; none while a request is under way.
+    activity: Arc<Activity>,
+    /// Its place in the eviction queue.
     idle: Option<u64>,
     /// The number of sweeps when it became idle.
     idle_since: u64,
     has_asked: bool,
-    is_spare: bool,
 }
 
 impl<H> ConnectionTable<H> {
@@ -46,24 +53,19 @@ impl<H> ConnectionTable<H> {
     }
 
     /// Admits a connection. Without room the one that has been idle for longest is closed; `None` if all are in use.
-    pub(super) fn admit(&mut self, closer: H) -> Option<ConnectionId> {
+    pub(super) fn admit(&mut self, closer: H, activity: Arc<Activity>) -> Option<ConnectionId> {
         if self.open.len() >= self.most && !self.make_room() {
             return None;
         }
-        let (id, place) = (ConnectionId(self.next), self.next);
+        let id = ConnectionId(self.next);
         self.next += 1;
-        let is_spare = self.regular >= self.most;
-        self.regular += usize::from(!is_spare);
-        let entry = Entry {
-            _closer: closer,
-            requests: 0,
-            idle: Some(place),
-            idle_since: self.sweeps,
-            has_asked: false,
-            is_spare,
-        };
-        self.open.insert(id, entry);
-        self.idle.insert(place, id);
+        if self.regular < self.most {
+            activity.set_regular();
+            self.regular += 1;
+        }
+        self.open
+            .insert(id, Entry { _closer: closer, activity, idle: None, idle_since: 0, has_asked: false });
+        self.requeue(id);
         Some(id)
     }
 
@@ -71,7 +73,7 @@ impl<H> ConnectionTable<H> {
     /// as long as there are spare ones: its next request may be on its way.
     fn make_room(&mut self) -> bool {
         let has_spare = self.open.len() < self.most + SPARE;
-        let oldest = self.idle.first_key_value().and_then(|(_, id)| self.open.get(id));
+        let oldest = self.oldest(|_| true).and_then(|id| self.open.get(&id));
         match oldest {
             Some(oldest) if !has_spare || oldest.idle_since < self.sweeps => self.close_oldest(),
             _ => has_spare,
@@ -80,50 +82,56 @@ impl<H> ConnectionTable<H> {
 
     /// Closes the connection that has been idle for longest; false if all are in use.
     pub(super) fn close_oldest(&mut self) -> bool {
-        let oldest = self.idle.first_key_value().map(|(_, id)| *id);
+        let oldest = self.oldest(|_| true);
         oldest.inspect(|id| self.close(*id)).is_some()
     }
 
     /// Forgets a connection, and closes it if it is open.
     pub(super) fn close(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.remove(&id) else { return };
-        self.regular -= usize::from(!entry.is_spare);
+        self.regular -= usize::from(entry.activity.is_regular());
         if let Some(place) = entry.idle {
             self.idle.remove(&place);
         }
     }
 
-    /// A request begins. A spare connection becomes a regular one if there is room, or one that is idle makes room for it.
-    /// False if there is none: it may ask for the node's health alone.
-    pub(super) fn begin(&mut self, id: ConnectionId) -> bool {
+    /// A request has begun on a spare connection. It becomes a regular one if there is room, or one that is idle makes room
+    /// for it. False if there is none: it may ask for the node's health alone.
+    pub(super) fn make_regular(&mut self, id: ConnectionId) -> bool {
+        let spare = self.open.get(&id).filter(|entry| !entry.activity.is_regular());
         // One that was closed a moment ago has nobody to answer.
-        let Some(entry) = self.open.get_mut(&id) else { return true };
-        entry.requests += 1;
-        entry.has_asked = true;
-        if let Some(place) = entry.idle.take() {
-            self.idle.remove(&place);
-        }
-        !entry.is_spare || self.make_regular(id)
-    }
-
-    fn make_regular(&mut self, id: ConnectionId) -> bool {
+        let Some(activity) = spare.map(|entry| entry.activity.clone()) else { return true };
         if self.regular >= self.most {
-            let is_regular = |id: &ConnectionId| self.open.get(id).is_some_and(|entry| !entry.is_spare);
-            let Some(idle) = self.idle.values().copied().find(is_regular) else { return false };
+            let Some(idle) = self.oldest(Activity::is_regular) else { return false };
             self.close(idle);
         }
-        if let Some(entry) = self.open.get_mut(&id) {
-            entry.is_spare = false;
-            self.regular += 1;
-        }
+        activity.set_regular();
+        self.regular += 1;
         true
     }
 
-    /// A request is over.
-    pub(super) fn end(&mut self, id: ConnectionId) {
+    /// The eligible connection that has been idle for longest.
+    fn oldest(&mut self, is_eligible: fn(&Activity) -> bool) -> Option<ConnectionId> {
+        // One round, as other threads set the bits again.
+        for _ in 0..=self.idle.len() {
+            let mut queued = self.idle.values().filter_map(|id| self.open.get_key_value(id));
+            let (&id, entry) = queued.find(|(_, entry)| is_eligible(&entry.activity))?;
+            if !entry.activity.is_used() {
+                return Some(id);
+            }
+            self.requeue(id);
+        }
+        None
+    }
+
+    /// Moves a connection to the back of the eviction queue, or out of it while a request is under way.
+    pub(super) fn requeue(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.get_mut(&id) else { return };
-        entry.requests -= 1;
-        if entry.requests == 0 {
+        entry.has_asked |= entry.activity.is_used();
+        if let Some(place) = entry.idle.take() {
+            self.idle.remove(&place);
+        }
+        if entry.activity.enqueue() {
             entry.idle = Some(self.next);
             entry.idle_since = self.sweeps;
             self.idle.insert(self.next, id);
@@ -133,6 +141,9 @@ impl<H> ConnectionTable<H> {
 
     /// Closes the connections that have not made a request in time. To be called once a second.
     pub(super) fn sweep(&mut self) {
+        let is_used = |id: &ConnectionId| self.open.get(id).is_some_and(|entry| entry.activity.is_used());
+        let used: Vec<ConnectionId> = self.idle.values().copied().filter(is_used).collect();
+        used.into_iter().for_each(|id| self.requeue(id));
         self.sweeps += 1;
         let is_late = |id: &ConnectionId| {
             let entry = self.open.get(id);
@@ -147,7 +158,7 @@ impl<H> ConnectionTable<H> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Weak};
+    use std::sync::Weak;
 
     use super::*;
 
@@ -165,15 +176,26 @@ mod tests {
         fn connect(&mut self) -> Option<ConnectionId> {
             let closer = Arc::new(());
             let is_open = Arc::downgrade(&closer);
-            let id = self.table.admit(closer);
+            let id = self.table.admit(closer, Arc::default());
             self.open.push((id, is_open));
             id
+        }
+
+        fn begin(&mut self, id: ConnectionId) -> bool {
+            self.table.open[&id].activity.begin();
+            self.table.make_regular(id)
+        }
+
+        fn end(&mut self, id: ConnectionId) {
+            if self.table.open[&id].activity.end() {
+                self.table.requeue(id);
+            }
         }
 
         /// Connects, and begins a request that goes on.
         fn work(&mut self) -> ConnectionId {
             let id = self.connect().expect("there is room");
-            assert!(self.table.begin(id));
+            assert!(self.begin(id));
             id
         }
 
@@ -189,8 +211,8 @@ mod tests {
         let (early, working) = (port.connect(), port.work());
         let late = port.connect();
         // Between two requests it is as idle as one that has asked for nothing.
-        assert!(port.table.begin(early.unwrap()));
-        port.table.end(early.unwrap());
+        assert!(port.begin(early.unwrap()));
+        port.end(early.unwrap());
         port.table.sweep();
         let next = port.connect();
         assert_eq!([early, Some(working), late, next].map(|id| port.is_open(id)), [true, true, false, true]);
@@ -205,10 +227,10 @@ mod tests {
         let working = [port.work(), port.work()];
         let (first, second) = (port.connect().unwrap(), port.connect().unwrap());
         assert!(port.is_open(Some(first)), "it may be about to ask");
-        assert!(!port.table.begin(first), "it may ask for the node's health alone");
+        assert!(!port.begin(first), "it may ask for the node's health alone");
         port.table.close(working[0]);
         port.table.close(second);
-        assert!(port.table.begin(first), "there is room by now");
+        assert!(port.begin(first), "there is room by now");
         assert!(port.is_open(Some(working[1])));
     }
 
@@ -221,7 +243,7 @@ mod tests {
         }
         assert_eq!(port.table.open.len(), 10 + SPARE);
         let check = port.connect().unwrap();
-        assert!(port.table.begin(check), "a silent one makes room");
+        assert!(port.begin(check), "a silent one makes room");
         assert!(port.is_open(Some(working)) && port.is_open(Some(check)));
     }
 
@@ -229,12 +251,12 @@ mod tests {
     fn idle_connections_make_room_for_one_that_asks() {
         let mut port = Port::new(2);
         let idle = [port.work(), port.work()];
-        port.table.end(idle[1]);
+        port.end(idle[1]);
         let next = port.connect().unwrap();
-        assert!(port.table.begin(next));
+        assert!(port.begin(next));
         assert_eq!([idle[0], idle[1], next].map(|id| port.is_open(Some(id))), [true, false, true]);
         let last = port.connect().unwrap();
-        assert!(!port.table.begin(last), "all are in use");
+        assert!(!port.begin(last), "all are in use");
     }
 
     #[test]
@@ -242,16 +264,26 @@ mod tests {
         let mut port = Port::new(1);
         for _ in 0..1 + SPARE {
             let id = port.connect().unwrap();
-            port.table.begin(id);
+            port.begin(id);
         }
         assert_eq!(port.connect(), None);
+    }
+
+    #[test]
+    fn a_connection_can_make_room_again_after_a_long_request() {
+        let mut port = Port::new(1);
+        let working = port.work();
+        port.table.sweep();
+        assert!(!port.table.close_oldest());
+        port.end(working);
+        assert!(port.table.close_oldest());
     }
 
     #[test]
     fn a_first_request_has_to_come_in_time() {
         let mut port = Port::new(9);
         let (silent, idle, working) = (port.connect(), port.work(), port.work());
-        port.table.end(idle);
+        port.end(idle);
         for _ in 0..=FIRST_REQUEST_SWEEPS {
             assert!(port.is_open(silent));
             port.table.sweep();

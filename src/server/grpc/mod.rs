@@ -4,6 +4,7 @@ mod admin;
 mod deploy;
 mod describe;
 mod grid;
+mod inference;
 mod jobs;
 mod predict;
 mod query;
@@ -12,38 +13,25 @@ mod session;
 mod subscription;
 mod topology;
 
-use std::panic::AssertUnwindSafe;
-
-use futures_util::{Stream, StreamExt, stream::unfold};
-use tonic::{codegen::BoxStream, service::Routes};
+use futures_util::{Stream, TryStreamExt};
+use tonic::{codec::CompressionEncoding, codegen::BoxStream, service::Routes};
 use tonic_reflection::server::Builder as Reflection;
 
-use super::{entry::fault, service::Service};
+use super::{service::Service, stream};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
-    DESCRIPTORS, to_status,
+    DESCRIPTORS,
+    inference::grpc_inference_service_server::GrpcInferenceServiceServer,
+    to_status,
     v1::{admin_server::AdminServer, grid_server::GridServer},
 };
 
-/// The messages of a streaming response, until `ended` says why no more may come. Each is made when the connection asks for
-/// it: but for that one, nothing waits for a client that does not read.
+/// A [streaming response](stream::until) whose error is the status of the call.
 fn streaming<T: Send + 'static>(
     messages: impl Stream<Item = Result<T>> + Send + 'static,
     ended: impl Future<Output = Error> + Send + 'static,
 ) -> BoxStream<T> {
-    // The client is told of a panic: a stream that just ended would pass for a complete one.
-    let messages =
-        AssertUnwindSafe(messages).catch_unwind().map(|next| next.unwrap_or_else(|_| Err(fault())));
-    let state = Some((Box::pin(messages), Box::pin(ended)));
-    Box::pin(unfold(state, |state| async move {
-        let (mut messages, mut ended) = state?;
-        let next = tokio::select! {
-            next = messages.next() => next?,
-            error = &mut ended => Err(error),
-        };
-        let rest = next.is_ok().then_some((messages, ended));
-        Some((next.map_err(to_status), rest))
-    }))
+    Box::pin(stream::until(messages, ended).map_err(to_status))
 }
 
 /// The services, and the reflection that describes them.
@@ -51,8 +39,12 @@ pub(super) fn routes(service: Service) -> Result<Routes> {
     let max_bytes = service.limits.frame_bytes;
     let fault = |error| Error::internal(format!("reflection: {error}"));
     let reflection = || Reflection::configure().register_encoded_file_descriptor_set(DESCRIPTORS);
+    let inference = GrpcInferenceServiceServer::new(service.clone())
+        .accept_compressed(CompressionEncoding::Gzip)
+        .accept_compressed(CompressionEncoding::Deflate);
     Ok(Routes::new(GridServer::new(service.clone()).max_decoding_message_size(max_bytes))
         .add_service(AdminServer::new(service).max_decoding_message_size(max_bytes))
+        .add_service(inference.max_decoding_message_size(max_bytes))
         .add_service(reflection().build_v1().map_err(fault)?)
         .add_service(reflection().build_v1alpha().map_err(fault)?))
 }
@@ -67,7 +59,7 @@ mod tests {
         },
     };
 
-    use futures_util::stream::{iter, repeat_with};
+    use futures_util::stream::{StreamExt, iter, repeat_with};
     use tonic::Code;
 
     use super::*;

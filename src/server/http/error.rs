@@ -5,7 +5,7 @@ use axum::{
     http::{StatusCode, header::RETRY_AFTER},
     response::{IntoResponse, Response},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use embergrid_base::types::{Class, Error};
 
@@ -16,10 +16,9 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[derive(Debug)]
 pub(in crate::server) struct Refusal(pub(in crate::server) Error);
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Self {
-        Refusal(error)
-    }
+/// The body of a refusal, and what stands for a row that failed in a batch.
+pub(super) fn to_json(error: &Error) -> Value {
+    json!({ "error": error.message, "class": error.class.name(), "hint": error.hint })
 }
 
 impl IntoResponse for Refusal {
@@ -36,11 +35,7 @@ impl IntoResponse for Refusal {
             Class::Denied => StatusCode::FORBIDDEN,
             Class::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let body = Json(json!({
-            "error": error.message,
-            "class": error.class.name(),
-            "hint": error.hint,
-        }));
+        let body = Json(to_json(&error));
         match error.class {
             Class::Overloaded => (code, [(RETRY_AFTER, RETRY_AFTER_SECONDS)], body).into_response(),
             _ => (code, body).into_response(),

@@ -1,34 +1,40 @@
-//! Health checks, for orchestrators that start and stop nodes.
+//! Health checks and metrics, for orchestrators that start and stop nodes.
 
 use axum::{
     Json,
-    extract::State,
-    http::StatusCode,
+    http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
 use serde_json::json;
 
-use super::Service;
+use super::{Service, call::Call};
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{Catalog, ClusterHealth, Configuration, Health, NodeState};
 use embergrid_node::{runtime::Grid, telemetry::ClusterState};
 
 /// Liveness: the process answers.
-pub(in crate::server) async fn live() -> Response {
+pub(in crate::server) fn live() -> Response {
     Json(json!({ "live": true })).into_response()
 }
 
 /// Readiness: the node answers for some partition at least, by itself or through another node.
-pub(super) async fn ready(State(service): State<Service>) -> Response {
-    let health = service.grid.health();
-    if service.grid.adopted() == CatalogVersion::default() {
-        return not_ready("the node has not loaded the maps and models of its cluster yet");
+pub(super) fn ready(service: &Service) -> Response {
+    match why_not_ready(&service.grid) {
+        None => Json(json!({ "ready": true })).into_response(),
+        Some(reason) => not_ready(&reason),
+    }
+}
+
+pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
+    let health = grid.health();
+    if grid.adopted() == CatalogVersion::default() {
+        return Some("the node has not loaded the maps and models of its cluster yet".to_owned());
     }
     if health.is_serving() {
-        return Json(json!({ "ready": true })).into_response();
+        return None;
     }
     let [unavailable, lost] = [Health::Unavailable, Health::Lost].map(|of| health.count(of));
-    not_ready(&format!(
+    Some(format!(
         "the node answers for no partition: {unavailable} are unavailable and {lost} are lost; `embergrid cluster \
          status` tells more"
     ))
@@ -41,11 +47,11 @@ pub(in crate::server) fn not_ready(reason: &str) -> Response {
 
 /// Whether the node can be stopped in good order: every partition has an in-sync replica on another node that is up, and
 /// the others can go on without the node's vote.
-pub(super) async fn safe_to_stop(State(service): State<Service>) -> Response {
+pub(super) fn safe_to_stop(service: &Service) -> Response {
     let (catalog, health) = (service.grid.catalog(), service.grid.health());
     let (me, has_leader) = (service.grid.me(), service.grid.leader().is_some());
     let alone = held_alone(&catalog, &health, me);
-    let reason = match rows(&service, &alone) {
+    let reason = match rows(service, &alone) {
         Ok(0) => match vote_is_needed(&catalog, &health, me, has_leader) {
             None => return Json(json!({ "safe_to_stop": true })).into_response(),
             Some(reason) => reason.to_owned(),
@@ -97,8 +103,21 @@ fn rows(service: &Service, partitions: &[PartitionId]) -> Result<u64> {
     partitions.iter().map(of).sum()
 }
 
+pub(super) async fn metrics(call: Call) -> Result<Response> {
+    let grid = &call.service.grid;
+    let catalog = grid.catalog();
+    // A map that cannot be counted now is left out rather than shown as empty.
+    let maps = catalog
+        .maps()
+        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.row_bytes(map.id).ok()?)));
+    let metrics = grid.metrics();
+    metrics.observe(catalog.version.0, maps);
+    measure(grid);
+    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics.render()).into_response())
+}
+
 /// Sets the metrics of the cluster's health.
-pub(super) fn measure(grid: &Grid) {
+fn measure(grid: &Grid) {
     let (catalog, health) = (grid.catalog(), grid.health());
     let nodes = catalog.members().map(|member| &member.node);
     let present = nodes.filter(|node| health.node(node.id) != NodeState::Left);

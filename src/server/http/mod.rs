@@ -1,38 +1,77 @@
-//! HTTP: rows as JSON, metrics, health.
+//! HTTP: rows and definitions as JSON, inference, metrics, health.
+//!
+//! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the [OpenAPI](openapi)
+//! description and the reference are all made from it.
 
+mod batch;
+mod body;
+mod call;
+mod decode;
+mod definitions;
+mod encode;
 mod error;
+mod events;
 mod health;
-mod json;
+mod inference;
+mod models;
+mod openapi;
+mod predict;
+mod query;
 mod route;
 mod rows;
+mod table;
+
+use std::sync::Arc;
 
 use axum::{
-    Extension, Router,
-    extract::{DefaultBodyLimit, State},
+    Router,
+    extract::Request,
     http::{HeaderMap, Method, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
+    routing::on,
 };
 use tonic::Status;
 
+use self::{
+    call::Call,
+    route::{Handler, Route},
+};
 #[cfg(test)]
-pub(super) use self::route::table;
+pub(super) use self::{decode::MAX_BATCH_ROWS, table::table};
 pub(super) use self::{
     error::Refusal,
-    health::{live, not_ready},
+    health::{live, not_ready, why_not_ready},
 };
-use super::access::Caller;
-use super::service::Service;
-use embergrid_base::types::Error;
+use super::{access::Access, service::Service};
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
-use embergrid_core::catalog::Action;
-use route::Route;
 
-/// The paths that are open to everybody, or all others but those of gRPC.
-pub(super) fn routes(service: &Service, are_open: bool) -> Router {
-    let limit = DefaultBodyLimit::max(service.limits.frame_bytes);
-    let add = |router: Router<Service>, route: Route| router.route(route.path, route.handler);
-    let routes = route::table().into_iter().filter(|route| route.needs.is_none() == are_open);
-    routes.fold(Router::new(), add).layer(limit).with_state(service.clone())
+/// All paths but those of gRPC.
+pub(super) fn routes(service: &Service, access: &Access) -> Router {
+    let (service, access) = (Arc::new(service.clone()), Arc::new(access.clone()));
+    table::table().iter().fold(Router::new(), |router, route| {
+        let (service, access) = (service.clone(), access.clone());
+        let handler = move |request: Request| async move {
+            dispatch(route, service, &access, request).await.map_err(Refusal)
+        };
+        router.route(route.path, on(route.method_filter(), handler))
+    })
+}
+
+async fn dispatch(
+    route: &'static Route,
+    service: Arc<Service>,
+    access: &Access,
+    request: Request,
+) -> Result<Response> {
+    match &route.handler {
+        Handler::Open(answer) => Ok(answer(&service)),
+        Handler::Guarded(need, answer) => {
+            let (head, body) = request.into_parts();
+            let caller = access.caller(&head).await?;
+            answer(Call::admit((route, *need), service, caller, head, body).await?).await
+        }
+    }
 }
 
 /// A refusal in the protocol of the request.
@@ -50,28 +89,11 @@ pub(super) async fn unknown(method: Method, uri: Uri, headers: HeaderMap) -> Res
         return status.into_http::<axum::body::Body>();
     }
     let error = Error::not_found(format!("there is nothing at {method} {}", uri.path()))
-        .hint("rows are at /v1/maps/{map}/rows/{key}; see also /metrics and /health/ready");
+        .hint("rows are at /v1/maps/{map}/rows/{key}; /openapi.json describes all paths");
     Refusal(error).into_response()
 }
 
 /// Whether the request is gRPC.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
-}
-
-async fn metrics(
-    State(service): State<Service>,
-    Extension(caller): Extension<Caller>,
-) -> std::result::Result<Response, Refusal> {
-    let catalog = service.grid.catalog();
-    caller.check("GET /metrics", Action::Monitor)?;
-    let grid = &service.grid;
-    // A map that cannot be counted now is left out rather than shown as empty.
-    let maps = catalog
-        .maps()
-        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.row_bytes(map.id).ok()?)));
-    let metrics = grid.metrics();
-    metrics.observe(catalog.version.0, maps);
-    health::measure(grid);
-    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics.render()).into_response())
 }

@@ -1,81 +1,124 @@
-//! The table of routes.
+//! A route: method and path, the grant that it needs, its handler and its description.
 
-use axum::{
-    handler::Handler,
-    routing::{self, MethodRouter},
-};
+use axum::{http::Method, response::Response, routing::MethodFilter};
+use futures_util::{FutureExt, future::BoxFuture};
 
-use super::{Service, health, metrics, rows};
+use super::{Service, call::Call};
+use embergrid_base::types::Result;
+use embergrid_core::catalog::Action;
 
 /// One method of one path.
-#[cfg_attr(not(test), expect(dead_code, reason = "the reference is written from it"))]
 pub(in crate::server) struct Route {
-    pub(in crate::server) method: &'static str,
+    /// Method and resource, as `GET row`: its name in the audit log.
+    pub(super) name: &'static str,
     pub(in crate::server) path: &'static str,
-    /// The grant that it takes; none: it is open to everybody.
-    pub(in crate::server) needs: Option<&'static str>,
+    pub(super) handler: Handler,
     /// What it does, for the reference.
     pub(in crate::server) says: &'static str,
-    pub(in crate::server) handler: MethodRouter<Service>,
+    /// Its query parameters. These and the following are names in `components.json`.
+    pub(super) parameters: &'static [&'static str],
+    pub(super) request: Option<&'static str>,
+    /// By status, errors left out.
+    pub(super) responses: Vec<(u16, &'static str)>,
 }
 
-/// Every route.
-pub(in crate::server) fn table() -> [Route; 7] {
-    const ROW: &str = "/v1/maps/{map}/rows/{key}";
-    [
-        get(
-            ROW,
-            Some("read"),
-            rows::read,
-            "The row with its version, and which binding and model version scored it.",
-        ),
-        post(
-            ROW,
-            Some("write"),
-            rows::put,
-            "Writes the row in the body. Answers with its version, the row before and the scores.",
-        ),
-        delete(ROW, Some("write"), rows::remove, "Removes the row. Answers with the row before."),
-        get("/health/live", None, health::live, "200 while the process answers."),
-        get(
-            "/health/ready",
-            None,
-            health::ready,
-            "200 when the node answers for any partition, itself or through another node; otherwise 503 with a `reason`.",
-        ),
-        get(
-            "/health/safe-to-stop",
-            None,
-            health::safe_to_stop,
-            "200 when the node can be stopped by SIGTERM: no row is lost, and the others go on; otherwise 503 with a `reason`.",
-        ),
-        get("/metrics", Some("monitor"), metrics, "[Metrics] in Prometheus's text format."),
-    ]
+type Answer = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
+
+pub(super) enum Handler {
+    /// Answers everybody, without a token.
+    Open(fn(&Service) -> Response),
+    /// Gets the request once its caller was found to have the grant.
+    Guarded(Need, Answer),
 }
 
-fn get<H: Handler<T, Service>, T: 'static>(
-    path: &'static str,
-    needs: Option<&'static str>,
-    handler: H,
-    says: &'static str,
-) -> Route {
-    Route { method: "GET", path, needs, says, handler: routing::get(handler) }
+/// The [`Action`] of a route, on the map or model that its path names.
+#[derive(Clone, Copy)]
+pub(super) enum Need {
+    Connect,
+    Describe,
+    Read,
+    Write,
+    Update,
+    Define,
+    DescribeModel,
+    Predict,
+    Deploy,
+    Monitor,
 }
 
-fn post<H: Handler<T, Service>, T: 'static>(
-    path: &'static str,
-    needs: Option<&'static str>,
-    handler: H,
-    says: &'static str,
-) -> Route {
-    Route { method: "POST", path, needs, says, handler: routing::post(handler) }
+impl Need {
+    pub(super) fn action<'a>(self, map: &'a str, model: &'a str) -> Action<'a> {
+        match self {
+            Need::Connect => Action::Connect,
+            Need::Describe => Action::Describe(map),
+            Need::Read => Action::Read(map),
+            Need::Write => Action::Write(map),
+            Need::Update => Action::Update(map),
+            Need::Define => Action::Define(map),
+            Need::DescribeModel => Action::DescribeModel(model),
+            Need::Predict => Action::Predict(model),
+            Need::Deploy => Action::Deploy(model),
+            Need::Monitor => Action::Monitor,
+        }
+    }
 }
 
-fn delete<H: Handler<T, Service>, T: 'static>(
-    path: &'static str,
-    needs: Option<&'static str>,
-    handler: H,
-    says: &'static str,
-) -> Route {
-    Route { method: "DELETE", path, needs, says, handler: routing::delete(handler) }
+impl Route {
+    pub(super) fn open(name: &'static str, path: &'static str, answer: fn(&Service) -> Response) -> Self {
+        Route::with(name, path, Handler::Open(answer))
+    }
+
+    pub(super) fn new<F>(name: &'static str, path: &'static str, need: Need, answer: fn(Call) -> F) -> Self
+    where
+        F: Future<Output = Result<Response>> + Send + 'static,
+    {
+        Route::with(name, path, Handler::Guarded(need, Box::new(move |call| answer(call).boxed())))
+    }
+
+    fn with(name: &'static str, path: &'static str, handler: Handler) -> Self {
+        Route { name, path, handler, says: "", parameters: &[], request: None, responses: Vec::new() }
+    }
+
+    pub(super) fn says(self, says: &'static str) -> Self {
+        Route { says, ..self }
+    }
+
+    pub(super) fn query(self, parameters: &'static [&'static str]) -> Self {
+        Route { parameters, ..self }
+    }
+
+    pub(super) fn takes(self, body: &'static str) -> Self {
+        Route { request: Some(body), ..self }
+    }
+
+    pub(super) fn gives(mut self, status: u16, body: &'static str) -> Self {
+        self.responses.push((status, body));
+        self
+    }
+
+    pub(in crate::server) fn method(&self) -> &'static str {
+        self.name.split(' ').next().unwrap_or_default()
+    }
+
+    pub(super) fn method_filter(&self) -> MethodFilter {
+        let filter = self.method().parse().ok().and_then(|method: Method| method.try_into().ok());
+        filter.expect("the name of a route begins with its method")
+    }
+
+    /// The grant that it needs, in words; none if it is open to everybody.
+    pub(in crate::server) fn grant(&self) -> Option<&'static str> {
+        let Handler::Guarded(need, _) = self.handler else { return None };
+        Some(match need {
+            Need::Connect => "any",
+            Need::Describe => "read, write or admin",
+            Need::Read => "read",
+            Need::Write => "write",
+            Need::Update => "read and write",
+            Need::Define => "admin",
+            Need::DescribeModel => "predict, deploy or monitor",
+            Need::Predict => "predict or deploy",
+            Need::Deploy => "deploy",
+            Need::Monitor => "monitor",
+        })
+    }
 }

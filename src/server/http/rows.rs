@@ -1,113 +1,140 @@
-//! `GET`, `POST` and `DELETE` of one row.
+//! Requests about one row.
 
-use std::sync::Arc;
+use std::{num::NonZeroU64, sync::Arc};
 
 use axum::{
-    Extension, Json,
-    extract::{
-        FromRequest, Path, Query, Request, State,
-        rejection::{BytesRejection, PathRejection, QueryRejection},
-    },
-    http::StatusCode,
+    http::header::{IF_MATCH, IF_NONE_MATCH},
+    response::Response,
 };
-use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::{Refusal, Service, json};
-use crate::server::access::Caller;
-use embergrid_base::types::{Error, Key, Result};
-use embergrid_client::wire::v1;
-use embergrid_core::{catalog::Action, partition::MapView};
+use super::{
+    call::Call,
+    decode,
+    encode::{Row, Score, keyed, respond},
+    route::Need,
+};
+use crate::server::service::no_row;
+use embergrid_base::types::{Class, Error, Key, Result, RowVersion};
+use embergrid_client::wire::v1::{self, PutMode};
+use embergrid_core::partition::{MapView, Outcome};
 
-type Answer = std::result::Result<Json<Value>, Refusal>;
-/// The map's name and the key's text.
-type Place = std::result::Result<Path<(String, String)>, PathRejection>;
-type Parameters = std::result::Result<Query<Affinity>, QueryRejection>;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Affinity {
-    affinity: Option<String>,
+/// The result of a put.
+#[derive(Serialize)]
+pub(super) struct Written<'a> {
+    version: Option<RowVersion>,
+    scores: Vec<Score<'a>>,
 }
 
-pub(super) async fn read(
-    State(service): State<Service>,
-    Extension(caller): Extension<Caller>,
-    place: Place,
-    parameters: Parameters,
-) -> Answer {
-    let (map, key) = locate(&service, (&caller, "GET row", |map| Action::Read(map)), place, parameters)?;
-    let record = service.get(&caller, &map, &key).await?;
-    Ok(Json(json!({
-        "key": key.payload(),
-        "version": record.row_version(),
-        "row": json::row(&map, &record)?,
-        "lineage": json::lineage(&map, &record),
-    })))
+impl<'a> Written<'a> {
+    /// A condition that was not met is a conflict.
+    pub(super) fn of(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Self> {
+        match (outcome.applied, outcome.version) {
+            (true, version) => {
+                let scores = Row::optional(map, outcome.record.as_ref()).map(Row::scores).unwrap_or_default();
+                Ok(Written { version, scores })
+            }
+            (false, Some(version)) => {
+                Err(Error::conflict(format!("the row {key} exists, in version {version}")))
+            }
+            (false, None) => Err(Error { class: Class::Conflict, ..no_row(map, key) }),
+        }
+    }
 }
 
-pub(super) async fn put(
-    State(service): State<Service>,
-    Extension(caller): Extension<Caller>,
-    place: Place,
-    parameters: Parameters,
-    request: Request,
-) -> Answer {
-    let (map, key) = locate(&service, (&caller, "POST row", |map| Action::Write(map)), place, parameters)?;
+/// The row before a write, and the result if it was a put.
+#[derive(Serialize)]
+struct Replaced<'a> {
+    #[serde(flatten)]
+    written: Option<Written<'a>>,
+    old: Option<Row<'a>>,
+}
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let (map, key) = locate(&call)?;
+    let record = call.service.get(&call.caller, &map, &key).await?;
+    respond(&keyed(&key, Row(&map, &record).stored()))
+}
+
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let (map, key) = locate(&call)?;
+    let (options, deadline_ms) = (put_options(&call)?, deadline_ms(&call)?);
     // Not before: what no map can take is not worth its memory.
-    let body = Bytes::from_request(request, &()).await;
-    let body = body.map_err(|rejection| too_long(&service, &rejection))?;
-    caller.check("POST row", Action::Write(&map.map.name))?;
-    let value = json::value(&map, &body)?;
-    let put = v1::PutOp { value, ..Default::default() };
-    let outcome = service.put(&caller, &map, &key, put, 0).await?;
-    let scores = match &outcome.record {
-        Some(record) => json::scores(&map, record)?,
-        None => Value::Array(Vec::new()),
-    };
-    Ok(Json(json!({
-        "key": key.payload(),
-        "version": outcome.version,
-        "old": json::optional_row(&map, outcome.old.as_ref())?,
-        "scores": scores,
-    })))
+    let put = v1::PutOp { value: decode::value(&map.map, &call.body().await?)?, ..options };
+    let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
+    let written = Some(Written::of(&map, &key, &outcome)?);
+    respond(&keyed(&key, Replaced { written, old: Row::optional(&map, outcome.old.as_ref()) }))
 }
 
-pub(super) async fn remove(
-    State(service): State<Service>,
-    Extension(caller): Extension<Caller>,
-    place: Place,
-    parameters: Parameters,
-) -> Answer {
-    let (map, key) = locate(&service, (&caller, "DELETE row", |map| Action::Write(map)), place, parameters)?;
-    let outcome = service.remove(&caller, &map, &key, None, 0).await?;
-    let old = json::optional_row(&map, outcome.old.as_ref())?;
-    Ok(Json(json!({ "key": key.payload(), "old": old })))
+pub(super) async fn remove(call: Call) -> Result<Response> {
+    let (map, key) = locate(&call)?;
+    let outcome =
+        call.service.remove(&call.caller, &map, &key, expected_version(&call)?, deadline_ms(&call)?).await?;
+    respond(&keyed(&key, Replaced { written: None, old: Row::optional(&map, outcome.old.as_ref()) }))
 }
 
-/// The map and the key, if the caller may do this to the map.
-fn locate(
-    service: &Service,
-    (caller, call, action): (&Caller, &'static str, fn(&str) -> Action<'_>),
-    place: Place,
-    parameters: Parameters,
-) -> Result<(Arc<MapView>, Key)> {
-    let Path((map, key)) = place.map_err(|rejection| Error::invalid(rejection.body_text()))?;
-    let Query(Affinity { affinity }) = parameters.map_err(|rejection| {
-        Error::invalid(rejection.body_text()).hint("the only parameter is `affinity`")
-    })?;
-    caller.check(call, action(&map))?;
-    let map = service.map(&map)?;
-    let key = Key::parse(&key, map.map.key_kind, affinity.as_deref())?;
+pub(super) async fn execute(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Execute {
+        update: String,
+    }
+    let (map, key) = locate(&call)?;
+    let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
+    let outcome = call.service.execute(&call.caller, &map, &key, update, deadline_ms(&call)?).await?;
+    let record = outcome.record.ok_or_else(|| Error::internal("the update gave no row"))?;
+    respond(&keyed(&key, Row(&map, &record).stored()))
+}
+
+pub(super) async fn set_ttl(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Ttl {
+        /// Null has to be written: it does not go without saying.
+        #[serde(deserialize_with = "Option::deserialize")]
+        ttl_ms: Option<NonZeroU64>,
+    }
+    let (map, key) = locate(&call)?;
+    let Ttl { ttl_ms } = call.json(r#"{"ttl_ms": 60000}, or {"ttl_ms": null} for no expiry"#).await?;
+    let outcome = call.service.set_ttl(&call.caller, &map, &key, ttl_ms.map_or(0, NonZeroU64::get)).await?;
+    respond(&keyed(&key, json!({ "version": outcome.version })))
+}
+
+fn locate(call: &Call) -> Result<(Arc<MapView>, Key)> {
+    let map = call.map()?;
+    let key = Key::parse(call.segment("key"), map.map.key_kind, call.text("affinity"))?;
     Ok((map, key))
 }
 
-fn too_long(service: &Service, rejection: &BytesRejection) -> Error {
-    match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            Error::invalid(format!("the body has more than the {} bytes allowed", service.limits.frame_bytes))
-        }
-        _ => Error::invalid(rejection.body_text()),
+/// A put without its value: the condition and the time to live.
+pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
+    let (mode, expected_version) = match (call.text("if"), expected_version(call)?) {
+        (None, None) => (PutMode::Always, 0),
+        (Some("absent"), None) => (PutMode::IfAbsent, 0),
+        (Some("present"), None) => (PutMode::IfPresent, 0),
+        (None | Some("present"), Some(version)) => (PutMode::IfVersion, version),
+        _ => return Err(Error::invalid("the condition is unknown").hint(CONDITIONS)),
+    };
+    if mode != PutMode::Always {
+        call.check(Need::Update)?;
     }
+    let ttl_ms = call.parse("ttl_ms")?.map_or(0, NonZeroU64::get);
+    Ok(v1::PutOp { mode: mode.into(), expected_version, ttl_ms, ..Default::default() })
+}
+
+const CONDITIONS: &str = "give one of `?if=absent`, `?if=present` and `?if_version=N`";
+
+fn expected_version(call: &Call) -> Result<Option<u64>> {
+    // To ignore them would turn a conditional write into a blind one.
+    if call.headers.contains_key(IF_MATCH) || call.headers.contains_key(IF_NONE_MATCH) {
+        return Err(
+            Error::invalid("rows have no entity tags for `if-match` or `if-none-match`").hint(CONDITIONS)
+        );
+    }
+    call.parse("if_version")
+}
+
+fn deadline_ms(call: &Call) -> Result<u32> {
+    Ok(call.parse("deadline_ms")?.unwrap_or(0))
 }

@@ -61,7 +61,7 @@ pub(in crate::server) fn stored(record: &Record) -> v1::Stored {
 }
 
 /// Decodes a row of another node; its value is checked against the schema.
-pub(super) fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
+pub(in crate::server) fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
     if let Some(schema) = map.map.schema() {
         RowRef::new(schema, &stored.value)?;
     }

@@ -157,6 +157,16 @@ impl LocalExecutor {
         }
     }
 
+    /// The same with group commit.
+    pub(super) async fn submit_grouped(&mut self) {
+        if !self.requests.is_empty() {
+            self.connection
+                .get_or_insert_with(|| self.grid.connect())
+                .submit_grouped(&mut self.requests)
+                .await;
+        }
+    }
+
     /// Passes on the answers of partitions. Without any, the next one to a write that was submitted before wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>, answers: &mut impl AnswerSink) -> Poll<()> {
         let Some(connection) = &self.connection else { return Poll::Pending };

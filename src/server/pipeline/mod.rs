@@ -8,6 +8,7 @@
 //! more than its credit (protocol rule 12).
 
 mod answer;
+mod bulk;
 mod encoding;
 mod forward;
 mod local;
@@ -23,10 +24,11 @@ use std::{
 
 pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
-    encoding::{named_scores, stored},
+    bulk::Bulk,
+    encoding::{named_scores, record, stored},
     forward::serve,
     operation::{Operation, no_map},
-    single::{read_row, write_row},
+    single::{Done, read_row, write_row},
 };
 
 use self::{forward::Forwarder, local::LocalExecutor, operation::BatchContext, permissions::Permissions};
@@ -187,5 +189,11 @@ impl<S: AnswerSink> Batch<'_, S> {
     pub(super) fn submit(self) {
         self.pipeline.local.read(ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit();
+    }
+
+    /// Executes what was pushed, together with the writes of other requests that have reached this thread.
+    async fn submit_grouped(self) {
+        self.pipeline.local.read(ANSWER_BYTES, &mut self.pipeline.answers);
+        self.pipeline.local.submit_grouped().await;
     }
 }

@@ -13,18 +13,30 @@ use embergrid_core::{
 use embergrid_node::runtime::{Grid, RetryBudget};
 
 /// Time limit for the retries of an operation without a deadline.
-const RETRY_FOR: Duration = Duration::from_secs(5);
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
 
 /// The result of an operation.
 #[derive(Debug)]
-enum Done {
+pub(in crate::server) enum Done {
     Read(Option<Record>),
     Written(Outcome),
 }
 
+impl Done {
+    /// The result of a read.
+    pub(in crate::server) fn read(self) -> Result<Option<Record>> {
+        if let Done::Read(found) = self { Ok(found) } else { Err(unexpected()) }
+    }
+
+    /// The result of a write.
+    pub(in crate::server) fn written(self) -> Result<Outcome> {
+        if let Done::Written(outcome) = self { Ok(outcome) } else { Err(unexpected()) }
+    }
+}
+
 /// What a failed attempt means for a retry.
 #[derive(Debug, PartialEq, Eq)]
-enum Failure {
+pub(super) enum Failure {
     /// The operation changed nothing, and another attempt may succeed.
     Transient(Error),
     /// A write may have taken effect.
@@ -41,10 +53,7 @@ pub(in crate::server) async fn read_row(
     map: &MapView,
     key: &Key,
 ) -> Result<Option<Record>> {
-    match execute(grid, limits, caller, (map, key), Verb::Get(v1::GetOp::default()), 0).await? {
-        Done::Read(found) => Ok(found),
-        Done::Written(_) => Err(unexpected()),
-    }
+    execute(grid, limits, caller, (map, key), Verb::Get(v1::GetOp::default()), 0).await?.read()
 }
 
 /// Executes a write on one row.
@@ -56,10 +65,7 @@ pub(in crate::server) async fn write_row(
     verb: Verb,
     deadline_ms: u32,
 ) -> Result<Outcome> {
-    match execute(grid, limits, caller, (map, key), verb, deadline_ms).await? {
-        Done::Written(outcome) => Ok(outcome),
-        Done::Read(_) => Err(unexpected()),
-    }
+    execute(grid, limits, caller, (map, key), verb, deadline_ms).await?.written()
 }
 
 /// Executes one operation. It is retried while it certainly has not taken effect, and a read in any case.
@@ -71,11 +77,11 @@ async fn execute(
     verb: Verb,
     deadline_ms: u32,
 ) -> Result<Done> {
-    let is_read = matches!(verb, Verb::Get(_));
     let start_us = grid.mono_us();
     let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
     let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
-    let answer = SingleAnswer { map, key, is_read, result: None };
+    let answer = SingleAnswer::new(map, key, &verb);
+    let is_read = answer.is_read;
     let mut pipeline = Pipeline::open(grid.clone(), limits, SessionId::default(), caller, answer);
     loop {
         let left = budget.left(grid.mono_us());
@@ -97,8 +103,7 @@ async fn execute(
             Err(Failure::Unknown(error)) => {
                 let is_late = deadline_ms > 0 && budget.left(grid.mono_us()).is_zero();
                 let class = if is_late { Class::Deadline } else { Class::Unavailable };
-                let hint = "it is unknown whether the write took effect: read the row";
-                return Err(Error { class, ..error }.hint(hint));
+                return Err(unknown_outcome(class, error));
             }
             Err(Failure::Final(error)) => return Err(error),
         };
@@ -113,7 +118,7 @@ async fn attempt(
 ) -> std::result::Result<Done, Failure> {
     let mut batch = pipeline.begin();
     batch.push(operation);
-    batch.submit();
+    batch.submit_grouped().await;
     poll_fn(|cx| {
         loop {
             if let Some(result) = pipeline.answers().result.take() {
@@ -128,11 +133,11 @@ async fn attempt(
 }
 
 /// The answer to a single operation.
-struct SingleAnswer<'a> {
+pub(super) struct SingleAnswer<'a> {
     map: &'a MapView,
     key: &'a Key,
     is_read: bool,
-    result: Option<std::result::Result<Done, Failure>>,
+    pub(super) result: Option<std::result::Result<Done, Failure>>,
 }
 
 impl AnswerSink for SingleAnswer<'_> {
@@ -161,7 +166,11 @@ impl AnswerSink for SingleAnswer<'_> {
     }
 }
 
-impl SingleAnswer<'_> {
+impl<'a> SingleAnswer<'a> {
+    pub(super) fn new(map: &'a MapView, key: &'a Key, verb: &Verb) -> Self {
+        SingleAnswer { map, key, is_read: matches!(verb, Verb::Get(_)), result: None }
+    }
+
     fn decode(&self, answer: reply::Answer) -> std::result::Result<Done, Failure> {
         match answer {
             reply::Answer::Error(error) => Err(self.failure(error.into())),
@@ -190,7 +199,11 @@ impl SingleAnswer<'_> {
     }
 }
 
-fn unexpected() -> Error {
+pub(super) fn unknown_outcome(class: Class, error: Error) -> Error {
+    Error { class, ..error }.hint("it is unknown whether the write took effect: read the row")
+}
+
+pub(super) fn unexpected() -> Error {
     Error::internal("unexpected kind of reply")
 }
 

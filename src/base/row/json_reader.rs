@@ -1,0 +1,122 @@
+//! Streaming JSON decoder: packs a row while its text is read, without a tree of values.
+
+use std::{borrow::Cow, fmt};
+
+use serde::{
+    Deserialize, Deserializer as _,
+    de::{self, MapAccess, Visitor},
+};
+use serde_json::{Deserializer, Value};
+
+use super::{Builder, Schema, json};
+use crate::types::{Error, Result};
+
+/// Packs the text of a JSON object, by the rules of [`from_json`](super::from_json) and [`parse_json`](super::parse_json).
+///
+/// A member that is no column is offered to `other`, and refused unless that returns true. It may be offered twice.
+pub fn read_json(
+    schema: &Schema,
+    text: &[u8],
+    mut other: impl FnMut(&str, Value) -> bool,
+) -> Result<Vec<u8>> {
+    json::with_bare_nan(text, |text| read(schema, text, &mut other)).map_err(|error| not_an_object(&error))?
+}
+
+/// The outer error is one of syntax, the inner one a row that does not fit the schema.
+fn read(
+    schema: &Schema,
+    text: &[u8],
+    other: &mut dyn FnMut(&str, Value) -> bool,
+) -> serde_json::Result<Result<Vec<u8>>> {
+    // UTF-8 is validated once, not name by name.
+    let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
+    let mut reader = RowReader { builder: Builder::new(schema), other, next: 0, refusal: None };
+    let read = json.deserialize_map(&mut reader).and_then(|()| json.end());
+    match reader.refusal {
+        Some(refusal) => Ok(Err(refusal)),
+        None => read.map(|()| reader.builder.finish()),
+    }
+}
+
+fn not_an_object(error: &serde_json::Error) -> Error {
+    Error::invalid(format!("the row is not a JSON object: {error}"))
+        .hint("write for example {\"amount\": 12.5}")
+}
+
+struct RowReader<'a> {
+    builder: Builder<'a>,
+    other: &'a mut dyn FnMut(&str, Value) -> bool,
+    /// The column after the last one. Most clients send them in order, which saves the search.
+    next: usize,
+    /// Serde's errors have no room for a hint.
+    refusal: Option<Error>,
+}
+
+/// A member's name: borrowed, unless it has escapes.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl RowReader<'_> {
+    fn set(&mut self, name: &str, value: Value) -> Result<()> {
+        let schema = self.builder.schema();
+        let is_next = schema.columns().get(self.next).is_some_and(|column| column.name == name);
+        let Some(column) = is_next.then_some(self.next).or_else(|| schema.column(name)) else {
+            return if (self.other)(name, value) { Ok(()) } else { schema.require(name).map(drop) };
+        };
+        self.next = column + 1;
+        json::set(&mut self.builder, column, &value)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut RowReader<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
+        while let Some((Name(name), value)) = members.next_entry()? {
+            if let Err(refusal) = self.set(&name, value) {
+                self.refusal = Some(refusal);
+                return Err(de::Error::custom("refused"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row::{from_json, parse_json, samples};
+
+    #[test]
+    fn packs_and_refuses_as_a_tree_of_values_does() {
+        let schema = samples::schema();
+        for member in [
+            r#""big": 9007199254740993"#,
+            r#""b\u0069g": 1"#,
+            r#""single": NaN"#,
+            r#""single": "NaN""#,
+            r#""embedding": [1, 2, 3]"#,
+            r#""name": "replaced""#,
+            r#""nam": 1"#,
+            r#""big": 1.5"#,
+            r#""note": {}"#,
+            r#""score": 0.5"#,
+        ] {
+            let text = format!(r#"{{{member}, "flag": true, "small": 1, "name": "x", "double": 0.5}}"#);
+            let expected = from_json(&schema, &parse_json(text.as_bytes()).unwrap());
+            assert_eq!(read_json(&schema, text.as_bytes(), |_, _| false), expected, "{member}");
+        }
+    }
+
+    #[test]
+    fn refuses_everything_but_one_object() {
+        for text in [&b""[..], b"{", b"[1]", b"{} {}", b"{\"name\": \"\xff\"}"] {
+            let error = read_json(&samples::schema(), text, |_, _| false).unwrap_err();
+            assert!(error.message.starts_with("the row is not a JSON object"), "{error}");
+        }
+    }
+}

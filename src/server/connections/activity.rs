@@ -1,0 +1,52 @@
+//! The requests of one connection, counted without the lock of the table.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+
+/// Shared by a connection and its entry in the table.
+///
+/// [`end`](Self::end) writes `requests` and reads `is_queued`; [`enqueue`](Self::enqueue) does the reverse. With sequential
+/// consistency one of them sees the other, so an idle connection is never missing from the eviction queue.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    requests: AtomicU32,
+    /// The reference bit: a request has begun since the connection was queued.
+    is_used: AtomicBool,
+    is_queued: AtomicBool,
+    /// The connection is within the limit, not a spare one.
+    is_regular: AtomicBool,
+}
+
+impl Activity {
+    /// A request begins.
+    pub(super) fn begin(&self) {
+        self.requests.fetch_add(1, SeqCst);
+        self.is_used.store(true, SeqCst);
+    }
+
+    /// A request is over. True if the table has to queue the connection again.
+    #[must_use]
+    pub(super) fn end(&self) -> bool {
+        self.requests.fetch_sub(1, SeqCst) == 1 && !self.is_queued.load(SeqCst)
+    }
+
+    /// Clears the reference bit. True if the connection is idle, and counts as queued from now on.
+    pub(super) fn enqueue(&self) -> bool {
+        self.is_used.store(false, SeqCst);
+        self.is_queued.store(false, SeqCst);
+        let is_idle = self.requests.load(SeqCst) == 0;
+        self.is_queued.store(is_idle, SeqCst);
+        is_idle
+    }
+
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.load(SeqCst)
+    }
+
+    pub(super) fn is_regular(&self) -> bool {
+        self.is_regular.load(SeqCst)
+    }
+
+    pub(super) fn set_regular(&self) {
+        self.is_regular.store(true, SeqCst);
+    }
+}

@@ -1,0 +1,171 @@
+//! The Open Inference Protocol over gRPC.
+
+use bytes::Bytes;
+use tonic::Request;
+
+use super::response::Reply;
+use crate::server::{
+    http,
+    inference::{Inputs, metadata, repository, requested_outputs, run, select, tensor, unsupported_output},
+    service::Service,
+};
+use embergrid_base::types::{Error, Result};
+use embergrid_client::wire::inference::{
+    self as v2,
+    grpc_inference_service_server::GrpcInferenceService,
+    model_infer_request::{InferInputTensor, InferRequestedOutputTensor},
+    model_infer_response::InferOutputTensor,
+};
+use embergrid_core::catalog::{ElementKind, ModelVersion};
+use embergrid_engine::{Data, Tensor};
+use embergrid_node::runtime::Grid;
+
+#[tonic::async_trait]
+impl GrpcInferenceService for Service {
+    async fn server_live(&self, request: Request<v2::ServerLiveRequest>) -> Reply<v2::ServerLiveResponse> {
+        self.respond(request, async |_, _| Ok(v2::ServerLiveResponse { live: true })).await
+    }
+
+    async fn server_ready(&self, request: Request<v2::ServerReadyRequest>) -> Reply<v2::ServerReadyResponse> {
+        self.respond(request, async |_, _| {
+            Ok(v2::ServerReadyResponse { ready: http::why_not_ready(&self.grid).is_none() })
+        })
+        .await
+    }
+
+    async fn server_metadata(
+        &self,
+        request: Request<v2::ServerMetadataRequest>,
+    ) -> Reply<v2::ServerMetadataResponse> {
+        self.respond(request, async |_, _| Ok(metadata::server())).await
+    }
+
+    async fn model_ready(&self, request: Request<v2::ModelReadyRequest>) -> Reply<v2::ModelReadyResponse> {
+        self.respond(request, async |it, _| {
+            Ok(v2::ModelReadyResponse {
+                ready: repository::check_ready(&self.grid, &it.name, &it.version).is_ok(),
+            })
+        })
+        .await
+    }
+
+    async fn model_metadata(
+        &self,
+        request: Request<v2::ModelMetadataRequest>,
+    ) -> Reply<v2::ModelMetadataResponse> {
+        self.respond(request, async |it, _| {
+            metadata::model(&self.grid, &*select(&self.grid, &it.name, &it.version)?)
+        })
+        .await
+    }
+
+    async fn model_config(&self, request: Request<v2::ModelConfigRequest>) -> Reply<v2::ModelConfigResponse> {
+        self.respond(request, async |it, _| {
+            let model = select(&self.grid, &it.name, &it.version)?;
+            Ok(v2::ModelConfigResponse { config: Some(metadata::config(&self.grid, &model)?) })
+        })
+        .await
+    }
+
+    async fn model_statistics(
+        &self,
+        request: Request<v2::ModelStatisticsRequest>,
+    ) -> Reply<v2::ModelStatisticsResponse> {
+        self.respond(request, async |it, caller| {
+            repository::statistics(&self.grid, &caller, &it.name, &it.version)
+        })
+        .await
+    }
+
+    async fn model_infer(&self, request: Request<v2::ModelInferRequest>) -> Reply<v2::ModelInferResponse> {
+        self.respond(request, async |it, _| infer(&self.grid, it).await).await
+    }
+
+    async fn repository_index(
+        &self,
+        request: Request<v2::RepositoryIndexRequest>,
+    ) -> Reply<v2::RepositoryIndexResponse> {
+        self.respond(request, async |it, caller| {
+            Ok(v2::RepositoryIndexResponse { models: repository::index(&self.grid, &caller, it.ready) })
+        })
+        .await
+    }
+
+    async fn repository_model_load(
+        &self,
+        request: Request<v2::RepositoryModelLoadRequest>,
+    ) -> Reply<v2::RepositoryModelLoadResponse> {
+        self.respond(request, async |it, _| {
+            repository::load(&self.grid, &it.model_name, !it.parameters.is_empty())?;
+            Ok(v2::RepositoryModelLoadResponse {})
+        })
+        .await
+    }
+
+    async fn repository_model_unload(
+        &self,
+        request: Request<v2::RepositoryModelUnloadRequest>,
+    ) -> Reply<v2::RepositoryModelUnloadResponse> {
+        self.respond(request, async |it, _| Err(repository::refuse_unload(&self.grid, &it.model_name))).await
+    }
+}
+
+async fn infer(grid: &Grid, request: v2::ModelInferRequest) -> Result<v2::ModelInferResponse> {
+    let model = select(grid, &request.model_name, &request.model_version)?;
+    let requested = outputs(&model, request.outputs)?;
+    let tensors = run(grid, &model, inputs(&model, request.inputs, request.raw_input_contents)?).await?;
+    let describe = |&at: &usize| InferOutputTensor {
+        name: model.outputs[at].name.clone(),
+        datatype: tensor::datatype(model.outputs[at].kind).to_owned(),
+        shape: tensors[at].shape.iter().map(|size| *size as i64).collect(),
+    };
+    let encode = |&at: &usize| tensor::to_bytes(&tensors[at].data).map(Bytes::from);
+    Ok(v2::ModelInferResponse {
+        model_name: model.name.clone(),
+        model_version: model.version.to_string(),
+        id: request.id,
+        outputs: requested.iter().map(describe).collect(),
+        raw_output_contents: requested.iter().map(encode).collect::<Result<_>>()?,
+    })
+}
+
+fn outputs(model: &ModelVersion, requested: Vec<InferRequestedOutputTensor>) -> Result<Vec<usize>> {
+    let mut parameters = requested.iter().flat_map(|output| output.parameters.keys());
+    if parameters.any(|name| name == "classification" || name == "shared_memory_region") {
+        return Err(unsupported_output());
+    }
+    requested_outputs(model, requested.iter().map(|output| output.name.as_str()))
+}
+
+fn inputs(model: &ModelVersion, given: Vec<InferInputTensor>, raw: Vec<Bytes>) -> Result<Vec<Tensor>> {
+    if !raw.is_empty() && raw.len() != given.len() {
+        return Err(Error::invalid(format!(
+            "there are {} raw contents for {} inputs",
+            raw.len(),
+            given.len()
+        )));
+    }
+    let mut inputs = Inputs::new(model);
+    for (at, InferInputTensor { name, datatype, shape, contents }) in given.into_iter().enumerate() {
+        let contents = contents.filter(|contents| **contents != v2::InferTensorContents::default());
+        inputs.add((&name, &datatype, &shape), |kind, _| match (raw.get(at), contents) {
+            (Some(bytes), None) => tensor::from_bytes(kind, bytes),
+            (None, Some(contents)) => typed(kind, *contents),
+            _ => Err(Error::invalid("it needs either `contents` or `raw_input_contents`")),
+        })?;
+    }
+    inputs.finish()
+}
+
+fn typed(kind: ElementKind, contents: v2::InferTensorContents) -> Result<Data> {
+    Ok(match kind {
+        ElementKind::F32 => Data::F32(contents.fp32_contents),
+        ElementKind::F64 => Data::F64(contents.fp64_contents),
+        ElementKind::I32 => Data::I32(contents.int_contents),
+        ElementKind::I64 => Data::I64(contents.int64_contents),
+        ElementKind::Bool => Data::Bool(contents.bool_contents),
+        ElementKind::Str => Data::Str(
+            contents.bytes_contents.iter().map(|bytes| tensor::string(bytes)).collect::<Result<_>>()?,
+        ),
+    })
+}

@@ -1,0 +1,173 @@
+//! Requests about many rows. A batch is no transaction: each row succeeds or fails by itself, and has its answer at its index.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use futures_util::stream::try_unfold;
+use serde_json::json;
+
+use super::{
+    call::Call,
+    decode,
+    encode::{self, Page, Row, keyed},
+    error,
+    rows::{Written, put_options},
+};
+use crate::server::{
+    offload::offload,
+    pipeline::{ANSWER_BYTES, Bulk, Done},
+};
+use embergrid_base::types::{Error, Key, Result};
+use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_core::{catalog::Map, partition::MapView};
+use embergrid_node::runtime::ReceiveShare;
+
+/// A batch with more malformed rows is refused whole: to explain a refusal costs more than to store a row.
+const MAX_MALFORMED: usize = 1_000;
+
+pub(super) async fn put(call: Call) -> Result<Response> {
+    let options = put_options(&call)?;
+    let decode = move |map: &Map, text: &[u8]| {
+        let (key, value) = decode::keyed_value(map, text)?;
+        Ok((key, Verb::Put(v1::PutOp { value, ..options.clone() })))
+    };
+    let encode: Encode =
+        |page, map, key, done| page.push(&keyed(key, Written::of(map, key, &done.written()?)?));
+    Batch::read(call, decode, encode).await?.write().await
+}
+
+pub(super) async fn remove(call: Call) -> Result<Response> {
+    let decode =
+        |map: &Map, text: &[u8]| Ok((decode::key(map, text)?, Verb::Remove(v1::RemoveOp::default())));
+    let encode: Encode =
+        |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
+    Batch::read(call, decode, encode).await?.write().await
+}
+
+/// Streams its answer, which may be far longer than the request.
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let decode = |map: &Map, text: &[u8]| Ok((decode::key(map, text)?, Verb::Get(v1::GetOp::default())));
+    let encode: Encode = |page, map, key, done| {
+        page.push(&Row::optional(map, done.read()?.as_ref()).map(|row| keyed(key, row.stored())))
+    };
+    let caller = call.caller.clone();
+    let pages = try_unfold(Batch::read(call, decode, encode).await?, |mut batch| async {
+        let page = batch.next_page(ANSWER_BYTES).await?;
+        Ok((page.bytes() > 0).then_some((page, batch)))
+    });
+    encode::stream_rows(pages, caller).await
+}
+
+/// Adds the answer for one row to a page.
+type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
+
+/// The elements of a request.
+struct Decoded {
+    /// Of those that are well-formed.
+    operations: Vec<(Key, Verb)>,
+    /// The others, each with the number of operations before it.
+    malformed: VecDeque<(usize, Error)>,
+    /// Packed rows may be longer than their text: null columns take room.
+    _memory: ReceiveShare,
+}
+
+impl Decoded {
+    fn collect(elements: impl Iterator<Item = Result<(Key, Verb)>>, memory: ReceiveShare) -> Result<Self> {
+        let (mut operations, mut malformed) = (Vec::new(), VecDeque::new());
+        for (index, element) in elements.enumerate() {
+            match element {
+                Ok(operation) => {
+                    let value = if let Verb::Put(put) = &operation.1 { put.value.len() } else { 0 };
+                    memory.take(size_of_val(&operation) + operation.0.packed().len() + value)?;
+                    operations.push(operation);
+                }
+                Err(error) if malformed.len() < MAX_MALFORMED => {
+                    malformed.push_back((operations.len(), error))
+                }
+                Err(error) => {
+                    let place = format!(
+                        "nothing was done, as more than {MAX_MALFORMED} rows are malformed; at index {index}"
+                    );
+                    return Err(error.within(place));
+                }
+            }
+        }
+        Ok(Decoded { operations, malformed, _memory: memory })
+    }
+}
+
+/// A batch that is being executed.
+struct Batch {
+    call: Call,
+    map: Arc<MapView>,
+    bulk: Bulk,
+    decoded: Decoded,
+    encode: Encode,
+    /// The number of operations whose answers are written.
+    answered: usize,
+    /// The results of the next ones.
+    results: VecDeque<Result<Done>>,
+    failed: usize,
+}
+
+impl Batch {
+    async fn read(
+        call: Call,
+        decode: impl Fn(&Map, &[u8]) -> Result<(Key, Verb)> + Send + 'static,
+        encode: Encode,
+    ) -> Result<Self> {
+        let map = call.map()?;
+        let body = call.batch_body().await?;
+        let (view, budget) = (map.clone(), call.service.grid.receive_budget().clone());
+        let decoding = offload(body.len(), move || {
+            decode::batch(&body, |texts| {
+                Decoded::collect(texts.iter().map(|text| decode(&view.map, text)), budget.share())
+            })
+        });
+        let decoded = decoding.await?;
+        let bulk = Bulk::new(call.service.clone(), call.caller.clone(), map.clone());
+        Ok(Batch { call, map, bulk, decoded, encode, answered: 0, results: VecDeque::new(), failed: 0 })
+    }
+
+    /// Executes all writes before it answers, whether or not the client reads.
+    async fn write(mut self) -> Result<Response> {
+        let page = self.next_page(usize::MAX).await?;
+        let head = format!(r#"{{"failed":{},"rows":["#, self.failed);
+        let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
+        Ok((status, encode::response([head.as_bytes(), page.as_first(), b"]}"].concat().into()))
+            .into_response())
+    }
+
+    /// The next answers, of about so many bytes; none at the end.
+    async fn next_page(&mut self, bytes: usize) -> Result<Page> {
+        let mut page = Page::default();
+        while page.bytes() < bytes {
+            if let Some((_, error)) =
+                self.decoded.malformed.pop_front_if(|(after, _)| *after == self.answered)
+            {
+                self.failed += 1;
+                page.push(&error::to_json(&error))?;
+            } else if let Some(result) = self.results.pop_front() {
+                self.answer(result, &mut page)?;
+            } else if let rest @ [_, ..] = &self.decoded.operations[self.answered..] {
+                self.results = self.bulk.execute_window(rest).await.into();
+                self.map = self.call.service.latest(&self.map);
+            } else {
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    fn answer(&mut self, result: Result<Done>, page: &mut Page) -> Result<()> {
+        let (key, _) = &self.decoded.operations[self.answered];
+        self.answered += 1;
+        result.and_then(|done| (self.encode)(page, &self.map, key, done)).or_else(|error| {
+            self.failed += 1;
+            page.push(&keyed(key, error::to_json(&error)))
+        })
+    }
+}

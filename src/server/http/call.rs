@@ -1,0 +1,150 @@
+//! A request as its handler gets it: the caller has the grant, and the parameters are those of the route.
+
+use std::{fmt::Display, str::FromStr, sync::Arc};
+
+use axum::{
+    body::Body,
+    extract::{FromRequestParts, Query, RawPathParams},
+    http::{HeaderMap, Uri, request::Parts},
+};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use super::{
+    Service,
+    body::{self, BodyLimit},
+    route::{Need, Route},
+};
+use crate::server::access::{Caller, model_of};
+use embergrid_base::types::{Error, Result, shown_name};
+use embergrid_core::partition::MapView;
+
+pub(super) struct Call {
+    pub(super) service: Arc<Service>,
+    pub(super) caller: Caller,
+    pub(super) headers: HeaderMap,
+    name: &'static str,
+    need: Need,
+    path: RawPathParams,
+    query: Vec<(String, String)>,
+    /// Locked only because a body is not `Sync`.
+    body: Mutex<Option<Body>>,
+}
+
+impl Call {
+    /// Refuses a caller without the grant, and parameters that the route does not have.
+    pub(super) async fn admit(
+        (route, need): (&Route, Need),
+        service: Arc<Service>,
+        caller: Caller,
+        mut head: Parts,
+        body: Body,
+    ) -> Result<Call> {
+        let path = RawPathParams::from_request_parts(&mut head, &()).await;
+        let path = path.map_err(|rejection| Error::invalid(rejection.body_text()))?;
+        let (query, body) = (query(route, &head.uri)?, Mutex::new(Some(body)));
+        let call = Call { service, caller, headers: head.headers, name: route.name, need, path, query, body };
+        call.check(need)?;
+        Ok(call)
+    }
+
+    /// Refuses a caller who may not do this to the map or model in the path.
+    pub(super) fn check(&self, need: Need) -> Result<()> {
+        let model = model_of(self.segment("model"));
+        self.caller.check(self.name, need.action(self.segment("map"), model))
+    }
+
+    /// The decoded segment `{name}` of the path; empty if the route has none.
+    pub(super) fn segment(&self, name: &str) -> &str {
+        self.path.iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text)
+    }
+
+    /// The map in the path.
+    pub(super) fn map(&self) -> Result<Arc<MapView>> {
+        self.service.map(self.segment("map"))
+    }
+
+    /// The text of a query parameter.
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.query.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
+    }
+
+    /// The value of a query parameter.
+    pub(super) fn parse<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let refuse = |error| {
+            Error::invalid(format!("the parameter `{name}` cannot be `{}`: {error}", shown_name(text)))
+        };
+        // Python writes `True`.
+        text.to_ascii_lowercase().parse().map(Some).map_err(refuse)
+    }
+
+    /// The SQL condition `where`, unless it is blank.
+    pub(super) fn condition(&self) -> Option<&str> {
+        self.text("where").filter(|text| !text.trim().is_empty())
+    }
+
+    /// Takes the body as it arrives.
+    pub(super) fn take_body(&self) -> Body {
+        self.body.lock().take().unwrap_or_default()
+    }
+
+    /// Reads a body that holds one row or definition.
+    pub(super) async fn body(&self) -> Result<Bytes> {
+        self.read(BodyLimit { bytes: self.service.limits.frame_bytes, setting: "server.frame_bytes" }).await
+    }
+
+    /// Reads a body that holds many rows, or tensors.
+    pub(super) async fn batch_body(&self) -> Result<Bytes> {
+        self.read(BodyLimit { bytes: self.service.limits.batch_bytes, setting: "server.batch_bytes" }).await
+    }
+
+    /// Reads a body that is a JSON object like `example`. An empty one is an empty object.
+    pub(super) async fn json<T: DeserializeOwned>(&self, example: &str) -> Result<T> {
+        let body = self.body().await?;
+        // Serde would also take an array for a struct.
+        let object =
+            serde_json::from_slice::<serde_json::Map<_, _>>(if body.is_empty() { b"{}" } else { &body });
+        object.and_then(T::deserialize).map_err(|error| {
+            Error::invalid(format!("the body cannot be read: {error}"))
+                .hint(format!("write for example {example}"))
+        })
+    }
+
+    async fn read(&self, limit: BodyLimit) -> Result<Bytes> {
+        let body =
+            body::read(&self.headers, self.take_body(), limit, self.service.grid.receive_budget()).await?;
+        // The token may have been revoked meanwhile.
+        self.check(self.need).map(|()| body)
+    }
+
+    /// A gRPC request of the same caller.
+    pub(super) fn transcode<Q>(&self, message: Q) -> tonic::Request<Q> {
+        let mut request = tonic::Request::new(message);
+        request.extensions_mut().insert(self.caller.clone());
+        request
+    }
+}
+
+/// The query parameters. Paths of other protocols have none, and ignore those that scrapers and gateways add.
+fn query(route: &Route, uri: &Uri) -> Result<Vec<(String, String)>> {
+    if uri.query().is_none() || !route.path.starts_with("/v1/") {
+        return Ok(Vec::new());
+    }
+    let Query::<Vec<(String, String)>>(given) =
+        Query::try_from_uri(uri).map_err(|rejection| Error::invalid(rejection.body_text()))?;
+    for (at, (name, _)) in given.iter().enumerate() {
+        if !route.parameters.contains(&name.as_str()) {
+            let hint = match route.parameters {
+                [] => "this request takes none".to_owned(),
+                known => format!("this request takes `{}`", known.join("`, `")),
+            };
+            return Err(Error::invalid(format!("there is no parameter `{}`", shown_name(name))).hint(hint));
+        }
+        if given[..at].iter().any(|(earlier, _)| earlier == name) {
+            return Err(Error::invalid(format!("the parameter `{name}` is given twice")));
+        }
+    }
+    Ok(given)
+}

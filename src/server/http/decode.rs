@@ -1,0 +1,152 @@
+//! Rows and keys from JSON.
+
+use std::fmt;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use serde::{
+    Deserializer as _,
+    de::{self, SeqAccess, Visitor},
+};
+use serde_json::{Deserializer, Value, value::RawValue};
+
+use embergrid_base::{
+    row::{read_json, with_bare_nan},
+    types::{Error, Key, Result, shown_name},
+};
+use embergrid_client::wire::MAX_FRAME_BYTES;
+use embergrid_core::catalog::Map;
+
+/// The most rows or keys of one request.
+pub(in crate::server) const MAX_BATCH_ROWS: usize = 100_000;
+
+const KEY: &str = "__key";
+const AFFINITY: &str = "__affinity";
+const VALUE: &str = "__value";
+
+/// The value to store: an object of columns, or a base64 string for a plain map.
+pub(super) fn value(map: &Map, text: &[u8]) -> Result<Bytes> {
+    match map.schema() {
+        Some(schema) => Ok(read_json(schema, text, |_, _| false)?.into()),
+        None => plain_value(&parse(text)?),
+    }
+}
+
+/// A row of a batch, which holds its key among its columns.
+pub(super) fn keyed_value(map: &Map, text: &[u8]) -> Result<(Key, Bytes)> {
+    let Some(schema) = map.schema() else {
+        let mut object = parse(text)?;
+        let value = object.as_object_mut().and_then(|object| object.remove(VALUE));
+        let value = value.ok_or_else(|| Error::invalid(format!("the row of a plain map lacks `{VALUE}`")))?;
+        return Ok((key_of(map, object)?, plain_value(&value)?));
+    };
+    let mut members = KeyMembers::default();
+    let row = read_json(schema, text, |name, value| members.offer(map, name, value))?;
+    Ok((members.key(map)?, row.into()))
+}
+
+/// A key of a batch: bare, or an object with its affinity.
+pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
+    key_of(map, parse(text)?)
+}
+
+fn key_of(map: &Map, json: Value) -> Result<Key> {
+    let Value::Object(object) = json else { return KeyMembers { key: json, affinity: Value::Null }.key(map) };
+    let mut members = KeyMembers::default();
+    for (name, value) in object {
+        if !members.offer(map, &name, value) {
+            return Err(Error::invalid(format!("`{}` is no part of a key", shown_name(&name)))
+                .hint(format!("a key has `{KEY}` and `{AFFINITY}`")));
+        }
+    }
+    members.key(map)
+}
+
+/// The members of an object that make up its key.
+#[derive(Default)]
+struct KeyMembers {
+    key: Value,
+    affinity: Value,
+}
+
+impl KeyMembers {
+    /// Takes a member if it is one of them.
+    fn offer(&mut self, map: &Map, name: &str, value: Value) -> bool {
+        match name {
+            AFFINITY => self.affinity = value,
+            _ if name == KEY || Some(name) == map.key_name.as_deref() => self.key = value,
+            _ => return false,
+        }
+        true
+    }
+
+    fn key(self, map: &Map) -> Result<Key> {
+        let name = map.key_name.as_deref().unwrap_or(KEY);
+        let key = key_text(name, self.key)?
+            .ok_or_else(|| Error::invalid(format!("the key `{name}` is missing")))?;
+        Key::parse(&key, map.key_kind, key_text(AFFINITY, self.affinity)?.as_deref())
+    }
+}
+
+/// A key or an affinity as it would stand in a URL. A float may have been rounded, and is refused.
+fn key_text(name: &str, value: Value) -> Result<Option<String>> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        Value::Number(number) if !number.is_f64() => Ok(Some(number.to_string())),
+        _ => Err(Error::invalid(format!("`{name}` is neither a string nor an integer"))),
+    }
+}
+
+fn plain_value(json: &Value) -> Result<Bytes> {
+    let refuse =
+        |message: String| Error::invalid(message).hint("a plain map's value is a JSON string of base64");
+    let text = json.as_str().ok_or_else(|| refuse("the value is not a string".to_owned()))?;
+    STANDARD
+        .decode(text)
+        .map(Bytes::from)
+        .map_err(|error| refuse(format!("the value is not base64: {error}")))
+}
+
+fn parse(text: &[u8]) -> Result<Value> {
+    serde_json::from_slice(text).map_err(|error| Error::invalid(format!("the body is not JSON: {error}")))
+}
+
+/// Splits a JSON array, and gives the texts of its elements to `read`.
+pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>) -> Result<T> {
+    let split = with_bare_nan(body, |text| {
+        let mut json = Deserializer::from_slice(text);
+        let elements = json.deserialize_seq(Elements)?;
+        json.end().map(|()| read(&elements))
+    });
+    split.map_err(|error| {
+        Error::invalid(format!("the batch cannot be read: {error}"))
+            .hint("a batch is a JSON array of rows or keys")
+    })?
+}
+
+struct Elements;
+
+impl<'de> Visitor<'de> for Elements {
+    type Value = Vec<&'de [u8]>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> std::result::Result<Self::Value, A::Error> {
+        let mut elements = Vec::new();
+        while let Some(element) = array.next_element::<&RawValue>()? {
+            if elements.len() == MAX_BATCH_ROWS {
+                return Err(de::Error::custom(format_args!("it has more than {MAX_BATCH_ROWS} elements")));
+            }
+            if element.get().len() > MAX_FRAME_BYTES {
+                return Err(de::Error::custom(format_args!(
+                    "an element has more than {MAX_FRAME_BYTES} bytes"
+                )));
+            }
+            elements.push(element.get().as_bytes());
+        }
+        Ok(elements)
+    }
+}

@@ -1,0 +1,125 @@
+//! Maps and bindings. Changes are transcoded to the gRPC service `Admin`, which checks them and notes them in the audit log.
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use serde_json::{Value, json};
+
+use super::{call::Call, encode::respond};
+use embergrid_base::{
+    row::Column,
+    types::{Error, Result},
+};
+use embergrid_client::wire::{
+    from_status,
+    v1::{self, admin_server::Admin},
+};
+use embergrid_core::catalog::{Action, Binding, BindingFile, Catalog, Map};
+
+pub(super) async fn list_maps(call: Call) -> Result<Response> {
+    let catalog = call.service.grid.catalog();
+    let maps = catalog.maps().filter(|map| call.caller.may(Action::Describe(&map.name)));
+    respond(&json!({ "maps": maps.map(|found| map(&catalog, found)).collect::<Value>() }))
+}
+
+pub(super) async fn get_map(call: Call) -> Result<Response> {
+    let catalog = call.service.grid.catalog();
+    respond(&map(&catalog, catalog.map(call.segment("map"))?))
+}
+
+pub(super) async fn create_map(call: Call) -> Result<Response> {
+    let (name, body) = (call.segment("map"), call.body().await?);
+    let schema = (!body.is_empty()).then(|| file(&body, &[("map", name)])).transpose()?;
+    let request = call.transcode(v1::CreateMapRequest { name: name.to_owned(), schema });
+    call.service.create_map(request).await.map_err(from_status)?;
+    get_map(call).await
+}
+
+pub(super) async fn drop_map(call: Call) -> Result<Response> {
+    let request = call.transcode(v1::DropMapRequest { name: call.segment("map").to_owned() });
+    call.service.drop_map(request).await.map_err(from_status)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub(super) async fn list_bindings(call: Call) -> Result<Response> {
+    let catalog = call.service.grid.catalog();
+    let bindings = catalog.bindings().filter(|binding| call.caller.may(Action::Describe(&binding.file.map)));
+    respond(&json!({ "bindings": bindings.map(|found| binding(found)).collect::<Value>() }))
+}
+
+pub(super) async fn apply_binding(call: Call) -> Result<Response> {
+    let (map, name) = (&call.map()?.map.name, call.segment("binding"));
+    let definition = file(&call.body().await?, &[("map", map), ("name", name)])?;
+    let file = BindingFile::parse("binding", &definition)?;
+    if file.map != *map || file.name != name {
+        return Err(Error::invalid(format!(
+            "the body defines the binding `{}` of the map `{}`",
+            file.name, file.map
+        ))
+        .hint("the names in the body and in the path must agree"));
+    }
+    let request = call.transcode(v1::ApplyBindingRequest { definition });
+    let unscored = call.service.apply_binding(request).await.map_err(from_status)?.into_inner().unscored;
+    respond(&json!({ "binding": binding(call.service.grid.catalog().binding(name)?), "unscored": unscored }))
+}
+
+pub(super) async fn delete_binding(call: Call) -> Result<Response> {
+    let (map, name) = (&call.map()?.map, call.segment("binding").to_owned());
+    if call.service.grid.catalog().binding(&name)?.map != map.id {
+        return Err(Error::not_found(format!("the map `{}` has no binding `{name}`", map.name)));
+    }
+    call.service
+        .delete_binding(call.transcode(v1::DeleteBindingRequest { name }))
+        .await
+        .map_err(from_status)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// The text of a definition's file. The body is that TOML, or the same as JSON, which may leave out `format` and the names
+/// that the path gives. No TOML document begins with a brace.
+fn file(body: &[u8], names: &[(&str, &str)]) -> Result<String> {
+    let text =
+        str::from_utf8(body).map_err(|error| Error::invalid(format!("the body is not UTF-8: {error}")))?;
+    if !text.trim_start().starts_with('{') {
+        return Ok(text.to_owned());
+    }
+    let refuse =
+        |error: &dyn std::error::Error| Error::invalid(format!("the body is no definition: {error}"));
+    let mut table: toml::Table = serde_json::from_str(text).map_err(|error| refuse(&error))?;
+    table.entry("format").or_insert(1.into());
+    for (key, name) in names {
+        table.entry(*key).or_insert((*name).into());
+    }
+    toml::to_string(&table).map_err(|error| refuse(&error))
+}
+
+fn map(catalog: &Catalog, map: &Map) -> Value {
+    let columns = |are_scores: bool| -> Value {
+        let all = map.schema().into_iter().flat_map(|schema| schema.columns());
+        all.filter(|column| column.is_score == are_scores).map(column).collect()
+    };
+    json!({
+        "map": map.name,
+        "kind": if map.schema().is_some() { "feature" } else { "plain" },
+        "key": { "name": map.key_name, "type": map.key_kind },
+        "columns": columns(false),
+        "scores": columns(true),
+        "bindings": catalog.bindings_of(map.id).map(|found| binding(found)).collect::<Value>(),
+    })
+}
+
+fn column(Column { name, kind, nullable, min, max, .. }: &Column) -> Value {
+    json!({ "name": name, "type": kind.to_string(), "nullable": nullable, "min": min, "max": max })
+}
+
+fn binding(Binding { file, model_version, .. }: &Binding) -> Value {
+    json!({
+        "name": file.name,
+        "map": file.map,
+        "model": file.model.to_string(),
+        "model_version": model_version,
+        "mode": file.mode,
+        "columns": file.outputs.keys().collect::<Vec<_>>(),
+    })
+}

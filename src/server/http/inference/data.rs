@@ -1,0 +1,122 @@
+//! The elements of a tensor as JSON: one flat array, or arrays that are nested as its shape is.
+
+use std::fmt;
+
+use serde::{
+    Deserializer, Serialize, Serializer,
+    de::{self, DeserializeSeed, SeqAccess, Visitor},
+    ser,
+};
+use serde_json::value::RawValue;
+
+use crate::server::{http::encode::Cell, inference::tensor::not_deployable};
+use embergrid_base::{
+    row::{Scalar, special_float},
+    types::{self, Error},
+};
+use embergrid_core::catalog::ElementKind;
+use embergrid_engine::Data;
+
+/// Decodes elements. Null is NaN among floats; a number that the type cannot hold is refused.
+pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> types::Result<Data> {
+    let data = match kind {
+        ElementKind::F32 => elements(json, shape, single).map(Data::F32),
+        ElementKind::F64 => elements(json, shape, double).map(Data::F64),
+        ElementKind::I32 => elements(json, shape, |text| text.parse().ok()).map(Data::I32),
+        ElementKind::I64 => elements(json, shape, |text| text.parse().ok()).map(Data::I64),
+        ElementKind::Bool => elements(json, shape, |text| text.parse().ok()).map(Data::Bool),
+        ElementKind::Str => elements(json, shape, |text| serde_json::from_str(text).ok()).map(Data::Str),
+    };
+    data.map_err(|error| Error::invalid(format!("`data`: {error}")))
+}
+
+fn double(text: &str) -> Option<f64> {
+    match text {
+        "null" => Some(f64::NAN),
+        _ if text.starts_with('"') => special_float(text.trim_matches('"')),
+        _ => text.parse().ok().filter(|number: &f64| number.is_finite()),
+    }
+}
+
+/// By way of 64 bits, as numpy rounds.
+fn single(text: &str) -> Option<f32> {
+    let wide = double(text)?;
+    Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())
+}
+
+fn elements<T>(json: &RawValue, shape: &[usize], parse: fn(&str) -> Option<T>) -> serde_json::Result<Vec<T>> {
+    let is_nested = json.get().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('['));
+    let (flat, mut elements) = ([shape.iter().product()], Vec::new());
+    Nested { shape: if is_nested { shape } else { &flat }, parse, elements: &mut elements }
+        .deserialize(json)?;
+    Ok(elements)
+}
+
+/// Reads arrays of exactly this shape; one element if it is empty.
+struct Nested<'a, T> {
+    shape: &'a [usize],
+    parse: fn(&str) -> Option<T>,
+    elements: &'a mut Vec<T>,
+}
+
+impl<'de, T> DeserializeSeed<'de> for Nested<'_, T> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        if !self.shape.is_empty() {
+            return json.deserialize_seq(self);
+        }
+        let (text, at): (&RawValue, _) = (de::Deserialize::deserialize(json)?, self.elements.len());
+        let misfit =
+            || de::Error::custom(format_args!("element {at} does not fit the datatype: {:.40}", text.get()));
+        self.elements.push((self.parse)(text.get()).ok_or_else(misfit)?);
+        Ok(())
+    }
+}
+
+impl<'de, T> Visitor<'de> for Nested<'_, T> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "an array of the shape {:?}", self.shape)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
+        let Some((&len, shape)) = self.shape.split_first() else { return Ok(()) };
+        for read in 0..len {
+            if array
+                .next_element_seed(Nested { shape, parse: self.parse, elements: self.elements })?
+                .is_none()
+            {
+                return Err(de::Error::invalid_length(read, &self));
+            }
+        }
+        match array.next_element()? {
+            Some(de::IgnoredAny) => {
+                Err(de::Error::custom(format_args!("an array has more than the {len} elements of the shape")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Elements as one flat array.
+pub(super) struct Flat<'a>(pub(super) &'a Data);
+
+impl Serialize for Flat<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Data::F32(elements) => {
+                serializer.collect_seq(elements.iter().copied().map(Scalar::F32).map(Cell))
+            }
+            Data::F64(elements) => {
+                serializer.collect_seq(elements.iter().copied().map(Scalar::F64).map(Cell))
+            }
+            Data::I32(elements) => elements.serialize(serializer),
+            Data::I64(elements) => elements.serialize(serializer),
+            Data::Bool(elements) => elements.serialize(serializer),
+            Data::Str(elements) => elements.serialize(serializer),
+            other => Err(ser::Error::custom(not_deployable(other))),
+        }
+    }
+}

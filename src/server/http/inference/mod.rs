@@ -1,0 +1,83 @@
+//! The Open Inference Protocol over HTTP.
+
+mod data;
+mod request;
+mod response;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::response::Response;
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::json;
+
+use super::{call::Call, encode::respond};
+use crate::server::{
+    inference::{metadata, repository, run, select, tensor},
+    offload::offload,
+};
+use embergrid_base::types::Result;
+use embergrid_core::catalog::ModelVersion;
+
+/// The length of the JSON in a body, where binary tensors follow it.
+const JSON_LENGTH: &str = "inference-header-content-length";
+
+fn selected(call: &Call) -> Result<Arc<ModelVersion>> {
+    select(&call.service.grid, call.segment("model"), call.segment("version"))
+}
+
+pub(super) async fn infer(call: Call) -> Result<Response> {
+    let model = selected(&call)?;
+    let mut binary = call.batch_body().await?;
+    let (bytes, version) = (binary.len(), model.clone());
+    let json = binary.split_to(request::json_length(&call.headers, bytes)?);
+    let (inputs, form) = offload(bytes, move || request::decode(&version, &json, &binary)).await?;
+    let outputs = run(&call.service.grid, &model, inputs).await?;
+    offload(tensor::size(&outputs), move || response::encode(&model, &outputs, &form, &call.headers)).await
+}
+
+pub(super) async fn server(_: Call) -> Result<Response> {
+    respond(&metadata::server())
+}
+
+pub(super) async fn model(call: Call) -> Result<Response> {
+    respond(&metadata::model(&call.service.grid, &*selected(&call)?)?)
+}
+
+pub(super) async fn config(call: Call) -> Result<Response> {
+    respond(&metadata::config(&call.service.grid, &*selected(&call)?)?)
+}
+
+pub(super) async fn ready(call: Call) -> Result<Response> {
+    repository::check_ready(&call.service.grid, call.segment("model"), call.segment("version"))?;
+    respond(&json!({ "name": call.segment("model"), "ready": true }))
+}
+
+pub(super) async fn statistics(call: Call) -> Result<Response> {
+    let (name, version) = (call.segment("model"), call.segment("version"));
+    respond(&repository::statistics(&call.service.grid, &call.caller, name, version)?)
+}
+
+pub(super) async fn index(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    struct Index {
+        #[serde(default)]
+        ready: bool,
+    }
+    let Index { ready } = call.json(r#"{"ready": true}"#).await?;
+    respond(&repository::index(&call.service.grid, &call.caller, ready))
+}
+
+pub(super) async fn load(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    struct Load {
+        #[serde(default)]
+        parameters: BTreeMap<String, IgnoredAny>,
+    }
+    let Load { parameters } = call.json("{}").await?;
+    repository::load(&call.service.grid, call.segment("model"), !parameters.is_empty())?;
+    respond(&json!({}))
+}
+
+pub(super) async fn unload(call: Call) -> Result<Response> {
+    Err(repository::refuse_unload(&call.service.grid, call.segment("model")))
+}

@@ -1,0 +1,98 @@
+//! Decodes an inference request: JSON, and after it the binary tensors in the order of their inputs.
+
+use axum::http::HeaderMap;
+use serde::{Deserialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+
+use super::{JSON_LENGTH, data, response::Form};
+use crate::server::inference::{Inputs, requested_outputs, tensor, unsupported_output};
+use embergrid_base::{
+    row::with_bare_nan,
+    types::{Error, Result},
+};
+use embergrid_core::catalog::ModelVersion;
+use embergrid_engine::Tensor;
+
+#[derive(Deserialize)]
+struct Request<'a> {
+    id: Option<String>,
+    parameters: Option<Parameters>,
+    #[serde(borrow)]
+    inputs: Vec<Input<'a>>,
+    outputs: Option<Vec<Output>>,
+}
+
+#[derive(Deserialize)]
+struct Input<'a> {
+    name: String,
+    datatype: String,
+    shape: Vec<i64>,
+    parameters: Option<Parameters>,
+    #[serde(borrow)]
+    data: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Output {
+    name: String,
+    parameters: Option<Parameters>,
+}
+
+/// Those of a request, an input or an output that matter here. The protocol allows any others.
+#[derive(Clone, Copy, Deserialize)]
+struct Parameters {
+    binary_data_output: Option<bool>,
+    binary_data_size: Option<usize>,
+    binary_data: Option<bool>,
+    classification: Option<IgnoredAny>,
+    shared_memory_region: Option<IgnoredAny>,
+}
+
+/// The length of the JSON at the beginning of a body of so many bytes.
+pub(super) fn json_length(headers: &HeaderMap, bytes: usize) -> Result<usize> {
+    let Some(header) = headers.get(JSON_LENGTH) else { return Ok(bytes) };
+    let length = header.to_str().ok().and_then(|text| text.parse().ok()).filter(|length| *length <= bytes);
+    length.ok_or_else(|| {
+        Error::invalid(format!("`{JSON_LENGTH}` is no length within the {bytes} bytes of the body"))
+    })
+}
+
+/// The inputs in the model's order, and the form of the response.
+pub(super) fn decode(model: &ModelVersion, json: &[u8], binary: &[u8]) -> Result<(Vec<Tensor>, Form)> {
+    let decode = |request: Request<'_>| Ok((inputs(model, &request.inputs, binary)?, form(model, request)?));
+    with_bare_nan(json, |json| serde_json::from_slice(json).map(decode))
+        .map_err(|error| Error::invalid(format!("the body is no inference request: {error}")))?
+}
+
+fn inputs(model: &ModelVersion, given: &[Input<'_>], mut binary: &[u8]) -> Result<Vec<Tensor>> {
+    let mut inputs = Inputs::new(model);
+    let short = || Error::invalid("the body ends before its `binary_data_size`");
+    for Input { name, datatype, shape, parameters, data } in given {
+        let size = parameters.and_then(|parameters| parameters.binary_data_size);
+        inputs.add((name, datatype, shape), |kind, shape| match (size, data) {
+            (Some(size), None) => tensor::from_bytes(kind, binary.split_off(..size).ok_or_else(short)?),
+            (None, Some(json)) => data::decode(kind, shape, json),
+            _ => Err(Error::invalid("it needs either `data` or a `binary_data_size`")),
+        })?;
+    }
+    if !binary.is_empty() {
+        return Err(Error::invalid(format!(
+            "the last {} bytes of the body belong to no input",
+            binary.len()
+        )));
+    }
+    inputs.finish()
+}
+
+fn form(model: &ModelVersion, request: Request<'_>) -> Result<Form> {
+    let named = request.outputs.unwrap_or_default();
+    let mut parameters = named.iter().filter_map(|output| output.parameters);
+    if parameters.any(|parameters| parameters.classification.or(parameters.shared_memory_region).is_some()) {
+        return Err(unsupported_output());
+    }
+    let by_default = request.parameters.and_then(|parameters| parameters.binary_data_output).unwrap_or(false);
+    let is_binary =
+        |at: usize| named.get(at).and_then(|output| output.parameters?.binary_data).unwrap_or(by_default);
+    let indices = requested_outputs(model, named.iter().map(|output| output.name.as_str()))?;
+    Ok(Form { id: request.id, outputs: indices.into_iter().zip((0..).map(is_binary)).collect() })
+}

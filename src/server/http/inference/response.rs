@@ -1,0 +1,102 @@
+//! Encodes an inference response.
+
+use std::io::Read;
+
+use axum::{
+    http::{
+        HeaderMap, HeaderValue,
+        header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE},
+    },
+    response::{IntoResponse, Response},
+};
+use flate2::{Compression, bufread::GzEncoder};
+use serde::Serialize;
+
+use super::{JSON_LENGTH, data::Flat};
+use crate::server::{http::encode, inference::tensor};
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::ModelVersion;
+use embergrid_engine::Tensor;
+
+/// A shorter response fits into one packet as it is.
+const COMPRESS_BYTES: usize = 1 << 10;
+
+/// The response that a request asks for.
+pub(super) struct Form {
+    pub(super) id: Option<String>,
+    /// The index of each output, and whether it is binary.
+    pub(super) outputs: Vec<(usize, bool)>,
+}
+
+#[derive(Serialize)]
+struct Head<'a> {
+    model_name: &'a str,
+    model_version: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    outputs: Vec<Output<'a>>,
+}
+
+#[derive(Serialize)]
+struct Output<'a> {
+    name: &'a str,
+    datatype: &'a str,
+    shape: &'a [usize],
+    #[serde(flatten)]
+    contents: Contents<'a>,
+}
+
+#[derive(Serialize)]
+enum Contents<'a> {
+    #[serde(rename = "data")]
+    Json(Flat<'a>),
+    #[serde(rename = "parameters")]
+    Binary { binary_data_size: usize },
+}
+
+/// `tensors` are all outputs of the model.
+pub(super) fn encode(
+    model: &ModelVersion,
+    tensors: &[Tensor],
+    form: &Form,
+    request: &HeaderMap,
+) -> Result<Response> {
+    let (mut outputs, mut binary) = (Vec::new(), Vec::new());
+    for &(at, is_binary) in &form.outputs {
+        let (output, Tensor { shape, data }) = (&model.outputs[at], &tensors[at]);
+        let contents = match is_binary {
+            true => Contents::Binary { binary_data_size: binary.push_mut(tensor::to_bytes(data)?).len() },
+            false => Contents::Json(Flat(data)),
+        };
+        outputs.push(Output { name: &output.name, datatype: tensor::datatype(output.kind), shape, contents });
+    }
+    let head = Head {
+        model_name: &model.name,
+        model_version: model.version.to_string(),
+        id: form.id.as_deref(),
+        outputs,
+    };
+    let (mut headers, mut body) = (HeaderMap::new(), Vec::new());
+    encode::write(&mut body, &head)?;
+    if !binary.is_empty() {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+        headers.insert(JSON_LENGTH, body.len().into());
+        binary.iter().for_each(|bytes| body.extend_from_slice(bytes));
+    }
+    if body.len() >= COMPRESS_BYTES && accepts_gzip(request) {
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        body = gzip(&body)?;
+    }
+    Ok((headers, encode::response(body.into())).into_response())
+}
+
+fn accepts_gzip(request: &HeaderMap) -> bool {
+    let accepted = request.get(ACCEPT_ENCODING).and_then(|header| header.to_str().ok());
+    accepted.is_some_and(|list| list.split(',').any(|coding| coding.trim() == "gzip"))
+}
+
+fn gzip(body: &[u8]) -> Result<Vec<u8>> {
+    let mut compressed = Vec::new();
+    let read = GzEncoder::new(body, Compression::fast()).read_to_end(&mut compressed);
+    read.map(|_| compressed).map_err(|error| Error::internal(format!("gzip: {error}")))
+}

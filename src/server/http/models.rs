@@ -1,0 +1,136 @@
+//! Models: their versions and aliases.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    http::{StatusCode, header::CONTENT_TYPE},
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use multer::{Constraints, Multipart, SizeLimit};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{call::Call, encode::respond, route::Need};
+use crate::server::access::Guarded;
+use embergrid_base::types::{Error, Result, check_name};
+use embergrid_client::wire::{
+    from_status,
+    v1::{self, admin_server::Admin},
+};
+use embergrid_core::catalog::{Action, InputSignature, Model, ModelVersion, OutputSignature};
+use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
+
+const MANIFEST: &str = "manifest.toml";
+const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let catalog = call.service.grid.catalog();
+    let models = catalog.models().iter().filter(|(name, _)| call.caller.may(Action::DescribeModel(name)));
+    respond(&json!({ "models": models.map(|(name, found)| model(name, found)).collect::<Value>() }))
+}
+
+pub(super) async fn get(call: Call) -> Result<Response> {
+    let name = call.segment("model");
+    respond(&model(name, call.service.grid.catalog().model(name)?))
+}
+
+pub(super) async fn set_alias(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Alias {
+        version: u32,
+    }
+    let Alias { version } = call.json(r#"{"version": 2}"#).await?;
+    let (model, alias) = (call.segment("model").to_owned(), call.segment("alias").to_owned());
+    call.service
+        .set_alias(call.transcode(v1::SetAliasRequest { model, alias, version }))
+        .await
+        .map_err(from_status)?;
+    get(call).await
+}
+
+/// Removes the version in the path, or else the whole model.
+pub(super) async fn remove(call: Call) -> Result<Response> {
+    let version = Some(call.segment("number")).filter(|text| !text.is_empty()).map(str::parse).transpose();
+    let version = version.map_err(|error| Error::invalid(format!("the version is no number: {error}")))?;
+    let request = v1::RemoveModelRequest { name: call.segment("model").to_owned(), version };
+    call.service.remove_model(call.transcode(request)).await.map_err(from_status)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+pub(super) async fn deploy(call: Call) -> Result<Response> {
+    check_name("model", call.segment("model"))?;
+    let act = call.caller.begin(v1::DeployHead::CALL, call.segment("model").to_owned());
+    let outcome = async { call.service.grid.deploy(package(&call).await?).await }.await;
+    act.end(outcome.as_ref().err()).await;
+    let Deployed { name, version, digest, alias, nodes, inherited_from, changes } = outcome?;
+    respond(&json!({
+        "name": name,
+        "version": version,
+        "digest": digest.to_string(),
+        "alias": alias,
+        "nodes": nodes,
+        "inherited_from": inherited_from,
+        "changes": changes,
+    }))
+}
+
+async fn package(call: &Call) -> Result<Package> {
+    let (version, alias) = (call.parse("version")?, call.text("alias").map(str::to_owned));
+    let mut files = receive(call).await?;
+    call.check(Need::Deploy)?;
+    let manifest = files.remove(MANIFEST).map(|bytes| String::from_utf8(bytes.into())).transpose();
+    let manifest = manifest.map_err(|error| Error::invalid(format!("{MANIFEST}: {error}")))?;
+    if manifest.is_none() && files.len() != 1 {
+        return Err(
+            Error::invalid(format!("the upload has {} files and no {MANIFEST}", files.len())).hint(UPLOAD)
+        );
+    }
+    // A manifest names the model's file itself.
+    let model_file = files.keys().next().cloned().unwrap_or_default();
+    Ok(Package { name: call.segment("model").to_owned(), version, alias, manifest, model_file, files })
+}
+
+/// The files of a form. The file name of a part is its path within the version's folder.
+async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
+    let refuse =
+        |error: multer::Error| Error::invalid(format!("the upload cannot be read: {error}")).hint(UPLOAD);
+    let content_type = call.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok());
+    let boundary = multer::parse_boundary(content_type.unwrap_or_default()).map_err(refuse)?;
+    let limits = call.service.limits;
+    let with_framing =
+        SizeLimit::new().whole_stream(limits.model_bytes.saturating_add(limits.frame_bytes) as u64);
+    let body = call.take_body().into_data_stream();
+    let mut form = Multipart::with_constraints(body, boundary, Constraints::new().size_limit(with_framing));
+    let (mut files, mut paths) = (IncomingFiles::new(limits.model_bytes), Vec::new());
+    while let Some(mut part) = form.next_field().await.map_err(refuse)? {
+        let path = part.file_name().map(str::to_owned).filter(|path| !paths.contains(path));
+        let path =
+            path.ok_or_else(|| Error::invalid("each part needs a file name of its own").hint(UPLOAD))?;
+        files.append(path.clone(), &[])?;
+        while let Some(piece) = part.chunk().await.map_err(refuse)? {
+            files.append(path.clone(), &piece)?;
+        }
+        paths.push(path);
+    }
+    Ok(files.finish())
+}
+
+fn model(name: &str, model: &Model) -> Value {
+    let versions: Value = model.versions().values().map(|found| version(found)).collect();
+    json!({ "name": name, "aliases": model.aliases(), "versions": versions })
+}
+
+fn version(version: &ModelVersion) -> Value {
+    let input = |it: &InputSignature| json!({ "name": it.name, "type": it.kind, "features": it.features, "null": it.null });
+    let output = |it: &OutputSignature| json!({ "name": it.name, "type": it.kind, "elements": it.elements });
+    json!({
+        "version": version.version,
+        "digest": version.digest.to_string(),
+        "kind": version.kind,
+        "bytes": version.bytes,
+        "inputs": version.inputs.iter().map(input).collect::<Value>(),
+        "outputs": version.outputs.iter().map(output).collect::<Value>(),
+    })
+}

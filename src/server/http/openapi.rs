@@ -1,0 +1,100 @@
+//! The OpenAPI description: its paths are made from the table of routes, and refer to `components.json`.
+
+use std::sync::LazyLock;
+
+use axum::response::Response;
+use serde_json::{Value, json};
+
+use super::{encode, route::Route, table::table};
+
+pub(super) fn serve() -> Response {
+    static TEXT: LazyLock<String> = LazyLock::new(|| description().to_string());
+    encode::response(TEXT.as_str().into())
+}
+
+fn description() -> Value {
+    let components: Value = include_str!("components.json").parse().expect("the file is JSON");
+    let mut paths = json!({});
+    for route in table() {
+        paths[route.path][route.method().to_lowercase()] = operation(route, &components);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Embergrid", "version": env!("CARGO_PKG_VERSION"), "description": env!("CARGO_PKG_DESCRIPTION") },
+        "paths": paths,
+        "components": components,
+    })
+}
+
+fn operation(route: &Route, components: &Value) -> Value {
+    let segments = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let names = segments
+        .map(|name| format!("path.{name}"))
+        .chain(route.parameters.iter().map(|name| format!("query.{name}")));
+    let mut operation = json!({
+        "operationId": route.name.to_lowercase().replace('/', "").replace(' ', "_"),
+        "summary": route.says.replace(['[', ']'], ""),
+        "parameters": names.map(|name| reference("parameters", &name)).collect::<Value>(),
+        "responses": { "default": body(components, "responses", "Error") },
+    });
+    for (status, name) in &route.responses {
+        operation["responses"][status.to_string()] = body(components, "responses", name);
+    }
+    if let Some(name) = route.request {
+        operation["requestBody"] = body(components, "requestBodies", name);
+    }
+    if let Some(grant) = route.grant() {
+        operation["description"] = format!("In a cluster with users it takes a grant: {grant}.").into();
+        operation["security"] = json!([{}, { "token": [] }]);
+    }
+    operation
+}
+
+/// The request body or response of this name; without one, JSON of the schema of this name.
+fn body(components: &Value, section: &str, name: &str) -> Value {
+    if components[section].get(name).is_some() {
+        return reference(section, name);
+    }
+    let content = json!({ "application/json": { "schema": reference("schemas", name) } });
+    match section {
+        "responses" => json!({ "description": name, "content": content }),
+        _ => json!({ "required": true, "content": content }),
+    }
+}
+
+fn reference(section: &str, name: &str) -> Value {
+    json!({ "$ref": format!("#/components/{section}/{name}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_route_is_an_operation_of_its_own() {
+        let paths = &description()["paths"];
+        let id =
+            |route: &Route| paths[route.path][route.method().to_lowercase()]["operationId"].as_str().unwrap();
+        assert_eq!(table().iter().map(id).collect::<BTreeSet<_>>().len(), table().len());
+        assert!(table().iter().all(|route| !route.says.is_empty()));
+    }
+
+    #[test]
+    fn the_components_are_those_that_are_referred_to() {
+        let description = description();
+        let text = description.to_string();
+        let referred =
+            text.split('"').filter_map(|text| text.strip_prefix("#/components/")).map(str::to_owned);
+        let defined =
+            ["parameters", "requestBodies", "responses", "schemas"].into_iter().flat_map(|section| {
+                description["components"][section]
+                    .as_object()
+                    .unwrap()
+                    .keys()
+                    .map(move |name| format!("{section}/{name}"))
+            });
+        assert_eq!(referred.collect::<BTreeSet<_>>(), defined.collect());
+    }
+}

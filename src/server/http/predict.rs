@@ -1,0 +1,140 @@
+//! Scores JSON rows with a deployed model, and stores nothing.
+//!
+//! The rows come without a schema: one is inferred from the model's inputs and each feature's first value.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::response::Response;
+use bytes::Bytes;
+use serde::{Serialize, Serializer, de::IgnoredAny};
+use serde_json::{json, value::RawValue};
+
+use super::{
+    call::Call,
+    decode,
+    encode::{self, Cell, Page},
+};
+use crate::server::offload::offload;
+use embergrid_base::{
+    row::{Column, Kind, Schema, read_json},
+    types::{CategoryValues, Error, Result, SchemaId},
+};
+use embergrid_core::{
+    binding::Score,
+    catalog::{ElementKind, InputSignature, ModelVersion},
+};
+use embergrid_node::runtime::ReceiveShare;
+
+/// The most rows that are offered to one run.
+const RUN_ROWS: usize = 4_096;
+
+pub(super) async fn predict(call: Call) -> Result<Response> {
+    let grid = &call.service.grid;
+    let model = grid.catalog().select_model(call.segment("model"))?.clone();
+    let (body, version, budget) = (call.batch_body().await?, model.clone(), grid.receive_budget().clone());
+    let packing =
+        offload(body.len(), move || decode::batch(&body, |texts| pack(&version, texts, budget.share())));
+    let Packed { schema, rows, memory } = packing.await?;
+    let (mut page, mut done) = (Page::default(), 0);
+    while done < rows.len() {
+        let part = rows[done..].iter().take(RUN_ROWS).cloned().collect();
+        let scored = grid.predict(&model, schema.clone(), part, done as u64).await?;
+        done += scored.len();
+        for scores in scored {
+            let before = page.bytes();
+            page.push(&Outputs(&model, &scores))?;
+            memory.take(page.bytes() - before)?;
+        }
+    }
+    let head = format!(r#"{{"model":{},"model_version":{},"rows":["#, json!(model.name), model.version);
+    Ok(encode::response([head.as_bytes(), page.as_first(), b"]}"].concat().into()))
+}
+
+struct Packed {
+    schema: Arc<Schema>,
+    rows: Vec<Bytes>,
+    /// Pays for rows and answers, which may be far longer than the request.
+    memory: ReceiveShare,
+}
+
+/// Members that are no features are ignored.
+fn pack(model: &ModelVersion, texts: &[&[u8]], memory: ReceiveShare) -> Result<Packed> {
+    let schema = Arc::new(infer_schema(model, texts)?);
+    let pack = |(at, text): (usize, &&[u8])| {
+        let row =
+            read_json(&schema, text, |_, _| true).map_err(|error| error.within(format_args!("row {at}")))?;
+        memory.take(row.len()).map(|()| row.into())
+    };
+    Ok(Packed { rows: texts.iter().enumerate().map(pack).collect::<Result<_>>()?, schema, memory })
+}
+
+/// Every row has to name every feature: a misspelt one must not pass for a missing value.
+fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
+    let features = model.inputs.iter().flat_map(|input| {
+        input.features.iter().enumerate().map(move |(at, name)| (name, (wanted(input, at), None)))
+    });
+    let mut features: BTreeMap<&String, (Kind, Option<Kind>)> = features.collect();
+    for (at, text) in texts.iter().enumerate() {
+        let row: BTreeMap<String, &RawValue> = serde_json::from_slice(text)
+            .map_err(|error| Error::invalid(format!("row {at} is not a JSON object: {error}")))?;
+        for (name, (wanted, found)) in &mut features {
+            let value = row.get(*name).ok_or_else(|| {
+                Error::invalid(format!("row {at} lacks the feature `{name}`"))
+                    .hint("write null for a missing value")
+            })?;
+            *found = found.or_else(|| kind_of(value.get(), *wanted));
+        }
+    }
+    let columns =
+        features.into_iter().map(|(name, (wanted, found))| Column::new(name, found.unwrap_or(wanted)));
+    Schema::new(SchemaId(0), columns.map(Column::nullable).collect())
+}
+
+/// The type of column that the model takes for a feature.
+fn wanted(input: &InputSignature, feature: usize) -> Kind {
+    let categories = input.categories.get(feature).and_then(Option::as_ref);
+    match (categories.map(|categories| &categories.values), input.kind) {
+        (Some(CategoryValues::Texts(_)), _) | (None, ElementKind::Str) => Kind::Str,
+        (Some(CategoryValues::Integers(_)), _) | (None, ElementKind::I32 | ElementKind::I64) => Kind::I64,
+        _ => Kind::F64,
+    }
+}
+
+/// The type of column for a JSON value; none for null.
+fn kind_of(value: &str, wanted: Kind) -> Option<Kind> {
+    match value.as_bytes().first()? {
+        b'n' => None,
+        b't' | b'f' => Some(Kind::Bool),
+        b'[' => Some(Kind::Vector(serde_json::from_str::<Vec<IgnoredAny>>(value).ok()?.len() as u32)),
+        b'-' | b'0'..=b'9' if wanted == Kind::Str => Some(Kind::I64),
+        _ => Some(wanted),
+    }
+}
+
+/// The outputs of one row, by name.
+struct Outputs<'a>(&'a ModelVersion, &'a [Score]);
+
+impl Serialize for Outputs<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        let Outputs(model, mut scores) = *self;
+        serializer.collect_map(model.outputs.iter().map(|output| {
+            (
+                &output.name,
+                Output(&output.elements, scores.split_off(..output.elements.len()).unwrap_or_default()),
+            )
+        }))
+    }
+}
+
+/// The only element of an output, or its elements by label.
+struct Output<'a>(&'a [String], &'a [Score]);
+
+impl Serialize for Output<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match self {
+            Output(_, [only]) => Cell(only.value.scalar()).serialize(serializer),
+            Output(labels, scores) => serializer
+                .collect_map(labels.iter().zip(scores.iter().map(|score| Cell(score.value.scalar())))),
+        }
+    }
+}

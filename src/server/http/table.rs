@@ -1,0 +1,230 @@
+//! The table of routes.
+
+use std::sync::LazyLock;
+
+use super::{
+    batch, definitions, events, health, inference, models, openapi, predict, query,
+    route::{Need::*, Route},
+    rows,
+};
+
+/// Every route.
+pub(in crate::server) fn table() -> &'static [Route] {
+    static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
+        let groups = [one_row, many_rows, maps, deployed_models, node, inference_server, inference_models];
+        groups.iter().flat_map(|group| group()).collect()
+    });
+    &TABLE
+}
+
+fn one_row() -> Vec<Route> {
+    const ROW: &str = "/v1/maps/{map}/rows/{key}";
+    let put = |name| {
+        Route::new(name, ROW, Write, rows::put)
+            .query(&["affinity", "if", "if_version", "ttl_ms", "deadline_ms"])
+            .takes("Row")
+            .gives(200, "Put")
+    };
+    vec![
+        Route::new("GET row", ROW, Read, rows::get)
+            .says("The row with its version, and which binding and model version scored it.")
+            .query(&["affinity"])
+            .gives(200, "Stored"),
+        put("POST row")
+            .says("Writes the row in the body. Answers with its version, the row before and the scores."),
+        put("PUT row").says("Writes the row, as POST does."),
+        Route::new("DELETE row", ROW, Write, rows::remove)
+            .says("Removes the row. Answers with the row before.")
+            .query(&["affinity", "if_version", "deadline_ms"])
+            .gives(200, "Removed"),
+        Route::new("POST execute", "/v1/maps/{map}/rows/{key}/execute", Update, rows::execute)
+            .says("Runs a SQL update on the row, atomically. Answers with the new row.")
+            .query(&["affinity", "deadline_ms"])
+            .takes("Execute")
+            .gives(200, "Stored"),
+        Route::new("PUT ttl", "/v1/maps/{map}/rows/{key}/ttl", Update, rows::set_ttl)
+            .says("Gives the row a new time to live, or none.")
+            .query(&["affinity"])
+            .takes("Ttl")
+            .gives(200, "Versioned"),
+    ]
+}
+
+fn many_rows() -> Vec<Route> {
+    vec![
+        Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
+            .says("Writes a batch of rows. Answers with the version and the scores of each.")
+            .query(&["if", "ttl_ms"])
+            .takes("Records")
+            .gives(200, "BatchPut")
+            .gives(207, "BatchPut"),
+        Route::new("POST batch get", "/v1/maps/{map}/get", Read, batch::get)
+            .says("The rows of a batch of keys; null where there is none.")
+            .takes("Keys")
+            .gives(200, "BatchGet"),
+        Route::new("POST batch delete", "/v1/maps/{map}/delete", Write, batch::remove)
+            .says("Removes the rows of a batch of keys.")
+            .takes("Keys")
+            .gives(200, "BatchDelete")
+            .gives(207, "BatchDelete"),
+        Route::new("GET rows", "/v1/maps/{map}/rows", Read, query::rows)
+            .says("The rows that satisfy a SQL condition, in no order.")
+            .query(&["where", "limit"])
+            .gives(200, "Rows"),
+        Route::new("GET count", "/v1/maps/{map}/count", Read, query::count)
+            .says("The number of rows that satisfy a SQL condition.")
+            .query(&["where"])
+            .gives(200, "Count"),
+        Route::new("GET events", "/v1/maps/{map}/events", Read, events::subscribe)
+            .says("Server-sent events: the rows that satisfy a SQL condition, then every change.")
+            .query(&["where", "snapshot", "from"])
+            .gives(200, "Events"),
+    ]
+}
+
+fn maps() -> Vec<Route> {
+    const MAP: &str = "/v1/maps/{map}";
+    const BINDING: &str = "/v1/maps/{map}/bindings/{binding}";
+    vec![
+        Route::new("GET maps", "/v1/maps", Connect, definitions::list_maps)
+            .says("The maps that the caller may see.")
+            .gives(200, "Maps"),
+        Route::new("GET map", MAP, Describe, definitions::get_map)
+            .says("The key, columns and bindings of a map.")
+            .gives(200, "Map"),
+        Route::new("PUT map", MAP, Define, definitions::create_map)
+            .says("Creates a map from a schema file; a plain map without a body.")
+            .takes("SchemaFile")
+            .gives(200, "Map"),
+        Route::new("DELETE map", MAP, Define, definitions::drop_map)
+            .says("Drops a map with all its rows.")
+            .gives(204, "Done"),
+        Route::new("GET bindings", "/v1/bindings", Connect, definitions::list_bindings)
+            .says("The bindings that the caller may see.")
+            .gives(200, "Bindings"),
+        Route::new("PUT binding", BINDING, Define, definitions::apply_binding)
+            .says("Creates or replaces a binding from its file.")
+            .takes("BindingFile")
+            .gives(200, "Applied"),
+        Route::new("DELETE binding", BINDING, Define, definitions::delete_binding)
+            .says("Deletes a binding.")
+            .gives(204, "Done"),
+    ]
+}
+
+fn deployed_models() -> Vec<Route> {
+    vec![
+        Route::new("GET models", "/v1/models", Connect, models::list)
+            .says("The models that the caller may see.")
+            .gives(200, "Models"),
+        Route::new("GET model", "/v1/models/{model}", DescribeModel, models::get)
+            .says("The versions and aliases of a model.")
+            .gives(200, "Model"),
+        Route::new("POST predict", "/v1/models/{model}/predict", Predict, predict::predict)
+            .says("Scores a batch of rows, and stores nothing.")
+            .takes("Features")
+            .gives(200, "Predictions"),
+        Route::new("POST version", "/v1/models/{model}/versions", Deploy, models::deploy)
+            .says("Deploys a version from its files.")
+            .query(&["version", "alias"])
+            .takes("Files")
+            .gives(200, "Deployed"),
+        Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, models::set_alias)
+            .says("Moves an alias, and the bindings that follow it.")
+            .takes("Alias")
+            .gives(200, "Model"),
+        Route::new("DELETE version", "/v1/models/{model}/versions/{number}", Deploy, models::remove)
+            .says("Removes a version that no alias and no binding names.")
+            .gives(204, "Done"),
+        Route::new("DELETE model", "/v1/models/{model}", Deploy, models::remove)
+            .says("Removes a model that no binding names.")
+            .gives(204, "Done"),
+    ]
+}
+
+fn node() -> Vec<Route> {
+    const READY: &str = "200 when the node answers for any partition, itself or through another node; otherwise 503 with a `reason`.";
+    const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others go on; otherwise 503 with a `reason`.";
+    let live = |name, path| {
+        Route::open(name, path, |_| health::live())
+            .says("200 while the process answers.")
+            .gives(200, "Health")
+    };
+    let check =
+        |name, path, answer| Route::open(name, path, answer).gives(200, "Health").gives(503, "Health");
+    vec![
+        Route::open("GET openapi", "/openapi.json", |_| openapi::serve())
+            .says("All routes, described in OpenAPI 3.1.")
+            .gives(200, "Object"),
+        Route::new("GET /metrics", "/metrics", Monitor, health::metrics)
+            .says("[Metrics] in Prometheus's text format.")
+            .gives(200, "Metrics"),
+        live("GET live", "/health/live"),
+        check("GET ready", "/health/ready", health::ready).says(READY),
+        check("GET safe to stop", "/health/safe-to-stop", health::safe_to_stop).says(SAFE),
+        live("GET server live", "/v2/health/live"),
+        check("GET server ready", "/v2/health/ready", health::ready).says(READY),
+    ]
+}
+
+fn inference_server() -> Vec<Route> {
+    vec![
+        Route::new("GET server", "/v2", Connect, inference::server)
+            .says("The name, version and extensions of the server.")
+            .gives(200, "ServerMetadata"),
+        Route::new("POST index", "/v2/repository/index", Connect, inference::index)
+            .says("The model versions that the caller may see.")
+            .takes("Index")
+            .gives(200, "ModelIndex"),
+        Route::new("POST load", "/v2/repository/models/{model}/load", Predict, inference::load)
+            .says("200 for a deployed model, which is always loaded.")
+            .gives(200, "Object"),
+        Route::new("POST unload", "/v2/repository/models/{model}/unload", Predict, inference::unload)
+            .says("409: a model stays loaded until it is removed."),
+        Route::new("GET all statistics", "/v2/models/stats", Connect, inference::statistics)
+            .says("The statistics of all models that the caller may see.")
+            .gives(200, "Statistics"),
+    ]
+}
+
+/// Each is there with a version and without.
+fn inference_models() -> Vec<Route> {
+    let metadata = |name, path| {
+        Route::new(name, path, DescribeModel, inference::model)
+            .says("The tensors that a model takes and gives.")
+            .gives(200, "ModelMetadata")
+    };
+    let ready = |name, path| {
+        Route::new(name, path, DescribeModel, inference::ready)
+            .says("200 when the node can run the model.")
+            .gives(200, "Health")
+    };
+    let config = |name, path| {
+        Route::new(name, path, DescribeModel, inference::config)
+            .says("The model's configuration, in Triton's form.")
+            .gives(200, "ModelConfig")
+    };
+    let statistics = |name, path| {
+        Route::new(name, path, DescribeModel, inference::statistics)
+            .says("Rows, runs and their times at this node.")
+            .gives(200, "Statistics")
+    };
+    let infer = |name, path| {
+        Route::new(name, path, Predict, inference::infer)
+            .says("Runs the model on tensors, JSON or binary.")
+            .takes("Inference")
+            .gives(200, "Inferred")
+    };
+    vec![
+        metadata("GET model metadata", "/v2/models/{model}"),
+        ready("GET model ready", "/v2/models/{model}/ready"),
+        config("GET model config", "/v2/models/{model}/config"),
+        statistics("GET model statistics", "/v2/models/{model}/stats"),
+        infer("POST model infer", "/v2/models/{model}/infer"),
+        metadata("GET version metadata", "/v2/models/{model}/versions/{version}"),
+        ready("GET version ready", "/v2/models/{model}/versions/{version}/ready"),
+        config("GET version config", "/v2/models/{model}/versions/{version}/config"),
+        statistics("GET version statistics", "/v2/models/{model}/versions/{version}/stats"),
+        infer("POST version infer", "/v2/models/{model}/versions/{version}/infer"),
+    ]
+}
