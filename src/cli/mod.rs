@@ -11,6 +11,7 @@ mod confirm;
 mod context;
 mod demo;
 mod execute;
+mod expect;
 mod failure;
 mod figures;
 mod health;

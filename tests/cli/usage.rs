@@ -27,6 +27,8 @@ fn every_help_ends_with_its_example() {
         vec!["model", "show"],
         vec!["model", "alias"],
         vec!["model", "verify"],
+        vec!["model", "remove"],
+        vec!["map", "export"],
         vec!["model", "run"],
         vec!["model", "bench"],
         vec!["binding", "apply"],

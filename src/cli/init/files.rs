@@ -1,25 +1,20 @@
-//! The files that `init` writes.
+//! The texts of the files that `init` writes.
 
 use std::{
     fmt::Write as _,
-    fs::{self, File, OpenOptions},
-    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 use super::{
+    existing::{Document, Existing},
     features::{Features, Found, Input},
     scores::{Score, Scores},
     table::Table,
 };
-use crate::cli::rows::unreadable;
-use embergrid_base::types::{Error, KeyKind, Result};
+use embergrid_base::types::KeyKind;
 use embergrid_core::catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;
-
-/// The copy of the rows that is written where no column is a key.
-pub(super) const ROWS: &str = "rows.csv";
 
 /// Everything that the files say.
 #[derive(Clone, Copy, Debug)]
@@ -34,22 +29,52 @@ pub(super) struct Sketch<'a> {
     pub(super) table: &'a Table,
     pub(super) features: &'a Features,
     pub(super) scores: &'a Scores,
+    pub(super) existing: &'a Existing,
 }
 
 impl Sketch<'_> {
-    pub(super) fn schema_path(&self) -> PathBuf {
-        format!("{}.schema.toml", self.map).into()
+    pub(super) fn version(&self) -> u32 {
+        self.existing.version.saturating_add(1)
     }
 
-    pub(super) fn binding_path(&self) -> PathBuf {
-        format!("{}.binding.toml", self.map).into()
+    /// `STEM.ENDING` in the folder, or `STEM.vN.ENDING` if that is taken.
+    pub(super) fn path(&self, stem: &str, ending: &str) -> PathBuf {
+        let first = self.out.join(format!("{stem}.{ending}"));
+        if first.exists() { self.out.join(format!("{stem}.v{}.{ending}", self.version())) } else { first }
     }
 
-    pub(super) fn version_path(&self) -> PathBuf {
-        Path::new(self.model).join("1")
+    /// The schema file that is there, unless it lacks columns.
+    pub(super) fn schema(&self) -> Document {
+        let scores = self.scores.columns.iter().filter(|score| score.stored).map(|score| &score.name);
+        let mut names = self.table.columns.iter().map(|column| &column.name).chain(scores);
+        let kept = self.existing.schema.clone().filter(|_| names.all(|name| self.existing.has_column(name)));
+        kept.unwrap_or_else(|| Document {
+            path: self.path(self.map, "schema.toml"),
+            text: self.schema_text(),
+            is_new: true,
+        })
     }
 
-    pub(super) fn schema(&self) -> String {
+    /// Appends the columns, or the scores, that the map has already: they cannot change.
+    fn existing_columns(&self, text: &mut String, are_scores: bool) {
+        let columns =
+            self.existing.map.iter().flat_map(|map| &map.schema).flat_map(|schema| schema.columns());
+        for column in columns.filter(|column| column.is_score == are_scores) {
+            let nullable = if column.nullable && !are_scores { ", nullable = true" } else { "" };
+            let bounds = [("min", column.min), ("max", column.max)].into_iter();
+            let bounds: String =
+                bounds.filter_map(|(name, bound)| Some(format!(", {name} = {:?}", bound?))).collect();
+            let _ = writeln!(
+                text,
+                "  {{ name = {}, type = \"{}\"{nullable}{bounds} }},",
+                literal(&column.name),
+                column.kind
+            );
+        }
+    }
+
+    fn schema_text(&self) -> String {
+        let map = self.existing.map.as_ref();
         let table = self.table;
         let mut text = format!(
             "# The map `{}`, after {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
@@ -62,14 +87,21 @@ impl Sketch<'_> {
         if table.key.is_made_up() {
             let _ = writeln!(
                 text,
-                "# No column of the file tells its rows apart: {ROWS} is a copy that numbers them."
+                "# No column of the file tells its rows apart: a copy in this folder numbers them."
             );
         }
-        let kind = if table.key.kind() == KeyKind::I64 { "i64" } else { "str" };
-        let _ = writeln!(text, "key = {{ name = {}, type = \"{kind}\" }}", literal(table.key.name()));
+        let kind = match map.and_then(|map| map.key_kind).unwrap_or(table.key.kind()) {
+            KeyKind::I64 => "i64",
+            KeyKind::Str => "str",
+            KeyKind::Bytes => "bytes",
+        };
+        let key = map.and_then(|map| map.key_name.as_deref()).unwrap_or(table.key.name());
+        let _ = writeln!(text, "key = {{ name = {}, type = \"{kind}\" }}", literal(key));
         text.push_str("# `nullable = true` lets a cell be empty; `min = 0.0` and `max = 1.0` would bound a number.\ncolumns = [\n");
-        for column in &table.columns {
-            let nullable = if self.features.is_nullable(column) { ", nullable = true" } else { "" };
+        self.existing_columns(&mut text, false);
+        for column in table.columns.iter().filter(|column| !self.existing.has_column(&column.name)) {
+            let nullable =
+                if map.is_some() || self.features.is_nullable(column) { ", nullable = true" } else { "" };
             let summary = column.summary();
             let comment = if summary.is_empty() { summary } else { format!(" # {summary}") };
             let _ = writeln!(
@@ -80,7 +112,8 @@ impl Sketch<'_> {
             );
         }
         text.push_str("]\n# Null until scored; clients cannot write them.\nscores = [\n");
-        for score in &self.scores.columns {
+        self.existing_columns(&mut text, true);
+        for score in self.scores.columns.iter().filter(|score| !self.existing.has_column(&score.name)) {
             let off = if score.stored { "" } else { "# " };
             let _ =
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
@@ -92,11 +125,15 @@ impl Sketch<'_> {
     pub(super) fn manifest(&self) -> String {
         let mut text = format!(
             "# How the model is fed and what its outputs are called.\n\
-             format = 1\nname = {}\nversion = 1 # equals the folder; never reused\nfile = \"{}\"\nkind = \"{}\"\n",
+             format = 1\nname = {}\nversion = {} # equals the folder; never reused\nfile = \"{}\"\nkind = \"{}\"\n",
             literal(self.model),
+            self.version(),
             self.format.file(self.model_bytes),
             kind_of(self.format),
         );
+        if self.format == Format::Xgboost {
+            text.push_str("# After early stopping, an estimator's file predicts up to `best_iteration`, a Booster's with all trees.\n");
+        }
         for input in &self.features.inputs {
             manifest_input(&mut text, input);
         }
@@ -116,7 +153,8 @@ impl Sketch<'_> {
         text
     }
 
-    pub(super) fn binding(&self) -> String {
+    /// A new binding to `target`: an alias or a version.
+    pub(super) fn binding(&self, target: &str) -> Document {
         let nan = if self.features.inputs.iter().any(|input| input.null() == NullPolicy::Nan) {
             "pass"
         } else {
@@ -124,17 +162,19 @@ impl Sketch<'_> {
         };
         let mut text = format!(
             "# Every row written to `{map}` is scored before the write is acknowledged.\n\
-             format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # follows the alias\nmode = \"sync\"\n\
+             format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"sync\"\n\
              deadline_ms = 50\non_deadline = \"reject\" # or \"store_unscored\"\nnan = \"{nan}\"\n\n\
              # A feature that is not listed is the column of the same name. Any SQL expression may stand for one:\n\
              [features]\n",
             map = self.map,
             name = literal(self.map),
             map_literal = literal(self.map),
-            model = literal(&format!("{}@champion", self.model)),
+            model = literal(&format!("{}@{target}", self.model)),
         );
         let first = self.features.inputs.first();
-        if let Some((input, feature)) = first.and_then(|input| Some((input, input.columns.first()?))) {
+        if let Some((input, feature)) = first.and_then(|input| {
+            Some((input, input.columns.iter().find(|name| Some(*name) != self.features.key.as_ref())?))
+        }) {
             let nothing = if input.kind == ElementKind::Str { "''" } else { "0.0" };
             let identifier = if is_plain(feature) {
                 feature.clone()
@@ -156,7 +196,7 @@ impl Sketch<'_> {
             let off = if *stored { "" } else { "# " };
             let _ = writeln!(text, "{off}{} = {}", key(name), literal(element));
         }
-        text
+        Document { path: self.path(self.map, "binding.toml"), text, is_new: true }
     }
 }
 
@@ -164,6 +204,9 @@ fn manifest_input(text: &mut String, input: &Input) {
     text.push('\n');
     match input.found {
         Found::ByName => {}
+        Found::Inherited => text.push_str(
+            "# GUESSED: the model does not name its features, so these are those of the version before.\n",
+        ),
         Found::ByOrder => text.push_str(
             "# GUESSED: the model does not name its features, so these are the file's columns in order.\n\
              # Check that this is the order the model was trained with.\n",
@@ -209,58 +252,4 @@ fn key(name: &str) -> String {
 fn is_plain(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-}
-
-/// Writes all files, or none if one of them is there already.
-pub(super) fn write(sketch: &Sketch<'_>) -> Result<Vec<PathBuf>> {
-    let out = sketch.out;
-    let version = sketch.version_path();
-    let mut contents: Vec<(PathBuf, Vec<u8>)> = vec![
-        (sketch.schema_path(), sketch.schema().into()),
-        (version.join(sketch.format.file(sketch.model_bytes)), sketch.model_bytes.to_vec()),
-        (version.join("manifest.toml"), sketch.manifest().into()),
-        (sketch.binding_path(), sketch.binding().into()),
-    ];
-    contents.iter_mut().for_each(|(path, _)| *path = out.join(&path));
-    let rows = sketch.table.key.is_made_up().then(|| out.join(ROWS));
-    let all = contents.iter().map(|(path, _)| path).chain(&rows);
-    if let Some(there) = all.into_iter().find(|path| path.exists()) {
-        return Err(Error::conflict(format!("{} is there already", there.display()))
-            .hint("choose another folder with --out, or move it away"));
-    }
-    for (path, bytes) in &contents {
-        create(path).and_then(|mut file| file.write_all(bytes)).map_err(|error| unwritten(path, &error))?;
-    }
-    if let Some(path) = &rows {
-        number_rows(sketch, path)?;
-    }
-    Ok(contents.into_iter().map(|(path, _)| path).chain(rows).collect())
-}
-
-fn create(path: &Path) -> io::Result<File> {
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
-    }
-    OpenOptions::new().write(true).create_new(true).open(path)
-}
-
-fn unwritten(path: &Path, error: &io::Error) -> Error {
-    Error::invalid(format!("{}: cannot be written: {error}", path.display()))
-}
-
-/// Copies the rows with a first column that numbers them from 1, written as the file is.
-fn number_rows(sketch: &Sketch<'_>, to: &Path) -> Result<()> {
-    let from = File::open(sketch.rows).map_err(|error| unreadable(sketch.rows, &error))?;
-    let (source, delimiter) = sketch.table.dialect.open(from)?;
-    let copy = || -> io::Result<()> {
-        let mut reader =
-            csv::ReaderBuilder::new().has_headers(false).delimiter(delimiter).from_reader(source);
-        let mut writer = csv::WriterBuilder::new().delimiter(delimiter).from_writer(create(to)?);
-        for (number, record) in reader.records().enumerate() {
-            let first = if number == 0 { "id".to_owned() } else { number.to_string() };
-            writer.write_record(std::iter::once(first.as_str()).chain(&record?))?;
-        }
-        writer.flush()
-    };
-    copy().map_err(|error| unwritten(to, &error))
 }

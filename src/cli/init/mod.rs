@@ -1,40 +1,47 @@
 //! `embergrid init`: from a model and a file of rows to the files that a scored map needs.
 
+mod existing;
 mod features;
 mod files;
+mod folder;
+mod matching;
+mod order;
 mod scores;
 mod survey;
 mod table;
 mod trial;
 
-use std::{
-    fmt::Write as _,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Write as _, path::PathBuf};
 
 use clap::Args;
 use serde_json::json;
 
 use self::{
+    existing::Existing,
     features::{Features, Trained},
     files::Sketch,
+    folder::Folder,
     scores::Scores,
     table::Table,
-    trial::Trial,
+    trial::{Outcome, Trial},
 };
 use super::{
     context::Context,
     failure::Result,
+    figures::count,
     rows::{Dialect, unreadable},
-    shell::quoted,
 };
-use embergrid_base::types::{Error, check_name};
+use embergrid_base::{
+    row::Kind,
+    types::{self, Error, check_name},
+};
 use embergrid_engine::{Format, Model, Options};
 use embergrid_node::scoring::Signature;
 
 /// Write the schema, manifest and binding for a model of your own and a CSV file of rows like those it was trained on.
 ///
-/// Features are found by name where the model names them, else by order; what was guessed says so in the files.
+/// Features are found by name where the model names them, else by order; what was guessed says so in the files. Every row is
+/// scored on trial before anything is written. If the folder or the cluster has the model already, its next version is written.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
@@ -54,9 +61,16 @@ pub(super) struct Init {
     /// The column that is the key, where its name does not say so.
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// A column with the predictions of the model's own library: every row is scored and compared with it.
-    #[arg(long, value_name = "COLUMN")]
-    expect: Option<String>,
+    /// The model's name [default: the one that the folder's binding names, else that of the file].
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// The columns that the model takes, in the order of its training.
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    features: Vec<String>,
+    /// Columns with the predictions of the model's own library, to compare every row with: one for each class, or one with the
+    /// score or the class.
+    #[arg(long, value_name = "COLUMN,..", value_delimiter = ',')]
+    expect: Vec<String>,
     #[command(flatten)]
     dialect: Dialect,
 }
@@ -68,9 +82,10 @@ impl Init {
         let format = Format::detect(&self.model, &bytes);
         let model = Model::load(&bytes, format, &Options::default())
             .map_err(|error| Error::from(error).within(self.model.display()))?;
-        let table = Table::read(&self.rows, &self.map, self.key.as_deref(), &self.dialect)?;
-        let features = Features::find(&table, model.inputs(), Trained::of(&model))?;
-        let name = self.model_name();
+        let (name, existing) = self.existing(context)?;
+        let mut table = self.table(&existing)?;
+        let features = self.features(&table, &model, &existing)?;
+        table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
         let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;
         let scores = Scores::choose(&table, &signature.outputs)?;
         let sketch = Sketch {
@@ -83,25 +98,56 @@ impl Init {
             table: &table,
             features: &features,
             scores: &scores,
+            existing: &existing,
         };
-        let written = files::write(&sketch)?;
-        let commands = self.commands(&sketch, &table);
-        let mut text = String::new();
-        for path in &written {
-            let _ = writeln!(text, "wrote {}", path.display());
+        let mut folder = Folder::new(sketch)?;
+        let outputs: Vec<_> =
+            signature.outputs.into_iter().map(|output| (output.name, output.elements)).collect();
+        let fits_binding = match existing.binding {
+            Some(_) => Trial::new(&folder, &model).is_ok(),
+            None => existing.outputs.as_ref().is_none_or(|before| *before == outputs),
+        };
+        if !fits_binding {
+            folder.pin();
         }
-        let _ = write!(text, "\nNext, with a node running (`embergrid node`):\n  {}", commands.join("\n  "));
-        let trial = Trial::new(&sketch, &model)?;
-        context.output.answer(&json!({ "files": written, "commands": commands }), text)?;
-        if features.are_guessed() {
-            context.output.note("The order of the features is a guess: see the comment in the manifest.");
+        let outcome = Trial::new(&folder, &model)?.run(&folder, model, &self.expect);
+        finish(context, &folder, &outcome.map_err(|error| error.within(self.rows.display()))?)
+    }
+
+    /// The model's name, and what there is of it.
+    fn existing(&self, context: &Context) -> types::Result<(String, Existing)> {
+        let mut existing = Existing::of_map(&self.out, &self.map)?;
+        let name = self.name.clone().or(existing.bound_model()?).unwrap_or_else(|| self.model_name());
+        check_name("model", &name)?;
+        existing.read_versions(&self.out.join(&name))?;
+        existing.ask_cluster(context, &self.map, &name);
+        Ok((name, existing))
+    }
+
+    /// The rows, by the key of the map if that exists and the file has it.
+    fn table(&self, existing: &Existing) -> types::Result<Table> {
+        let read = |key| Table::read(&self.rows, &self.map, key, &self.dialect);
+        let table = read(self.key.as_deref())?;
+        match existing.map.as_ref().and_then(|map| map.key_name.as_deref()) {
+            Some(key) if self.key.is_none() && table.columns.iter().any(|column| column.name == key) => {
+                read(Some(key))
+            }
+            _ => Ok(table),
         }
-        if let Some(expected) = &self.expect {
-            let comparison = trial.compare(&sketch, model, expected)?;
-            comparison.check(expected)?;
-            context.output.note(format_args!("All {} scores are as `{expected}` says.", comparison.rows));
+    }
+
+    /// As the user lists them, or the model names them; else in the order of the version before, or of the file.
+    fn features(&self, table: &Table, model: &Model, existing: &Existing) -> types::Result<Features> {
+        let trained = Trained { expected: &self.expect, ..Trained::of(model) };
+        let listed = |columns| Features::find(table, model.inputs(), Trained { columns, ..trained });
+        if !self.features.is_empty() {
+            return listed(&self.features);
         }
-        Ok(())
+        let found = listed(trained.columns)?;
+        match found.are_guessed().then(|| listed(&existing.features)) {
+            Some(Ok(before)) if !existing.features.is_empty() => Ok(before.inherited()),
+            _ => Ok(found),
+        }
     }
 
     /// The file's name, unless it says nothing.
@@ -112,27 +158,78 @@ impl Init {
         let name = name.trim_matches('-');
         if name.is_empty() || name == "model" { self.map.clone() } else { name.to_owned() }
     }
+}
 
-    fn commands(&self, sketch: &Sketch<'_>, table: &Table) -> [String; 4] {
-        let path = |path: &Path| quoted(&self.out.join(path).to_string_lossy());
-        let (map, model) = (&self.map, &sketch.model);
-        let rows = if table.key.is_made_up() {
-            path(files::ROWS.as_ref())
-        } else {
-            quoted(&self.rows.to_string_lossy())
-        };
-        let mut load = format!("embergrid map load {map} {rows} --key {}", quoted(table.key.name()));
-        load.push_str(&table.dialect.options());
-        if !table.ignored.is_empty() {
-            let _ = write!(load, " --ignore-columns {}", quoted(&table.ignored.join(",")));
-        }
-        [
-            format!("embergrid map create {map} --schema {}", path(&sketch.schema_path())),
-            format!("embergrid model deploy {model} {} --alias champion", path(&sketch.version_path())),
-            format!("embergrid binding apply {}", path(&sketch.binding_path())),
-            load,
-        ]
+/// Writes the files, and says what comes next. Scores that differ fail the command after that: the manifest can be corrected.
+fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
+    let (written, commands) = (folder.write()?, folder.commands());
+    let mut text = String::new();
+    for path in &written {
+        let _ = writeln!(text, "wrote {}", path.display());
     }
+    let _ = write!(text, "\nNext, with a node running (`embergrid node`):\n  {}", commands.join("\n  "));
+    let object = json!({
+        "files": written,
+        "commands": commands,
+        "version": folder.sketch.version(),
+        "comparison": outcome.report,
+    });
+    context.output.answer(&object, text)?;
+    notes(folder, outcome).iter().for_each(|note| context.output.note(note));
+    Ok(outcome.report.iter().try_for_each(|report| report.check())?)
+}
+
+/// What was guessed or may surprise.
+fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
+    let Sketch { map, table, features, existing, .. } = folder.sketch;
+    let mut notes = Vec::new();
+    if features.are_guessed() {
+        notes.push(
+            "The order of the features is a guess: see the comment in the manifest. `--expect` checks it."
+                .to_owned(),
+        );
+    }
+    if let Some(before) = existing.binding.as_ref().filter(|_| folder.binding.is_new) {
+        notes.push(format!(
+            "{} does not fit this version: carry your edits over to the new binding, which follows no alias.",
+            before.path.display()
+        ));
+    }
+    for scored in &existing.scored_maps {
+        if scored != map {
+            notes.push(format!(
+                "This version will score `{scored}`, too: `--name` makes another model of it."
+            ));
+        } else if existing.binding.is_none() {
+            notes.push(format!(
+                "The cluster has a binding for `{map}`: carry your edits over to the new one."
+            ));
+        }
+    }
+    if let Some(key) = table.key_column.as_ref().filter(|key| !key.is_distinct()) {
+        notes.push(format!("Some rows have the same `{}`: of those the last is kept.", key.name));
+    }
+    if let Some(column) = table.columns.iter().find(|column| column.lacks_zone()) {
+        notes.push(format!(
+            "`{}` has times without a zone and stays text: `--timezone` makes timestamps of them.",
+            column.name
+        ));
+    }
+    let texts = table.columns.iter().filter(|column| features.kind_of(column) == Kind::Str);
+    for column in texts.filter(|column| column.words > 0 && !table.dialect.verbatim.contains(&column.name)) {
+        let (words, name) = (table.dialect.nulls.join("`, `"), &column.name);
+        notes.push(format!(
+            "`{words}` without quotes is null in the texts of `{name}`, too: `--verbatim` would keep it."
+        ));
+    }
+    if outcome.not_numbers > 0 {
+        notes.push(format!(
+            "{} rows score NaN: does the model take missing values?",
+            count(outcome.not_numbers)
+        ));
+    }
+    notes.extend(outcome.report.iter().map(|report| report.text()));
+    notes
 }
 
 #[cfg(test)]

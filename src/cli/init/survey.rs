@@ -2,15 +2,13 @@
 
 use std::io::Read;
 
-use csv::{ReaderBuilder, StringRecord};
-
-use crate::cli::rows::{Bounded, Dialect, WORDS, column_names};
+use crate::cli::rows::{Dialect, Records, WORDS};
 use embergrid_base::types::{Error, Result};
 
 /// What the cells of one column look like.
 #[derive(Default)]
 struct Column {
-    /// Numbers with a point, or without decimals.
+    /// Numbers with a point, or without decimals, and bools.
     plain: u64,
     points: u64,
     /// Numbers if a comma marks their decimals.
@@ -32,7 +30,7 @@ impl Column {
             if !self.words.contains(&word) {
                 self.words.push(word);
             }
-        } else if is_number(cell) {
+        } else if is_number(cell) || ["true", "false"].iter().any(|word| cell.eq_ignore_ascii_case(word)) {
             self.plain += 1;
             self.points += u64::from(cell.contains('.'));
         } else if is_number(&cell.replacen(',', ".", 1)) && !cell.contains('.') {
@@ -56,19 +54,17 @@ impl Column {
 
 /// The dialect of a file: what was `given`, and what its cells say beyond doubt.
 pub(super) fn dialect(source: impl Read, given: &Dialect) -> Result<Dialect> {
-    let broken = |error: csv::Error| Error::invalid(error.to_string());
-    let (source, delimiter) = given.open(source)?;
-    let mut reader = ReaderBuilder::new().delimiter(delimiter).from_reader(Bounded::new(source));
-    let names = column_names(reader.headers().map_err(broken)?);
+    let records = Records::open(source, given)?;
+    let (names, delimiter) = (records.header.clone(), records.delimiter);
     let mut columns: Vec<Column> = names.iter().map(|_| Column::default()).collect();
-    let mut record = StringRecord::new();
-    while reader.read_record(&mut record).map_err(broken)? {
-        reader.get_mut().renew();
-        columns.iter_mut().zip(&record).for_each(|(column, cell)| column.see(cell.trim()));
+    for record in records {
+        columns.iter_mut().zip(record?.cells()).for_each(|(column, cell)| column.see(cell.text.trim()));
     }
     let mut dialect = given.clone();
     let of_numbers = || columns.iter().zip(&names).filter(|(column, _)| column.is_of_numbers());
-    if given.decimal.is_none() && of_numbers().any(|(column, _)| column.commas > 0) {
+    // Where commas separate cells and other numbers have points, `"1,5"` is a text.
+    let has_points = delimiter == b',' && of_numbers().any(|(column, _)| column.points > 0);
+    if given.decimal.is_none() && !has_points && of_numbers().any(|(column, _)| column.commas > 0) {
         if !of_numbers().any(|(column, _)| column.is_certain) {
             let doubtful = of_numbers().find_map(|(column, name)| Some((column.doubtful.as_ref()?, name)));
             let (number, name) = doubtful.map_or(("", ""), |(number, name)| (number, name));

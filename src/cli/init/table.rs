@@ -2,13 +2,11 @@
 
 use std::{collections::HashSet, fs::File, path::Path};
 
-use csv::{ReaderBuilder, StringRecord};
-
 use super::survey;
-use crate::cli::rows::{Bounded, Dialect, column_names, unreadable};
+use crate::cli::rows::{Cells, Dialect, Records, civil, unreadable};
 use embergrid_base::{
     row::{Column, Kind, schema_file::check_column},
-    types::{Error, KeyKind, Result, Timestamp, nearest},
+    types::{Error, KeyKind, Result, nearest},
 };
 use embergrid_core::catalog::ElementKind;
 
@@ -32,7 +30,7 @@ pub(super) enum Key {
     /// A column of the file.
     Column { name: String, kind: KeyKind },
     /// No column is one: rows are numbered in a copy of the file.
-    Made,
+    Made { name: String },
 }
 
 /// What was seen in one column.
@@ -49,8 +47,12 @@ pub(super) struct Seen {
     filled: u64,
     min: f64,
     max: f64,
-    /// The first value that is a number.
-    pub(super) example: Option<f64>,
+    /// Cells that count as empty for a word such as `NA`.
+    pub(super) words: u64,
+    numbers: u64,
+    pub(super) has_fractions: bool,
+    /// The first value that is no number.
+    pub(super) first_text: Option<String>,
     /// Hashes of all values, as long as they differ; only where the column may be the key.
     distinct: Option<HashSet<u64>>,
 }
@@ -58,20 +60,19 @@ pub(super) struct Seen {
 impl Key {
     pub(super) fn name(&self) -> &str {
         match self {
-            Key::Column { name, .. } => name,
-            Key::Made => "id",
+            Key::Column { name, .. } | Key::Made { name } => name,
         }
     }
 
     pub(super) fn kind(&self) -> KeyKind {
         match self {
             Key::Column { kind, .. } => *kind,
-            Key::Made => KeyKind::I64,
+            Key::Made { .. } => KeyKind::I64,
         }
     }
 
     pub(super) fn is_made_up(&self) -> bool {
-        *self == Key::Made
+        matches!(self, Key::Made { .. })
     }
 }
 
@@ -89,10 +90,8 @@ impl Table {
         key: Option<&str>,
         dialect: Dialect,
     ) -> Result<Table> {
-        let ((source, delimiter), cells) = (dialect.open(source)?, dialect.cells()?);
-        let mut reader = ReaderBuilder::new().delimiter(delimiter).from_reader(Bounded::new(source));
-        let broken = |error: csv::Error| Error::invalid(error.to_string());
-        let header = column_names(reader.headers().map_err(broken)?);
+        let (records, cells) = (Records::open(source, &dialect)?, dialect.cells()?);
+        let header = &records.header;
         if let Some(key) = key
             && header.iter().all(|name| name != key)
         {
@@ -102,12 +101,20 @@ impl Table {
                 None => error,
             });
         }
-        let mut columns: Vec<Seen> = header.iter().map(|name| Seen::new(name, map)).collect();
-        let (mut record, mut rows) = (StringRecord::new(), 0);
-        while reader.read_record(&mut record).map_err(broken)? {
-            reader.get_mut().renew();
+        let may_be_key = |name: &str| key.map_or(rank(name, map).is_some(), |key| key == name);
+        let mut columns: Vec<Seen> = header.iter().map(|name| Seen::new(name, may_be_key(name))).collect();
+        let (mut rows, mut blank) = (0, 0);
+        for record in records {
+            let record = record?;
+            if record.is_blank() {
+                blank += 1;
+                continue;
+            }
             rows += 1;
-            columns.iter_mut().zip(&record).for_each(|(column, cell)| column.see(&cells.plain(cell.trim())));
+            columns
+                .iter_mut()
+                .zip(record.cells())
+                .for_each(|(column, cell)| column.see(cell.text.trim(), &cells));
         }
         if rows == 0 {
             return Err(Error::invalid("there are no rows under the header"));
@@ -116,18 +123,22 @@ impl Table {
             Some(name) => chosen(&columns, name)?,
             None => guessed(&columns, map),
         };
-        let (columns, key_column, ignored) = usable(columns, key.name(), key.is_made_up());
+        if key.is_made_up() {
+            // Once they are numbered, blank lines are rows.
+            columns.iter_mut().for_each(|column| column.empty += blank);
+        }
+        let (columns, key_column, ignored) = usable(columns, key.name());
         Ok(Table { columns, key, key_column, ignored, rows, dialect })
     }
 }
 
 fn chosen(columns: &[Seen], name: &str) -> Result<Key> {
     match columns.iter().find(|column| column.name == name) {
-        Some(column) if column.empty > 0 => {
+        Some(column) if column.blanks() > 0 => {
             Err(Error::invalid(format!("the column `{name}` has empty cells: it cannot be the key")))
         }
         Some(column) => Ok(Key::Column { name: name.to_owned(), kind: column.key_kind() }),
-        None => Ok(Key::Made),
+        None => Ok(made_up(columns)),
     }
 }
 
@@ -136,12 +147,12 @@ const LARGEST_EXACT: f64 = 9_007_199_254_740_992.0;
 
 /// Whether a number is written with leading zeros, with a plus, or with more digits than an integer keeps.
 fn is_identifier(cell: &str) -> bool {
-    let digits = cell.strip_prefix('+').unwrap_or(cell);
+    let digits = cell.strip_prefix(['+', '-']).unwrap_or(cell);
     let is_whole = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_whole
-        && (digits.len() < cell.len()
+        && (cell.starts_with('+')
             || (digits.len() > 1 && digits.starts_with('0'))
-            || digits.parse::<i64>().is_err())
+            || cell.parse::<i64>().is_err())
 }
 
 /// The first by likelihood of the columns that tell all rows apart.
@@ -151,8 +162,17 @@ fn guessed(columns: &[Seen], map: &str) -> Key {
         able.filter(|column| column.kind() != Kind::F64).min_by_key(|column| rank(&column.name, map));
     match likely {
         Some(column) => Key::Column { name: column.name.clone(), kind: column.key_kind() },
-        None => Key::Made,
+        None => made_up(columns),
     }
+}
+
+/// A key under a name that the file does not use.
+fn made_up(columns: &[Seen]) -> Key {
+    let mut name = "id".to_owned();
+    while columns.iter().any(|column| column.name == name) {
+        name.insert_str(0, "row_");
+    }
+    Key::Made { name }
 }
 
 /// How likely a column of this name is the key, 0 first.
@@ -172,13 +192,14 @@ fn rank(name: &str, map: &str) -> Option<usize> {
 }
 
 /// Sets aside the key and the columns whose names no schema takes.
-fn usable(columns: Vec<Seen>, key: &str, key_is_made_up: bool) -> (Vec<Seen>, Option<Seen>, Vec<String>) {
+fn usable(columns: Vec<Seen>, key: &str) -> (Vec<Seen>, Option<Seen>, Vec<String>) {
     let (mut taken, mut of_key, mut ignored) = (Vec::new(), None, Vec::new());
     for column in columns {
         let fits = check_column(&Column::new(column.name.clone(), Kind::F64)).is_ok();
         match column.name == key {
-            true if !key_is_made_up => of_key = Some(column),
+            true => of_key = Some(column),
             false if fits => taken.push(column),
+            false if column.name.is_empty() => {}
             _ => ignored.push(column.name),
         }
     }
@@ -186,7 +207,7 @@ fn usable(columns: Vec<Seen>, key: &str, key_is_made_up: bool) -> (Vec<Seen>, Op
 }
 
 impl Seen {
-    fn new(name: &str, map: &str) -> Self {
+    fn new(name: &str, may_be_key: bool) -> Self {
         let name = name.trim();
         Seen {
             name: name.to_owned(),
@@ -199,34 +220,61 @@ impl Seen {
             filled: 0,
             min: f64::INFINITY,
             max: f64::NEG_INFINITY,
-            example: None,
-            distinct: rank(name, map).map(|_| HashSet::new()),
+            words: 0,
+            numbers: 0,
+            has_fractions: false,
+            first_text: None,
+            distinct: may_be_key.then(HashSet::new),
         }
     }
 
-    fn see(&mut self, cell: &str) {
-        if cell.is_empty() {
-            self.empty += 1;
-            return;
-        }
-        self.filled += 1;
+    fn see(&mut self, cell: &str, cells: &Cells) {
         if let Some(seen) = &mut self.distinct
             && !seen.insert(xxhash_rust::xxh3::xxh3_64(cell.as_bytes()))
         {
             self.distinct = None;
         }
-        let bool = cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false");
-        self.bools &= bool;
+        if cell.is_empty() || cells.is_null(cell) {
+            self.empty += 1;
+            self.words += u64::from(!cell.is_empty());
+            return;
+        }
+        self.filled += 1;
+        self.bools &= cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false");
         self.ints = self.ints && cell.parse::<i64>().is_ok();
         self.is_identifier |= is_identifier(cell);
-        let number = if self.floats { cell.parse::<f64>().ok() } else { None };
-        self.floats &= number.is_some();
-        self.timestamps = self.timestamps && Timestamp::from_rfc3339(cell).is_some();
-        if let Some(number) = number.or_else(|| bool.then(|| f64::from(u8::from(cell.len() == 4)))) {
-            self.example.get_or_insert(number);
-            self.min = self.min.min(number);
-            self.max = self.max.max(number);
-        }
+        self.timestamps = self.timestamps && cells.is_time(cell);
+        let Some(number) = cells.read(cell, Kind::F64).ok().and_then(|text| text.parse::<f64>().ok()) else {
+            self.floats = false;
+            self.first_text.get_or_insert_with(|| cell.to_owned());
+            return;
+        };
+        self.numbers += 1;
+        self.empty += u64::from(number.is_nan());
+        self.has_fractions |= number.fract().abs() > 0.0;
+        // Codes such as `12E345` read as numbers beyond all floats.
+        self.is_identifier |= number.is_infinite() && cell.contains(['e', 'E']);
+        (self.min, self.max) = (self.min.min(number), self.max.max(number));
+    }
+
+    /// Whether a few texts spoil a column of numbers.
+    pub(super) fn is_mostly_numbers(&self) -> bool {
+        !self.floats && !self.is_identifier && self.numbers * 10 >= self.filled * 9
+    }
+
+    /// Whether it begins with a time that stays a text for want of a zone.
+    pub(super) fn lacks_zone(&self) -> bool {
+        !self.timestamps && self.first_text.as_deref().and_then(civil).is_some()
+    }
+
+    /// Whether no two rows have the same value; known only of a column that may be the key.
+    pub(super) fn is_distinct(&self) -> bool {
+        self.distinct.is_some()
+    }
+
+    /// Empty cells, without words that a column of text may mean literally.
+    pub(super) fn blanks(&self) -> u64 {
+        self.empty - self.words
     }
 
     /// What the column holds, as far as the rows tell.
@@ -259,7 +307,7 @@ impl Seen {
     }
 
     fn key_kind(&self) -> KeyKind {
-        if self.ints && !self.is_identifier { KeyKind::I64 } else { KeyKind::Str }
+        if self.ints && !self.is_identifier && self.words == 0 { KeyKind::I64 } else { KeyKind::Str }
     }
 
     /// What the rows held, for a comment.

@@ -1,3 +1,5 @@
+use std::path::Path;
+
 use super::{features::Found, scores::Score, table::Key, *};
 use embergrid_base::{
     row::{Kind, schema_file},
@@ -50,14 +52,15 @@ fn columns_are_typed_by_their_cells() {
 #[test]
 fn the_key_is_a_column_that_tells_rows_apart() {
     let key = |text| table(text, None).key;
+    let made = |name: &str| Key::Made { name: name.into() };
     let column = |name: &str, kind| Key::Column { name: name.into(), kind };
     assert_eq!(key("x,thing_id\n1,a\n2,b\n"), column("thing_id", KeyKind::Str));
     assert_eq!(key("customer_id,thing_id\n1,a\n2,b\n"), column("thing_id", KeyKind::Str));
     assert_eq!(key("order_id,x\n1,1\n2,1\n"), column("order_id", KeyKind::I64));
-    assert_eq!(key("id,x\n1,1\n1,2\n"), Key::Made);
-    assert_eq!(key("id,x\n1,1\n,2\n"), Key::Made);
-    assert_eq!(key("a,b\n1,2\n3,4\n"), Key::Made);
-    assert_eq!(key("paid,b\n1,2\n3,4\n"), Key::Made);
+    assert_eq!(key("id,x\n1,1\n1,2\n"), made("row_id"));
+    assert_eq!(key("id,x\n1,1\n,2\n"), made("row_id"));
+    assert_eq!(key("a,b\n1,2\n3,4\n"), made("id"));
+    assert_eq!(key("paid,b\n1,2\n3,4\n"), made("id"));
     assert_eq!(table("a,b\nx,2\ny,4\n", Some("a")).key, column("a", KeyKind::Str));
     let refusal = |text: &str, key| {
         Table::parse(text.as_bytes(), "t", key, Dialect::default()).unwrap_err().to_string()
@@ -67,7 +70,7 @@ fn the_key_is_a_column_that_tells_rows_apart() {
         "the header has no column `alhpa` (did you mean `--key alpha`?)"
     );
     assert_eq!(refusal("a,b\n", None), "there are no rows under the header");
-    assert!(refusal("a,b\n1,2\n1,2,3\n", None).contains("line: 3"));
+    assert!(refusal("a,b\n1,2\n1,2,3\n", None).contains("line 3"));
 }
 
 #[test]
@@ -87,10 +90,6 @@ fn features_are_found_by_name_then_by_order() {
         [(names(&["Mean Size"]), Found::ByName), (names(&["a"]), Found::ByName)]
     );
     assert_eq!(
-        found(&table, &[port("X", DType::F32, 4)]),
-        [(names(&["a", "flag", "Mean Size", "target"]), Found::ByOrder)]
-    );
-    assert_eq!(
         found(&table, &[port("X", DType::F32, 3)]),
         [(names(&["a", "flag", "Mean Size"]), Found::First)]
     );
@@ -103,8 +102,8 @@ fn features_are_found_by_name_then_by_order() {
     let refusal =
         |port: Port| Features::find(&table, &[port], Trained::default()).unwrap_err().message.into_owned();
     assert_eq!(
-        refusal(port("X", DType::F32, 9)),
-        "the model takes 9 numbers a row, the file has 4 columns of numbers beside the key `id`"
+        refusal(port("X", DType::F32, 4)),
+        "the model takes 4 numbers a row, the file has 3 columns of numbers beside the key `id` and `target`"
     );
     assert_eq!(
         refusal(port("X", DType::Str, 2)),
@@ -185,9 +184,10 @@ fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) 
         table: &table,
         features: &features,
         scores: &scores,
+        existing: &Existing::default(),
     };
-    let written = files::write(&sketch).unwrap();
-    assert!(files::write(&sketch).unwrap_err().message.contains("is there already"));
+    let written = Folder::new(sketch).unwrap().write().unwrap();
+    assert!(Folder::new(sketch).unwrap().write().unwrap_err().message.contains("is there already"));
     (folder, written)
 }
 
@@ -262,7 +262,7 @@ fn rows_without_a_key_are_numbered() {
     let (_folder, written) = write("\u{feff}a,b\n1,\"x, y\"\n2,z\n", 1);
     let rows = std::fs::read_to_string(&written[4]).unwrap();
     assert_eq!(rows, "id,a,b\n1,1,\"x, y\"\n2,2,z\n");
-    assert!(std::fs::read_to_string(&written[0]).unwrap().contains("rows.csv is a copy that numbers them"));
+    assert!(std::fs::read_to_string(&written[0]).unwrap().contains("a copy in this folder numbers them"));
 }
 
 /// Every bundled model and its data: what `init` writes for them binds as it is.
@@ -293,54 +293,8 @@ fn bundled_models_bind_without_an_edit() {
             table: &table,
             features: &features,
             scores: &chosen,
+            existing: &Existing::default(),
         };
-        let trial = Trial::new(&sketch, &loaded).unwrap();
-        let compared = trial.compare(&sketch, loaded, "id");
-        let refusal =
-            if scores == 1 { "the file has no column `id`" } else { "the binding stores 10 scores" };
-        assert!(compared.unwrap_err().message.starts_with(refusal));
+        Trial::new(&Folder::new(sketch).unwrap(), &loaded).unwrap();
     }
-}
-
-#[test]
-fn scores_are_compared_with_what_the_library_gave() {
-    let folder = tempfile::tempdir().unwrap();
-    let rows = folder.path().join("rows.csv");
-    let data = std::fs::read_to_string("models/breast-cancer/data.csv").unwrap();
-    let bytes = std::fs::read("models/breast-cancer/1/model.onnx").unwrap();
-    let format = embergrid_engine::Format::Onnx;
-    let load = || Model::load(&bytes, format, &Options::default()).unwrap();
-    // The first twenty rows, with what is expected of each.
-    let compare = |expected: &dyn Fn(&str) -> String| {
-        let mut lines = data.lines();
-        let mut text = format!("{},expected\n", lines.next().unwrap());
-        for line in lines.take(20) {
-            let _ = writeln!(text, "{line},{}", expected(line.split(',').next().unwrap()));
-        }
-        std::fs::write(&rows, text).unwrap();
-        let table = Table::read(&rows, "things", None, &Dialect::default()).unwrap();
-        let model = load();
-        let features = Features::find(&table, model.inputs(), Trained::of(&model)).unwrap();
-        let signature = Signature::of(&model, Some(&features.manifest("m", format))).unwrap();
-        let scores = Scores::choose(&table, &signature.outputs).unwrap();
-        let sketch = Sketch {
-            map: "things",
-            model: "m",
-            model_bytes: &bytes,
-            format,
-            rows: &rows,
-            out: folder.path(),
-            table: &table,
-            features: &features,
-            scores: &scores,
-        };
-        Trial::new(&sketch, &model).unwrap().compare(&sketch, load(), "expected").unwrap()
-    };
-    let wrong = compare(&|_| "-5".to_owned());
-    assert_eq!((wrong.rows, wrong.different), (20, 20));
-    let refusal = wrong.check("expected").unwrap_err().message;
-    assert!(refusal.starts_with("20 of 20 scores differ from `expected`, most in the row "), "{refusal}");
-    let (worst, score, _) = wrong.worst.unwrap();
-    let better = compare(&|key| if key == worst { score.clone() } else { "-5".to_owned() });
-    assert_eq!((better.rows, better.different), (20, 19));
 }

@@ -1,51 +1,51 @@
 //! The file's rows, scored in this process by what `init` writes, as a cluster would score them.
 
-use std::sync::Arc;
+use std::{fs::File, sync::Arc};
 
-use super::{Sketch, files::ROWS};
-use crate::cli::rows::{Format, Shape, read_path};
+use super::folder::{ALIAS, Folder};
+use crate::cli::{
+    expect::{self, Comparison, Report},
+    rows::{self, Format, Line, Shape, WORDS, unreadable},
+};
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema, schema_file},
-    types::{Digest, Error, Key, NodeId, Result, nearest},
+    row::{RowRef, scalar_to_json, schema_file},
+    types::{Digest, Error, NodeId, Result},
 };
 use embergrid_core::{
-    binding::{self, Compiled},
-    catalog::{BindingFile, Catalog, Command, Founding, Manifest, ModelVersion, Node},
+    binding::{self, Compiled, OutputPlan, Scores},
+    catalog::{BindingFile, Catalog, Command, Founding, Manifest, ModelVersion, Node, OutputSignature},
 };
 use embergrid_engine::Model;
-use embergrid_node::scoring::{Batcher, Loaded, Models, Signature, kind_of};
+use embergrid_node::scoring::{Batch, Batcher, Loaded, Models, Signature, kind_of};
 
 /// Rows that run together.
 const BATCH: usize = 1024;
-/// Scores may differ by this much, and by this share of what is expected: files hold decimals.
-const TOLERANCE: f64 = 1e-5;
 
-/// How scores compare with a column of the file that says what they should be.
-#[derive(Debug, Default, PartialEq)]
-pub(super) struct Comparison {
-    pub(super) rows: u64,
-    pub(super) different: u64,
-    /// The row that differs most: its key, its score, and what was expected.
-    pub(super) worst: Option<(String, String, String)>,
-    /// By how much it differs.
-    largest: f64,
+/// A binding that was compiled from the files' texts. Its scores are all elements of all outputs.
+pub(super) struct Trial {
+    binding: Arc<Compiled>,
+    outputs: Vec<OutputSignature>,
+    shape: Shape,
 }
 
-/// A binding that was compiled from the files' texts, and the schema of its map.
-pub(super) struct Trial {
-    pub(super) binding: Arc<Compiled>,
-    pub(super) schema: Arc<Schema>,
-    shape: Shape,
+/// What the scores of all rows were like.
+pub(super) struct Outcome {
+    /// Rows with a score that is NaN.
+    pub(super) not_numbers: u64,
+    /// None without `--expect`.
+    pub(super) report: Option<Report>,
 }
 
 impl Trial {
     /// Creates the map, adds the model and applies the binding, as a cluster would.
-    pub(super) fn new(sketch: &Sketch<'_>, model: &Model) -> Result<Self> {
+    pub(super) fn new(folder: &Folder<'_>, model: &Model) -> Result<Self> {
+        let sketch = &folder.sketch;
+        let file = BindingFile::parse("the binding", &folder.binding.text)?;
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
         let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
         let version = ModelVersion {
             name: manifest.name,
-            version: 1,
+            version: manifest.version,
             digest: Digest::of(sketch.model_bytes),
             kind: kind_of(sketch.format),
             bytes: sketch.model_bytes.len() as u64,
@@ -57,136 +57,73 @@ impl Trial {
         let mut catalog = Catalog::default();
         for command in [
             Command::Found(Founding::alone(1, 1, node)),
-            Command::CreateMap(schema_file::parse("the schema", &sketch.schema())?),
-            Command::AddModel { version: version.clone(), alias: Some("champion".into()) },
-            Command::ApplyBinding(BindingFile::parse("the binding", &sketch.binding())?),
+            Command::CreateMap(schema_file::parse("the schema", &folder.schema.text)?),
+            Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()) },
+            Command::ApplyBinding(file.clone()),
         ] {
             catalog.apply(&command)?;
         }
         let map = catalog.map(sketch.map)?;
         let schema = map.schema().ok_or_else(|| Error::internal("the map has no schema"))?.clone();
-        let binding = binding::compile(catalog.binding(sketch.map)?, map, &version)?;
+        let mut binding = binding::compile(catalog.binding(&file.name)?, map, &version)?;
+        binding.outputs = OutputPlan::all(&version);
         let shape = Shape {
-            schema: schema.clone(),
+            schema,
             key: sketch.table.key.name().to_owned(),
             key_kind: map.key_kind,
             ignored: sketch.table.ignored.clone(),
-            dialect: sketch.table.dialect.clone(),
+            dialect: folder.rows().1,
         };
-        Ok(Trial { binding: Arc::new(binding), schema, shape })
+        Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })
     }
 
-    /// Scores every row, and compares the only score with the column `expected`.
-    pub(super) fn compare(&self, sketch: &Sketch<'_>, model: Model, expected: &str) -> Result<Comparison> {
-        let [output] = self.binding.outputs[..] else {
-            let given = self.binding.outputs.len();
-            return Err(Error::invalid(format!(
-                "the binding stores {given} scores, and one column says what is expected"
-            ))
-            .hint("leave one under [outputs], and compare the others with `map query`"));
-        };
-        let Some(column) = self.schema.column(expected) else {
-            let error = Error::invalid(format!("the file has no column `{expected}`"));
-            let names = self.schema.columns().iter().map(|column| column.name.as_str());
-            return Err(match nearest(expected, names) {
-                Some(near) => error.hint(format!("did you mean `--expect {near}`?")),
-                None => error,
-            });
-        };
+    /// Scores every row, and compares with the columns `expect`. Fails at a row that `map load` would stop at.
+    pub(super) fn run(&self, folder: &Folder<'_>, model: Model, expect: &[String]) -> Result<Outcome> {
+        let schema = &self.shape.schema;
+        let columns = expect.iter().map(|name| schema.require(name)).collect::<Result<Vec<_>>>()?;
+        let mut comparison =
+            (!expect.is_empty()).then(|| Comparison::new(expect, &self.outputs, expect::TOLERANCE));
         let models = Models::default();
         models.insert(self.binding.model.digest, Loaded::new(model, 0));
-        // A file without a key has got one in the copy.
-        let copy = sketch.out.join(ROWS);
-        let rows = if sketch.table.key.is_made_up() { &copy } else { sketch.rows };
-        let mut lines = read_path(rows, Format::Csv, &self.shape)?;
-        let mut comparison = Comparison::default();
-        loop {
-            let mut batcher = Batcher::default();
-            for line in lines.by_ref().take(BATCH) {
-                let line = line?;
-                let row = RowRef::new(&self.schema, &line.row)?;
-                let wanted = Wanted::of(row.value(column));
-                batcher.add(
-                    &models,
-                    &self.binding,
-                    &self.schema,
-                    &line.key,
-                    &line.row,
-                    (line.key.clone(), wanted),
-                )?;
-            }
-            let scored: Vec<_> = batcher.take().flat_map(|batch| batch.run()).collect();
-            if scored.is_empty() {
-                return Ok(comparison);
-            }
-            for ((key, wanted), scores) in scored {
-                let scores = scores.map_err(|error| error.within(format_args!("the row {key}")))?;
-                let score = scores.iter().find(|score| score.column == output.column);
-                let score = score.map_or(Scalar::Null, |score| score.value.scalar());
-                comparison.add(&key, score, &wanted);
+        let (path, _) = folder.rows();
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        let mut lines = rows::read(file, Format::Csv, &self.shape)?.peekable();
+        let mut not_numbers = 0;
+        while lines.peek().is_some() {
+            let batch = lines.by_ref().take(BATCH).collect::<Result<Vec<_>>>()?;
+            for (line, scores) in batch.iter().zip(self.score(&models, &batch)?) {
+                let scores = scores.iter().map(|score| score.value.scalar());
+                not_numbers += u64::from(scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)));
+                let Some(comparison) = &mut comparison else { continue };
+                let row = RowRef::trusted(schema, &line.row)?;
+                let expected: Vec<_> = columns.iter().map(|at| scalar_to_json(row.value(*at))).collect();
+                let name = format!("line {} (key {})", line.number, line.key);
+                comparison.add(&name, &scores.map(scalar_to_json).collect::<Vec<_>>(), &expected);
             }
         }
+        Ok(Outcome { not_numbers, report: comparison.map(Comparison::finish).transpose()? })
+    }
+
+    fn score(&self, models: &Models, lines: &[Line]) -> Result<Vec<Scores>> {
+        let mut batcher = Batcher::default();
+        for Line { number, key, row } in lines {
+            batcher
+                .add(models, &self.binding, &self.shape.schema, key, row, *number)
+                .map_err(|error| refused(*number, error))?;
+        }
+        batcher
+            .take()
+            .flat_map(Batch::run)
+            .map(|(number, scores)| scores.map_err(|error| refused(number, error)))
+            .collect()
     }
 }
 
-/// What a row should score.
-enum Wanted {
-    Number(f64),
-    Text(String),
-    Nothing,
-}
-
-impl Wanted {
-    fn of(value: Scalar<'_>) -> Self {
-        match (value, value.as_f64()) {
-            (Scalar::Str(text), _) => Wanted::Text(text.to_owned()),
-            (_, Some(number)) => Wanted::Number(number),
-            _ => Wanted::Nothing,
-        }
-    }
-
-    /// By how much a score differs; zero if it is what was wanted.
-    fn difference(&self, score: Scalar<'_>) -> f64 {
-        match (self, score, score.as_f64()) {
-            (Wanted::Text(wanted), Scalar::Str(score), _) if wanted == score => 0.0,
-            (Wanted::Number(wanted), _, Some(score)) => {
-                let difference = (wanted - score).abs();
-                let is_same =
-                    difference <= TOLERANCE * (1.0 + wanted.abs()) || (wanted.is_nan() && score.is_nan());
-                if is_same { 0.0 } else { difference.max(f64::MIN_POSITIVE) }
-            }
-            (Wanted::Nothing, Scalar::Null, _) => 0.0,
-            _ => f64::INFINITY,
-        }
-    }
-}
-
-impl Comparison {
-    fn add(&mut self, key: &Key, score: Scalar<'_>, wanted: &Wanted) {
-        self.rows += 1;
-        let difference = wanted.difference(score);
-        if difference == 0.0 {
-            return;
-        }
-        self.different += 1;
-        if difference > self.largest {
-            self.largest = difference;
-            let wanted = match wanted {
-                Wanted::Number(number) => number.to_string(),
-                Wanted::Text(text) => text.clone(),
-                Wanted::Nothing => "nothing".to_owned(),
-            };
-            self.worst = Some((key.to_string(), score.to_string(), wanted));
-        }
-    }
-
-    /// An error if any score is not what it should be.
-    pub(super) fn check(&self, expected: &str) -> Result<()> {
-        let Some((key, score, wanted)) = &self.worst else { return Ok(()) };
-        Err(Error::invalid(format!(
-            "{} of {} scores differ from `{expected}`, most in the row {key}: {score} instead of {wanted}",
-            self.different, self.rows
-        ))
-        .hint("check the order of the features in the manifest, and what the binding stores"))
+/// Names the line, and the option to give if the refusal quotes a word such as `NA`.
+fn refused(line: u64, error: Error) -> Error {
+    let error = error.within(format_args!("line {line}"));
+    match WORDS.iter().find(|word| error.message.contains(&format!("{word:?}"))) {
+        Some(word) => error.hint(format!("if `{word}` stands for a missing value: `--null '{word}'`")),
+        None => error,
     }
 }

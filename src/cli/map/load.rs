@@ -25,7 +25,8 @@ const BATCH: usize = 2048;
 
 /// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
 ///
-/// A file is checked whole before its first row is sent; stdin stops at the broken line.
+/// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
+/// scores and versions are passed over: the map's bindings score the rows again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map load screening models/breast-cancer/data.csv --key id")]
 pub(super) struct Load {
@@ -41,7 +42,7 @@ pub(super) struct Load {
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// Columns of the file that the map does not have.
-    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
     ignore_columns: Vec<String>,
     #[command(flatten)]
     dialect: Dialect,

@@ -6,6 +6,7 @@ use super::{context::Context, failure::Result};
 
 mod create;
 mod drop;
+mod export;
 mod get;
 mod list;
 mod load;
@@ -32,6 +33,7 @@ enum Command {
     Get(get::Get),
     Remove(remove::Remove),
     Load(load::Load),
+    Export(export::Export),
     Query(query::Query),
 }
 
@@ -46,6 +48,7 @@ impl Map {
             Command::Get(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
             Command::Load(command) => command.run(context).await,
+            Command::Export(command) => command.run(context).await,
             Command::Query(command) => command.run(context).await,
         }
     }

@@ -9,7 +9,7 @@ use super::{
     input::{self, Batch},
     local::Local,
 };
-use crate::cli::{context::Context, failure::Result};
+use crate::cli::{context::Context, failure::Result, rows::Dialect};
 use embergrid_base::{
     row::{Scalar, scalar_to_json},
     types::Error,
@@ -30,6 +30,8 @@ pub(super) struct Run {
     /// The rows: `.csv` with a header, `.jsonl` or `.npy`.
     #[arg(long, value_name = "ROWS")]
     input: PathBuf,
+    #[command(flatten)]
+    dialect: Dialect,
     /// The tensor backend: flex; with the feature `ndarray` also ndarray, with `gpu` also wgpu.
     #[arg(long, default_value_t)]
     backend: Backend,
@@ -39,8 +41,8 @@ impl Run {
     pub(super) fn run(self, context: &Context) -> Result {
         let local = Local::load(&self.file, self.backend)?;
         let mut row = 0_u64;
-        for batch in input::read(&self.input, &local)? {
-            let Batch { rows, inputs } = batch?;
+        for batch in input::read(&self.input, &local, &self.dialect, &[])? {
+            let Batch { rows, inputs, .. } = batch?;
             let views: Vec<TensorView<'_>> = inputs.iter().map(Tensor::view).collect();
             let outputs = local.model.run(&views).map_err(Error::from)?;
             for at in 0..rows {
@@ -61,12 +63,17 @@ impl Run {
 
 /// One row's part of an output: a number, or an array where the output has more dimensions than the batch.
 fn element(tensor: &Tensor, row: usize, rows: usize) -> Value {
-    let width = tensor.data.len() / rows.max(1);
-    let mut elements = (row * width..(row + 1) * width).map(|at| value(&tensor.data, at));
+    let mut elements = elements(tensor, row, rows);
     match tensor.shape.len() {
         0 | 1 => elements.next().unwrap_or_default(),
         _ => elements.collect(),
     }
+}
+
+/// The elements of one row of an output.
+pub(super) fn elements(tensor: &Tensor, row: usize, rows: usize) -> impl Iterator<Item = Value> {
+    let width = tensor.data.len() / rows.max(1);
+    (row * width..(row + 1) * width).map(|at| value(&tensor.data, at))
 }
 
 fn value(data: &Data, at: usize) -> Value {

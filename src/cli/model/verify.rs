@@ -1,29 +1,43 @@
 //! `embergrid model verify`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use super::{input, local::Local, run::elements};
 use crate::cli::{
     context::Context,
+    expect::{self, Comparison},
     failure::{Failure, Result},
+    rows::Dialect,
     table::Table,
 };
+use embergrid_base::types::Error;
 use embergrid_engine::{
-    Backend, Limits, Options,
+    Backend, Limits, Options, Tensor,
     golden::{Report, Tolerance, Verdict, verify_dirs},
 };
+use embergrid_node::scoring::Signature;
 
-/// Run golden samples in the ONNX test layout and compare: exit 0 only if all are ok.
+/// Run golden samples in the ONNX test layout, or a file's rows with `--expect`, and compare: exit 0 only if all are ok.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model verify models/ --rtol 1e-5 --atol 1e-5")]
 pub(super) struct Verify {
     /// Folders to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with `test_data_set_*`.
+    /// With `--expect`: one model file or version folder.
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
-    /// Relative tolerance: `|a-b| <= atol + rtol*|b|`.
-    #[arg(long, default_value_t = Tolerance::default().rtol)]
-    rtol: f64,
+    /// Rows (CSV or JSONL) with the features and the columns of `--expect`.
+    #[arg(long, alias = "input", value_name = "FILE", requires = "expect")]
+    rows: Option<PathBuf>,
+    /// Columns with the predictions of the model's own library: one for each class, or one with the score or the class.
+    #[arg(long, value_name = "COLUMN,..", value_delimiter = ',', requires = "rows")]
+    expect: Vec<String>,
+    #[command(flatten)]
+    dialect: Dialect,
+    /// Relative tolerance: `|a-b| <= atol + rtol*|b|` [default: 0.001, with `--expect` 0.00001].
+    #[arg(long)]
+    rtol: Option<f64>,
     /// Absolute tolerance.
     #[arg(long, default_value_t = Tolerance::default().atol)]
     atol: f64,
@@ -34,11 +48,37 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(self, context: &Context) -> Result {
-        let tolerance = Tolerance { rtol: self.rtol, atol: self.atol };
+        if let Some(rows) = &self.rows {
+            let report = self.compare(rows)?;
+            context.output.answer(&report, report.text())?;
+            return Ok(report.check()?);
+        }
+        let tolerance = Tolerance { rtol: self.rtol.unwrap_or(Tolerance::default().rtol), atol: self.atol };
         let options = Options { backend: self.backend, limits: Limits::attended(), ..Options::default() };
         let report = verify_dirs(&self.dirs, tolerance, &options)?;
         context.output.answer(&report, text(&report))?;
         if report.all_ok() { Ok(()) } else { Err(Failure::Told) }
+    }
+
+    fn compare(&self, rows: &Path) -> Result<expect::Report> {
+        let [model] = &self.dirs[..] else {
+            return Err(Failure::Usage(Error::invalid("`--expect` compares one model at a time")));
+        };
+        let local = Local::load(model, self.backend)?;
+        let signature = Signature::of(&local.model, local.manifest.as_ref())?;
+        let tolerance = Tolerance { rtol: self.rtol.unwrap_or(expect::TOLERANCE.rtol), atol: self.atol };
+        let mut comparison = Comparison::new(&self.expect, &signature.outputs, tolerance);
+        for batch in input::read(rows, &local, &self.dialect, &self.expect)? {
+            let batch = batch?;
+            let views: Vec<_> = batch.inputs.iter().map(Tensor::view).collect();
+            let outputs = local.model.run(&views).map_err(Error::from)?;
+            for (at, (line, expected)) in batch.expected.iter().enumerate() {
+                let scores: Vec<_> =
+                    outputs.iter().flat_map(|output| elements(output, at, batch.rows)).collect();
+                comparison.add(&format!("line {line}"), &scores, expected);
+            }
+        }
+        Ok(comparison.finish()?)
     }
 }
 

@@ -2,16 +2,10 @@
 
 use std::{io::Read, sync::Arc};
 
-use csv::{ErrorKind, ReaderBuilder, StringRecord};
-
-use super::{
-    Line, Parsed, Shape,
-    bounded::Bounded,
-    dialect::{Cells, Decoded, column_names},
-};
+use super::{Cell, Cells, Line, Parsed, Record, Records, Shape, export};
 use embergrid_base::{
     row::{
-        Builder, Kind, Schema,
+        Builder, Kind, Scalar, Schema,
         text::{set_elements, set_text},
     },
     types::{Error, Key, KeyKind, Result, nearest},
@@ -20,14 +14,10 @@ use embergrid_base::{
 /// The rows of a CSV file.
 #[derive(Debug)]
 pub(super) struct Lines<R> {
-    reader: csv::Reader<Bounded<Decoded<R>>>,
-    record: StringRecord,
+    records: Records<R>,
     schema: Arc<Schema>,
     plan: Plan,
     cells: Cells,
-    /// What to add to the reader's line numbers: it counts a line at its LF, and hands records out at their CR.
-    uncounted: u64,
-    ended: bool,
 }
 
 /// Which cells of a line become what.
@@ -36,6 +26,9 @@ struct Plan {
     key: usize,
     key_name: String,
     key_kind: Option<KeyKind>,
+    affinity: Option<usize>,
+    /// Whether `map export` wrote the file.
+    is_export: bool,
     /// (cell, column)
     cells: Vec<(usize, usize)>,
     /// (cells of the elements in order, column)
@@ -44,35 +37,45 @@ struct Plan {
 
 impl<R: Read> Lines<R> {
     pub(super) fn new(source: R, shape: &Shape) -> Result<Self> {
-        let (source, delimiter) = shape.dialect.open(source)?;
-        let mut reader = ReaderBuilder::new().delimiter(delimiter).from_reader(Bounded::new(source));
-        let header = reader.headers().map_err(|error| broken(&error, 1, 0))?;
-        let plan = Plan::new(&column_names(header), shape)?;
-        let uncounted = u64::from(reader.position().line() == 1);
-        let schema = Arc::clone(&shape.schema);
-        let cells = shape.dialect.cells()?;
-        Ok(Lines { reader, record: StringRecord::new(), schema, plan, cells, uncounted, ended: false })
+        let records = Records::open(source, &shape.dialect)?;
+        let plan = Plan::new(&records.header, shape)?;
+        Ok(Lines { records, schema: Arc::clone(&shape.schema), plan, cells: shape.dialect.cells()? })
     }
 
-    fn line(&self) -> Result<Line> {
-        let number = self.record.position().map_or(0, csv::Position::line) + self.uncounted;
-        let cell = |at: usize| self.record.get(at).unwrap_or_default();
-        let pack = || {
-            let key = Key::parse(cell(self.plan.key), self.plan.key_kind, None)
-                .map_err(|error| error.within(format_args!("column `{}`", self.plan.key_name)))?;
-            let mut builder = Builder::new(&self.schema);
-            let read = |from: usize, to: usize| self.cells.read(cell(from), self.schema.columns()[to].kind);
-            for (from, to) in &self.plan.cells {
-                set_text(&mut builder, *to, &read(*from, *to)?)
-                    .map_err(|error| self.cells.explain(error, cell(*from)))?;
+    fn line(&self, record: &Record) -> Result<Line> {
+        let key = Key::parse(record.cell(self.plan.key).text, self.plan.key_kind, None)
+            .map_err(|error| error.within(format_args!("column `{}`", self.plan.key_name)))?;
+        let key = export::with_affinity(key, self.plan.affinity.map_or("", |at| record.cell(at).text))?;
+        let mut builder = Builder::new(&self.schema);
+        for (from, to) in &self.plan.cells {
+            self.set(&mut builder, *to, record.cell(*from))?;
+        }
+        for (from, to) in &self.plan.vectors {
+            let elements = from
+                .iter()
+                .map(|at| self.cells.read(record.cell(*at).text, Kind::F32))
+                .collect::<Result<Vec<_>>>()?;
+            set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
+        }
+        Ok(Line { number: record.line, key, row: builder.finish()? })
+    }
+
+    fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {
+        let column = &self.schema.columns()[at];
+        // Other writers, pandas among them, also quote the empty cell of a missing value.
+        let is_empty_value = cell.is_quoted && cell.text.is_empty() && self.plan.is_export;
+        match column.kind {
+            Kind::Str if is_empty_value => builder.set(at, Scalar::Str("")),
+            Kind::Bytes if is_empty_value => builder.set(at, Scalar::Bytes(&[])),
+            Kind::Str => set_text(builder, at, self.cells.text(cell, &column.name)),
+            kind => {
+                let text = self
+                    .cells
+                    .read(cell.text, kind)
+                    .map_err(|error| error.within(format_args!("column `{}`", column.name)))?;
+                set_text(builder, at, &text).map_err(|error| self.cells.explain(error, cell.text))
             }
-            for (from, to) in &self.plan.vectors {
-                let elements = from.iter().map(|at| read(*at, *to)).collect::<Result<Vec<_>>>()?;
-                set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
-            }
-            Ok(Line { number, key, row: builder.finish()? })
-        };
-        pack().map_err(|error: Error| error.within(format_args!("line {number}")))
+        }
     }
 }
 
@@ -80,18 +83,10 @@ impl<R: Read> Iterator for Lines<R> {
     type Item = Parsed;
 
     fn next(&mut self) -> Option<Parsed> {
-        if self.ended {
-            return None;
-        }
-        self.reader.get_mut().renew();
-        match self.reader.read_record(&mut self.record) {
-            Ok(true) => Some(self.line()),
-            Ok(false) => None,
-            Err(error) => {
-                self.ended = matches!(error.kind(), ErrorKind::Io(_));
-                Some(Err(broken(&error, self.reader.position().line(), self.uncounted)))
-            }
-        }
+        let record = self.records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
+        Some(record.and_then(|record| {
+            self.line(&record).map_err(|error| error.within(format_args!("line {}", record.line)))
+        }))
     }
 }
 
@@ -108,11 +103,13 @@ impl Plan {
             key,
             key_name: shape.key.clone(),
             key_kind: shape.key_kind,
+            affinity: None,
+            is_export: header.iter().any(|name| name == export::VERSION),
             cells: Vec::new(),
             vectors: Vec::new(),
         };
         for (at, name) in header.iter().enumerate() {
-            if !shape.ignored.iter().any(|ignored| ignored == name) {
+            if !shape.skips(name, plan.is_export) {
                 plan.add(at, name, shape)?;
             }
         }
@@ -135,6 +132,10 @@ impl Plan {
                     Ok(())
                 }
             };
+        }
+        if name == export::AFFINITY {
+            self.affinity = Some(at);
+            return Ok(());
         }
         if at == self.key {
             return Ok(());
@@ -200,22 +201,5 @@ fn unknown(name: &str, schema: &Schema) -> Error {
     match nearest(name, schema.columns().iter().map(|column| column.name.as_str())) {
         Some(near) => error.hint(format!("did you mean `{near}`? Or {leave}")),
         None => error.hint(leave),
-    }
-}
-
-/// `line` where the reader stood, for errors that do not say where they are.
-fn broken(error: &csv::Error, line: u64, uncounted: u64) -> Error {
-    let line = error.position().map_or(line, csv::Position::line) + uncounted;
-    match error.kind() {
-        ErrorKind::Io(error) => Error::invalid(format!("line {line}: {error}")),
-        ErrorKind::Utf8 { err, .. } => {
-            Error::invalid(format!("line {line}: cell {} is not UTF-8", err.field() + 1))
-                .hint("say what it is, as in `--encoding windows-1252`")
-        }
-        ErrorKind::UnequalLengths { expected_len, len, .. } => {
-            Error::invalid(format!("line {line} has {len} cells, the header {expected_len}"))
-                .hint("is a comma not quoted, or a quote left open?")
-        }
-        _ => Error::invalid(format!("line {line}: {error}")),
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     fmt::Write as _,
-    io::{self, Chain, Cursor, Read},
+    io::{Chain, Cursor, Read},
 };
 
 use clap::Args;
@@ -11,39 +11,43 @@ use encoding_rs::Encoding;
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 use jiff::{civil::DateTime, tz::TimeZone};
 
+use super::{Cell, header};
 use crate::cli::shell::quoted;
 use embergrid_base::{
     row::Kind,
-    types::{Error, Result},
+    types::{Error, Result, Timestamp},
 };
 
-/// What separates cells, where nobody says it.
-const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
-/// How far the end of the header is looked for.
-const LONGEST_HEADER: usize = 1 << 20;
-
 /// Words that programs write where a value is missing.
-pub(in crate::cli) const WORDS: [&str; 11] =
-    ["NA", "N/A", "#N/A", "NaN", "nan", "NULL", "null", "None", "\\N", "-", "?"];
+pub(in crate::cli) const WORDS: [&str; 14] =
+    ["NA", "N/A", "n/a", "#N/A", "<NA>", "NaT", "NaN", "nan", "NULL", "null", "None", "\\N", "-", "?"];
 
 /// How a CSV file is written.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 pub(in crate::cli) struct Dialect {
     /// What separates the cells [default: one of `,`, `;`, `|` and tab, as the header has it].
-    #[arg(long, value_name = "CHAR")]
+    #[arg(long, value_name = "CHAR", value_parser = character)]
     pub(in crate::cli) delimiter: Option<char>,
     /// What marks decimals [default: `.`].
     #[arg(long, value_name = "CHAR")]
     pub(in crate::cli) decimal: Option<char>,
-    /// Words that stand for a missing value, as an empty cell does.
-    #[arg(long = "null", value_name = "WORD,..", value_delimiter = ',')]
+    /// Words that stand for a missing value, as an empty cell does. A text in quotes is none of them.
+    #[arg(long = "null", value_name = "WORD,..", value_delimiter = ',', allow_hyphen_values = true)]
     pub(in crate::cli) nulls: Vec<String>,
+    /// Columns of text in which these words mean themselves, as `NA` does for Namibia.
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    pub(in crate::cli) verbatim: Vec<String>,
     /// The time zone of times that do not say theirs, as `Europe/Paris`.
     #[arg(long, value_name = "ZONE")]
     pub(in crate::cli) timezone: Option<String>,
     /// The file's encoding, as `windows-1252` [default: UTF-8, or UTF-16 if the file says so].
     #[arg(long, value_name = "NAME")]
     pub(in crate::cli) encoding: Option<String>,
+}
+
+/// One character, or a name of the tab, which is hard to type.
+fn character(text: &str) -> std::result::Result<char, std::char::ParseCharError> {
+    if matches!(text, "\\t" | "tab") { Ok('\t') } else { text.parse() }
 }
 
 /// A file in UTF-8, its header read ahead.
@@ -54,12 +58,13 @@ pub(super) type Decoded<R> = Chain<Cursor<Vec<u8>>, DecodeReaderBytes<R, Vec<u8>
 pub(in crate::cli) struct Cells {
     decimal: char,
     nulls: Vec<String>,
+    verbatim: Vec<String>,
     zone: Option<TimeZone>,
 }
 
 impl Dialect {
     /// Decodes a file, and finds out what separates its cells.
-    pub(in crate::cli) fn open<R: Read>(&self, source: R) -> Result<(Decoded<R>, u8)> {
+    pub(super) fn open<R: Read>(&self, source: R) -> Result<(Decoded<R>, u8)> {
         let encoding = match &self.encoding {
             Some(name) => Some(Encoding::for_label(name.as_bytes()).ok_or_else(|| {
                 Error::invalid(format!("there is no encoding `{name}`"))
@@ -68,13 +73,15 @@ impl Dialect {
             None => None,
         };
         let mut decoded = DecodeReaderBytesBuilder::new().encoding(encoding).strip_bom(true).build(source);
-        let head = head(&mut decoded).map_err(|error| Error::invalid(format!("line 1: {error}")))?;
+        let mut head =
+            header::head(&mut decoded).map_err(|error| Error::invalid(format!("line 1: {error}")))?;
+        let announced = header::take_announced(&mut head);
         let delimiter = match self.delimiter {
             Some(delimiter) => u8::try_from(delimiter)
                 .ok()
                 .filter(u8::is_ascii)
                 .ok_or_else(|| Error::invalid(format!("`{delimiter}` cannot separate cells")))?,
-            None => found(&head)?,
+            None => announced.map_or_else(|| header::find_delimiter(&head), Ok)?,
         };
         Ok((Cursor::new(head).chain(decoded), delimiter))
     }
@@ -90,6 +97,7 @@ impl Dialect {
         Ok(Cells {
             decimal: self.decimal.unwrap_or('.'),
             nulls: self.nulls.clone(),
+            verbatim: self.verbatim.clone(),
             zone: self.timezone.as_ref().map(zone).transpose()?,
         })
     }
@@ -109,6 +117,9 @@ impl Dialect {
         if !self.nulls.is_empty() {
             add("null", self.nulls.join(","));
         }
+        if !self.verbatim.is_empty() {
+            add("verbatim", self.verbatim.join(","));
+        }
         if let Some(zone) = &self.timezone {
             add("timezone", zone.clone());
         }
@@ -120,11 +131,18 @@ impl Dialect {
 }
 
 impl Cells {
+    /// A cell of a column of text; empty for a missing value.
+    pub(in crate::cli) fn text<'c>(&self, cell: Cell<'c>, column: &str) -> &'c str {
+        let is_null =
+            !cell.is_quoted && self.is_null(cell.text) && !self.verbatim.iter().any(|name| name == column);
+        if is_null { "" } else { cell.text }
+    }
+
     /// A cell as a column of this type reads it: of a number the decimal mark is a point, a time has its zone, and what stands for a
     /// missing value is empty.
     pub(in crate::cli) fn read<'c>(&self, cell: &'c str, kind: Kind) -> Result<Cow<'c, str>> {
         let is_number = matches!(kind, Kind::F32 | Kind::F64 | Kind::I32 | Kind::I64 | Kind::Vector(_));
-        if self.is_null(cell) {
+        if cell.trim().is_empty() || self.is_null(cell) {
             return Ok(Cow::Borrowed(""));
         }
         if is_number && self.decimal != '.' {
@@ -140,36 +158,26 @@ impl Cells {
         }
         Ok(match &self.zone {
             Some(zone) if kind == Kind::Timestamp => {
-                zoned(cell, zone).map_or(Cow::Borrowed(cell), Cow::Owned)
+                civil(cell).map(|time| zoned(time, zone)).transpose()?.map_or(Cow::Borrowed(cell), Cow::Owned)
             }
             _ => Cow::Borrowed(cell),
         })
     }
 
-    /// A cell as it would be written without a dialect, whatever it holds.
-    pub(in crate::cli) fn plain<'c>(&self, cell: &'c str) -> Cow<'c, str> {
-        if self.is_null(cell) {
-            return Cow::Borrowed("");
-        }
-        let number = (self.decimal != '.').then(|| cell.replacen(self.decimal, ".", 1));
-        let number = number.filter(|number| !cell.contains('.') && number.parse::<f64>().is_ok());
-        if let Some(number) = number {
-            return Cow::Owned(number);
-        }
-        self.zone.as_ref().and_then(|zone| zoned(cell, zone)).map_or(Cow::Borrowed(cell), Cow::Owned)
+    /// Whether a column of timestamps takes the cell for a time.
+    pub(in crate::cli) fn is_time(&self, cell: &str) -> bool {
+        Timestamp::from_rfc3339(cell).is_some() || (self.zone.is_some() && civil(cell).is_some())
     }
 
     /// Adds to the refusal of a cell which option may have been left out.
-    pub(super) fn explain(&self, error: Error, cell: &str) -> Error {
+    pub(in crate::cli) fn explain(&self, error: Error, cell: &str) -> Error {
         let cell = cell.trim();
         let is_number = |text: &str| text.parse::<f64>().is_ok();
-        if error.hint.is_some() {
-            error
-        } else if !is_number(cell) && is_number(&cell.replacen(',', ".", 1)) {
+        if self.decimal == '.' && !is_number(cell) && is_number(&cell.replacen(',', ".", 1)) {
             error.hint("if commas mark the decimals: `--decimal ,`")
-        } else if WORDS.contains(&cell) {
+        } else if WORDS.contains(&cell) && !self.is_null(cell) {
             error.hint(format!("if `{cell}` stands for a missing value: `--null {cell}`"))
-        } else if self.zone.is_none() && cell.parse::<DateTime>().is_ok() {
+        } else if self.zone.is_none() && civil(cell).is_some() {
             error.hint("the time has no zone: `--timezone Europe/Paris` says which it is")
         } else {
             error
@@ -178,65 +186,30 @@ impl Cells {
 
     /// Whether the cell stands for a missing value.
     pub(in crate::cli) fn is_null(&self, cell: &str) -> bool {
-        !self.nulls.is_empty() && self.nulls.iter().any(|word| word == cell.trim())
+        // pandas writes -999 as `-999.0` in a column of floats.
+        let is_zeros = |rest: &str| rest.strip_prefix(self.decimal).is_some_and(|zeros| zeros == "0");
+        self.nulls
+            .iter()
+            .filter_map(|word| cell.trim().strip_prefix(word))
+            .any(|rest| rest.is_empty() || is_zeros(rest))
     }
 }
 
-/// A time without a zone as one with it; none if it has one, or is no time.
-fn zoned(cell: &str, zone: &TimeZone) -> Option<String> {
-    // What has an offset or a `Z` is no civil time, but would be read as one.
+/// A date or time without a zone; none if it has one, or is no time.
+pub(in crate::cli) fn civil(cell: &str) -> Option<DateTime> {
+    let cell = cell.trim();
+    // The parser would also take what has an offset, and numbers such as 20240301.
     let has_offset = cell.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
-    let civil: DateTime = cell.trim().parse().ok().filter(|_| !has_offset)?;
-    Some(civil.to_zoned(zone.clone()).ok()?.timestamp().to_string())
+    if has_offset || cell.get(4..5) != Some("-") { None } else { cell.parse().ok() }
 }
 
-/// Reads up to the end of the first line, or a little further.
-fn head(source: &mut impl Read) -> io::Result<Vec<u8>> {
-    let (mut head, mut part) = (Vec::new(), [0; 4096]);
-    while head.len() < LONGEST_HEADER && !head.contains(&b'\n') {
-        match source.read(&mut part)? {
-            0 => break,
-            read => head.extend_from_slice(&part[..read]),
-        }
-    }
-    Ok(head)
-}
-
-/// What separates the names in a header: the only one of the usual characters that stands between quotes.
-fn found(head: &[u8]) -> Result<u8> {
-    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let (mut is_quoted, mut seen) = (false, Vec::new());
-    for byte in line {
-        is_quoted ^= *byte == b'"';
-        let character = char::from(*byte);
-        if !is_quoted && DELIMITERS.contains(&character) && !seen.contains(&character) {
-            seen.push(character);
-        }
-    }
-    match seen[..] {
-        [] => Ok(b','),
-        [one] => Ok(one as u8),
-        [one, other, ..] => {
-            Err(Error::invalid(format!("the header may be separated by `{one}` or by `{other}`"))
-                .hint(format!("say which: `--delimiter '{one}'`")))
-        }
-    }
-}
-
-/// Names under which the columns of a header are known: of equal ones the second is `name.1`, as pandas has it.
-pub(in crate::cli) fn column_names<'h>(header: impl IntoIterator<Item = &'h str>) -> Vec<String> {
-    let mut names: Vec<String> = Vec::new();
-    for name in header {
-        let name = name.trim();
-        let mut unique = name.to_owned();
-        let mut number = 0;
-        while !name.is_empty() && names.contains(&unique) {
-            number += 1;
-            unique = format!("{name}.{number}");
-        }
-        names.push(unique);
-    }
-    names
+/// The time in RFC 3339. Fails in the hour that is skipped or repeated when clocks change.
+fn zoned(time: DateTime, zone: &TimeZone) -> Result<String> {
+    let instant = zone.to_ambiguous_timestamp(time).unambiguous().map_err(|_| {
+        Error::invalid(format!("{time} is skipped or repeated when the clocks change in this time zone"))
+            .hint("write it with its offset, as `+02:00`")
+    })?;
+    Ok(instant.to_string())
 }
 
 #[cfg(test)]
@@ -249,9 +222,15 @@ mod tests {
 
     #[test]
     fn the_header_says_what_separates_cells() {
-        for (header, expected) in
-            [("id,a\n1,2", ','), ("id;a\n1;2,5", ';'), ("id\ta", '\t'), ("id", ','), ("\"a,b\";c\n", ';')]
-        {
+        for (header, expected) in [
+            ("id,a\n1,2", ','),
+            ("id;a\n1;2,5", ';'),
+            ("id\ta", '\t'),
+            ("id;a, cm\n1;2", ';'),
+            ("sep=:\r\nid:a", ':'),
+            ("id", ','),
+            ("\"a,b\";c\n", ';'),
+        ] {
             assert_eq!(delimiter(header), Ok(expected), "{header:?}");
         }
         assert!(delimiter("a;b,c\n").unwrap_err().message.contains("separated by `;` or by `,`"));
@@ -297,12 +276,8 @@ mod tests {
         ] {
             assert_eq!(cells.read(cell, kind).unwrap(), expected);
         }
+        assert!(cells.read("2024-10-27 02:30:00", Kind::Timestamp).is_err());
         assert!(cells.read("1.234", Kind::F64).is_err());
         assert_eq!(dialect.options(), " --decimal , --null NA --timezone Europe/Paris");
-    }
-
-    #[test]
-    fn columns_of_one_name_are_numbered() {
-        assert_eq!(column_names(["a", " b", "a", "", "a", ""]), ["a", "b", "a.1", "", "a.2", ""]);
     }
 }

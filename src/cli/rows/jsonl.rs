@@ -1,16 +1,13 @@
 //! One JSON object a line.
 
-use std::{
-    io::{BufRead, BufReader, Read},
-    sync::Arc,
-};
+use std::io::{BufRead, BufReader, Read};
 
 use serde_json::{Map, Value};
 
-use super::{Line, Parsed, Shape, bounded::Bounded};
+use super::{Line, Parsed, Shape, bounded::Bounded, export};
 use embergrid_base::{
-    row::{Schema, from_json, parse_json},
-    types::{Error, Key, KeyKind, Result, nearest},
+    row::{from_json, parse_json},
+    types::{Error, Key, Result, nearest},
 };
 
 /// The rows of a JSONL file. Blank lines are passed over.
@@ -19,10 +16,7 @@ pub(super) struct Lines<R> {
     reader: BufReader<Bounded<R>>,
     text: Vec<u8>,
     number: u64,
-    schema: Arc<Schema>,
-    key: String,
-    key_kind: Option<KeyKind>,
-    ignored: Vec<String>,
+    shape: Shape,
     ended: bool,
 }
 
@@ -32,10 +26,7 @@ impl<R: Read> Lines<R> {
             reader: BufReader::new(Bounded::new(source)),
             text: Vec::new(),
             number: 0,
-            schema: Arc::clone(&shape.schema),
-            key: shape.key.clone(),
-            key_kind: shape.key_kind,
-            ignored: shape.ignored.clone(),
+            shape: shape.clone(),
             ended: false,
         }
     }
@@ -45,30 +36,36 @@ impl<R: Read> Lines<R> {
         let mut object: Map<String, Value> =
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
         let key = self.key(&object)?;
-        if self.schema.column(&self.key).is_none() {
-            object.remove(&self.key);
+        if self.shape.schema.column(&self.shape.key).is_none() {
+            object.remove(&self.shape.key);
         }
-        object.retain(|name, _| !self.ignored.contains(name));
-        Ok(Line { number: self.number, key, row: from_json(&self.schema, &object)? })
+        let is_export = object.contains_key(export::VERSION);
+        object.retain(|name, _| !self.shape.skips(name, is_export));
+        let key = match object.remove(export::AFFINITY) {
+            None | Some(Value::Null) => key,
+            Some(Value::String(text)) => export::with_affinity(key, &text)?,
+            Some(other) => return Err(Error::invalid(format!("the affinity {other} is not a text"))),
+        };
+        Ok(Line { number: self.number, key, row: from_json(&self.shape.schema, &object)? })
     }
 
     fn key(&self, object: &Map<String, Value>) -> Result<embergrid_base::types::Key> {
-        let text = match object.get(&self.key) {
+        let text = match object.get(&self.shape.key) {
             Some(Value::String(text)) => text.clone(),
             Some(Value::Number(number)) => number.to_string(),
             Some(other) => {
-                return Err(Error::invalid(format!("column `{}`: {other} is not a key", self.key)));
+                return Err(Error::invalid(format!("column `{}`: {other} is not a key", self.shape.key)));
             }
             None => {
-                let error = Error::invalid(format!("there is no `{}` for the key", self.key));
-                return Err(match nearest(&self.key, object.keys().map(String::as_str)) {
+                let error = Error::invalid(format!("there is no `{}` for the key", self.shape.key));
+                return Err(match nearest(&self.shape.key, object.keys().map(String::as_str)) {
                     Some(near) => error.hint(format!("did you mean `--key {near}`?")),
                     None => error,
                 });
             }
         };
-        Key::parse(&text, self.key_kind, None)
-            .map_err(|error| error.within(format_args!("column `{}`", self.key)))
+        Key::parse(&text, self.shape.key_kind, None)
+            .map_err(|error| error.within(format_args!("column `{}`", self.shape.key)))
     }
 }
 

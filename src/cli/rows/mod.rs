@@ -3,7 +3,10 @@
 mod bounded;
 mod csv;
 mod dialect;
+mod export;
+mod header;
 mod jsonl;
+mod records;
 
 use std::{
     fs::File,
@@ -14,12 +17,13 @@ use std::{
 
 use clap::ValueEnum;
 
-pub(super) use bounded::Bounded;
-pub(super) use dialect::{Dialect, WORDS, column_names};
+pub(super) use dialect::{Cells, Dialect, WORDS, civil};
 use embergrid_base::{
     row::Schema,
     types::{Error, Key, KeyKind, Result},
 };
+pub(super) use export::ExportLayout;
+pub(super) use records::{Cell, Record, Records, csv_line};
 
 /// How rows stand in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -33,8 +37,8 @@ pub(super) enum Format {
 impl Format {
     /// What the file's name says.
     pub(super) fn of(path: &Path) -> Result<Self> {
-        match path.extension().and_then(|extension| extension.to_str()) {
-            Some("csv") => Ok(Format::Csv),
+        match path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref() {
+            Some("csv" | "tsv") => Ok(Format::Csv),
             Some("jsonl" | "ndjson") => Ok(Format::Jsonl),
             _ => Err(Error::invalid(format!("{}: its name does not say its format", path.display()))
                 .hint("add `--format csv` or `--format jsonl`")),
@@ -55,6 +59,19 @@ pub(super) struct Shape {
     pub(super) ignored: Vec<String>,
     /// Of a CSV file.
     pub(super) dialect: Dialect,
+}
+
+impl Shape {
+    /// Whether a column of the file is passed over: it is ignored, has no name (pandas' index), or is what the grid has
+    /// computed for an exported row.
+    fn skips(&self, name: &str, is_export: bool) -> bool {
+        // The command line has split a name at its commas.
+        let parts = name.split(',');
+        name.is_empty()
+            || self.ignored.iter().any(|ignored| ignored == name)
+            || self.ignored.windows(parts.clone().count()).any(|ignored| parts.clone().eq(ignored))
+            || (is_export && export::is_computed(name, &self.schema))
+    }
 }
 
 /// One row of a file.
@@ -101,6 +118,11 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> Error {
         }
         _ => Error::invalid(format!("{shown}: cannot be read: {error}")),
     }
+}
+
+/// Why a file cannot be written.
+pub(super) fn unwritable(path: &Path, error: &io::Error) -> Error {
+    Error::invalid(format!("{}: cannot be written: {error}", path.display()))
 }
 
 #[cfg(test)]

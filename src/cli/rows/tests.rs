@@ -97,6 +97,18 @@ fn a_header_that_does_not_fit_is_refused_at_once() {
 }
 
 #[test]
+fn habits_of_spreadsheets_and_pandas_are_read() {
+    let text = "sep=;\r\n;id;amount;note\r\n0;7;1;\"\"\r\n;;;\r\n1;8;2;\"open\r\n2;9;3;x\r\n";
+    assert_eq!(
+        lines(text, Format::Csv),
+        [
+            r#"3 7 {"amount":1.0,"fraud":null,"note":null,"v":null}"#,
+            "line 5: a quote is left open until the end of the file ()"
+        ]
+    );
+}
+
+#[test]
 fn jsonl_is_read_line_by_line() {
     let text = "{\"id\": 7, \"amount\": 1.5, \"extra\": 1}\n\nnonsense\n{\"amount\": 1}\n{\"id\": 8, \"amount\": 2, \"v\": [1, 2]}";
     let lines = lines(text, Format::Jsonl);

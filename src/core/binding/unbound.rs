@@ -21,13 +21,6 @@ impl Compiled {
         let inputs = model.inputs.iter().map(|input| plan_input(input, &BTreeMap::new(), (None, schema)));
         let takes_nan =
             |input: &InputSignature| input.null == NullPolicy::Nan || input.kind == ElementKind::Str;
-        let mut outputs = Vec::new();
-        for (output, signature) in model.outputs.iter().enumerate() {
-            let kind = signature.kind.column_kind();
-            for element in 0..signature.elements.len() {
-                outputs.push(OutputPlan { column: outputs.len(), kind, output, element });
-            }
-        }
         Ok(Compiled {
             id: UNBOUND,
             name: model.name.as_str().into(),
@@ -42,7 +35,7 @@ impl Compiled {
             deadline_us: u64::MAX,
             on_deadline: OnDeadline::Reject,
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
-            outputs,
+            outputs: OutputPlan::all(model),
             inputs: inputs.collect::<Result<_>>()?,
         })
     }
@@ -50,6 +43,20 @@ impl Compiled {
     /// Whether it was compiled from a binding, which errors may then refer to.
     pub fn is_bound(&self) -> bool {
         self.id != UNBOUND
+    }
+}
+
+impl OutputPlan {
+    /// All elements of all outputs in the model's order, with their places as columns.
+    pub fn all(model: &ModelVersion) -> Vec<OutputPlan> {
+        let mut outputs = Vec::new();
+        for (output, signature) in model.outputs.iter().enumerate() {
+            let kind = signature.kind.column_kind();
+            for element in 0..signature.elements.len() {
+                outputs.push(OutputPlan { column: outputs.len(), kind, output, element });
+            }
+        }
+        outputs
     }
 }
 

@@ -1,5 +1,9 @@
 //! Names of features, which exporters change: LightGBM and skl2onnx write `mean size` as `mean_size`.
 
+use std::collections::HashMap;
+
+use embergrid_base::types::{Error, Result};
+
 /// The position of the column of this name; else of the only one with the same letters and digits, in any case.
 pub fn find_feature<'a>(name: &str, columns: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
     columns.clone().position(|column| column == name).or_else(|| {
@@ -10,4 +14,39 @@ pub fn find_feature<'a>(name: &str, columns: impl Iterator<Item = &'a str> + Clo
 
 fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
+}
+
+/// Refuses a manifest that lists a feature in another place than the model's file does, as one copied from before a retraining may.
+pub(super) fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
+    // A vector column fills several places.
+    if listed.len() != trained.len() {
+        return Ok(());
+    }
+    let places: HashMap<String, usize> =
+        trained.iter().map(|name| letters(name).collect()).zip(1..).collect();
+    for ((name, own), at) in listed.iter().zip(trained).zip(1..) {
+        if let Some(place) =
+            places.get(&letters(name).collect::<String>()).filter(|_| letters(name).ne(letters(own)))
+        {
+            return Err(Error::invalid(format!(
+                "`{name}` is feature {at} in the manifest, and {place} in the model's file"
+            ))
+            .hint("list the features in the order of the training; `embergrid init` does"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_may_rename_features_but_not_move_them() {
+        let check = |listed: [&str; 2]| {
+            check_order(&listed.map(String::from), &["mean_size", "age"].map(String::from))
+        };
+        assert_eq!(check(["Mean Size", "years"]), Ok(()));
+        assert!(check(["age", "Mean Size"]).is_err());
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::names::check_order;
 use embergrid_base::types::{Error, Result, nearest};
 use embergrid_core::catalog::{
     ElementKind, InputFile, InputSignature, Manifest, NullPolicy, OutputFile, OutputSignature,
@@ -116,6 +117,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
         ))
         .hint("a feature with categories is a column of its own: list each in the manifest"));
     }
+    check_order(&named.features, columns)?;
     if named.missing.is_some() && kind != ElementKind::Str {
         return Err(Error::invalid(format!("input `{}`: missing = \"..\" is for inputs of text", port.name))
             .hint("null = \"nan\" passes missing numbers on"));

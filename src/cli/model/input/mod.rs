@@ -1,5 +1,6 @@
 //! Rows of a file as a model's input tensors, a batch at a time.
 
+mod gather;
 mod npy;
 mod plan;
 
@@ -12,11 +13,14 @@ use std::{
 use serde_json::{Map, Value};
 
 use super::local::Local;
-use crate::cli::rows::unreadable;
-use embergrid_base::types::{Error, Result};
+use crate::cli::rows::{Dialect, Format, Records, unreadable};
+use embergrid_base::{
+    row::{Kind, parse_json},
+    types::{Error, Result},
+};
 use embergrid_engine::Tensor;
-use embergrid_node::scoring::Signature;
-use plan::{Gathering, Plan};
+use gather::Gathering;
+use plan::Plan;
 
 /// Rows that are run together.
 const ROWS: usize = 256;
@@ -26,19 +30,23 @@ const ROWS: usize = 256;
 pub(super) struct Batch {
     pub(super) rows: usize,
     pub(super) inputs: Vec<Tensor>,
+    /// Of each row its line and its values in the columns of `--expect`; empty without those.
+    pub(super) expected: Vec<(u64, Vec<Value>)>,
 }
 
 /// The batches of a file.
 type Batches = Box<dyn Iterator<Item = Result<Batch>>>;
 
-/// Reads a file by what its name says it is.
-pub(super) fn read(path: &Path, local: &Local) -> Result<Batches> {
+/// Reads a file by what its name says it is. The columns `expect` are no features.
+pub(super) fn read(path: &Path, local: &Local, dialect: &Dialect, expect: &[String]) -> Result<Batches> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     let place = path.display().to_string();
-    let batches = match path.extension().and_then(|extension| extension.to_str()) {
-        Some("csv") => csv(file, local),
-        Some("jsonl" | "ndjson") => jsonl(file, local),
-        Some("npy") => npy::read(BufReader::new(file), &local.model, ROWS),
+    let batches = match Format::of(path) {
+        Ok(Format::Csv) => csv(file, local, dialect, expect),
+        Ok(Format::Jsonl) => jsonl(file, local, expect.to_vec()),
+        _ if path.extension().is_some_and(|extension| extension == "npy") => {
+            npy::read(BufReader::new(file), &local.model, ROWS)
+        }
         _ => {
             Err(Error::invalid("its name does not say its format").hint("files end in .csv, .jsonl or .npy"))
         }
@@ -47,22 +55,26 @@ pub(super) fn read(path: &Path, local: &Local) -> Result<Batches> {
     Ok(Box::new(batches.map(move |batch| batch.map_err(|error| error.within(&place)))))
 }
 
-fn csv(file: File, local: &Local) -> Result<Batches> {
-    let mut reader = csv::Reader::from_reader(file);
-    let header = reader.headers().map_err(|error| Error::invalid(error.to_string()))?.clone();
-    let names: Vec<&str> = header.iter().map(str::trim).collect();
-    let plan = Plan::new(local, Some(&names))?;
-    let mut records = reader.into_records().zip(2_u64..);
+fn csv(file: File, local: &Local, dialect: &Dialect, expect: &[String]) -> Result<Batches> {
+    let (mut records, cells) = (Records::open(file, dialect)?, dialect.cells()?);
+    let expected = expect.iter().map(|name| plan::cell(name, &records.header)).collect::<Result<Vec<_>>>()?;
+    expected.iter().for_each(|at| records.header[*at].clear());
+    let plan = Plan::new(local, Some(&records.header))?;
     Ok(batches(plan, move |gathering| {
-        let Some((record, line)) = records.next() else { return Ok(false) };
-        let within = |error: Error| error.within(format_args!("line {line}"));
-        let record = record.map_err(|error| within(Error::invalid(error.to_string())))?;
-        gathering.add_text(&|at| record.get(at)).map_err(within)?;
+        let Some(record) = records.next().transpose()? else { return Ok(false) };
+        gathering
+            .add_text(&record, &cells)
+            .map_err(|error| error.within(format_args!("line {}", record.line)))?;
+        let texts = expected.iter().map(|at| record.cell(*at).text);
+        gathering.expect(
+            record.line,
+            texts.map(|text| cells.read(text, Kind::F64).unwrap_or(text.into()).into()).collect(),
+        );
         Ok(true)
     }))
 }
 
-fn jsonl(file: File, local: &Local) -> Result<Batches> {
+fn jsonl(file: File, local: &Local, expect: Vec<String>) -> Result<Batches> {
     let plan = Plan::new(local, None)?;
     let mut lines = BufReader::new(file).lines().zip(1_u64..);
     Ok(batches(plan, move |gathering| {
@@ -72,9 +84,16 @@ fn jsonl(file: File, local: &Local) -> Result<Batches> {
             if text.trim().is_empty() {
                 continue;
             }
-            let object: Map<String, Value> = serde_json::from_str(&text)
+            let object: Map<String, Value> = parse_json(text.as_bytes())
                 .map_err(|error| within(Error::invalid(format!("not a JSON object: {error}"))))?;
             gathering.add_json(&object).map_err(within)?;
+            let value = |name| {
+                object
+                    .get(name)
+                    .cloned()
+                    .ok_or_else(|| within(Error::invalid(format!("there is no `{name}`"))))
+            };
+            gathering.expect(line, expect.iter().map(value).collect::<Result<_>>()?);
             return Ok(true);
         }
         Ok(false)
@@ -84,7 +103,7 @@ fn jsonl(file: File, local: &Local) -> Result<Batches> {
 /// Calls `add`, which adds one row and says whether there was one, batch by batch.
 fn batches(plan: Plan, mut add: impl FnMut(&mut Gathering<'_>) -> Result<bool> + 'static) -> Batches {
     let mut next = move || {
-        let mut gathering = plan.begin();
+        let mut gathering = Gathering::new(&plan);
         while gathering.rows() < ROWS && add(&mut gathering)? {}
         Ok(gathering.finish())
     };
@@ -95,11 +114,6 @@ fn batches(plan: Plan, mut add: impl FnMut(&mut Gathering<'_>) -> Result<bool> +
     // Nothing is read past an error.
     let mut failed = false;
     Box::new(batches.take_while(move |batch| !std::mem::replace(&mut failed, batch.is_err())))
-}
-
-/// The signature of a model that names its features; of one that does not, why.
-fn signature(local: &Local) -> Result<Signature> {
-    Signature::of(&local.model, local.manifest.as_ref())
 }
 
 #[cfg(test)]

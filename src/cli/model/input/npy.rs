@@ -56,7 +56,11 @@ fn batch(source: &mut impl Read, header: &Header, rows: usize) -> Result<Batch> 
     })?;
     let mut shape = header.shape.clone();
     shape[0] = rows;
-    Ok(Batch { rows, inputs: vec![Tensor { shape, data: decode(header.dtype, &bytes) }] })
+    Ok(Batch {
+        expected: Vec::new(),
+        rows,
+        inputs: vec![Tensor { shape, data: decode(header.dtype, &bytes) }],
+    })
 }
 
 fn decode(dtype: DType, bytes: &[u8]) -> Data {

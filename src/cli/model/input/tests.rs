@@ -19,7 +19,7 @@ fn rows(name: &str, write: impl FnOnce(&[&str], &[Vec<&str>]) -> Vec<u8>) -> Res
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join(name);
     fs::write(&path, write(&header, &lines)).expect("written");
-    read(&path, &local)?.collect()
+    read(&path, &local, &Dialect::default(), &[])?.collect()
 }
 
 fn features<'a>(header: &[&str], line: &[&'a str]) -> Vec<(String, &'a str)> {

@@ -1,0 +1,251 @@
+//! `--expect`: a model's outputs, compared with columns that hold the predictions of its own library.
+//!
+//! The columns hold numbers, as of `predict_proba`, or one column holds classes, as of `predict`. Which it is shows only after
+//! the last row, so both are counted.
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::{figures::count, table::Table};
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::{ElementKind, OutputSignature};
+use embergrid_engine::golden::Tolerance;
+
+/// For numbers that went through 32-bit floats and a file's decimals.
+pub(super) const TOLERANCE: Tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
+/// The most rows in a report.
+const SHOWN: usize = 10;
+
+/// A comparison under way. Places count the elements of all outputs of a row, in the model's order.
+pub(super) struct Comparison {
+    columns: Vec<String>,
+    tolerance: Tolerance,
+    /// The place and the labels of the output of numbers; no labels if there is none.
+    first: usize,
+    labels: Vec<String>,
+    /// The place of the output that names the class.
+    class: Option<usize>,
+    /// With the place of each column; none if the columns do not fit the output.
+    as_numbers: Option<(Vec<usize>, Report)>,
+    /// None once a cell was no class.
+    as_classes: Option<Report>,
+}
+
+/// The result of a comparison.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Report {
+    rows: u64,
+    different: u64,
+    /// Whether only the predicted classes were compared.
+    classes: bool,
+    /// The rows that differ most, the worst first.
+    worst: Vec<Difference>,
+}
+
+/// The largest difference of one row.
+#[derive(Debug, Serialize)]
+struct Difference {
+    row: String,
+    column: String,
+    score: String,
+    expected: String,
+    /// Infinite unless both are numbers.
+    by: f64,
+}
+
+impl Comparison {
+    pub(super) fn new(columns: &[String], outputs: &[OutputSignature], tolerance: Tolerance) -> Self {
+        let is_float = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
+        let place = |at: usize| outputs[..at].iter().map(|output| output.elements.len()).sum::<usize>();
+        let (first, labels) = outputs
+            .iter()
+            .position(is_float)
+            .map(|at| (place(at), outputs[at].elements.clone()))
+            .unwrap_or_default();
+        let floats = outputs.iter().enumerate().filter(|(_, output)| is_float(output));
+        let all: Vec<usize> = floats.flat_map(|(at, _)| place(at)..place(at + 1)).collect();
+        let labelled = columns
+            .iter()
+            .map(|column| Some(first + named_label(column, &labels)?))
+            .collect::<Option<Vec<_>>>();
+        let is_distinct =
+            |places: &Vec<usize>| places.iter().enumerate().all(|(at, one)| !places[..at].contains(one));
+        let places = labelled.filter(is_distinct).or_else(|| match columns.len() {
+            given if given == all.len() || given == labels.len() => Some(all[..given].to_vec()),
+            1 if labels.len() == 2 => Some(vec![first + 1]),
+            _ => None,
+        });
+        Comparison {
+            columns: columns.to_vec(),
+            tolerance,
+            first,
+            labels,
+            class: outputs
+                .iter()
+                .position(|output| !is_float(output) && output.elements.len() == 1)
+                .map(place),
+            as_numbers: places.map(|places| (places, Report::default())),
+            as_classes: (columns.len() == 1).then(|| Report { classes: true, ..Report::default() }),
+        }
+    }
+
+    /// Compares one row: `scores` by place, `expected` by column. `row` names it in the report.
+    pub(super) fn add(&mut self, row: &str, scores: &[Value], expected: &[Value]) {
+        let scores: Vec<String> = scores.iter().map(text).collect();
+        let expected: Vec<String> = expected.iter().map(text).collect();
+        let difference = |at: usize, score: &str, by| Difference {
+            row: row.to_owned(),
+            column: self.columns[at].clone(),
+            score: score.to_owned(),
+            expected: expected[at].clone(),
+            by,
+        };
+        if let Some((places, report)) = &mut self.as_numbers {
+            let differences = places.iter().enumerate().filter_map(|(at, place)| {
+                let score = scores.get(*place).map_or("", String::as_str);
+                Some(difference(at, score, excess(score, &expected[at], self.tolerance)?))
+            });
+            report.add(differences.max_by(|a, b| a.by.total_cmp(&b.by)));
+        }
+        let class = expected.first().and_then(|expected| self.predicted_class(&scores, expected));
+        match (class, &mut self.as_classes) {
+            (Some(class), Some(report)) => {
+                report.add((!is_same(&class, &expected[0])).then(|| difference(0, &class, f64::INFINITY)))
+            }
+            _ => self.as_classes = None,
+        }
+    }
+
+    /// The class that the model predicts; none if `expected` cannot be a class of it.
+    fn predicted_class(&self, scores: &[String], expected: &str) -> Option<String> {
+        if let Some(at) = self.class {
+            return scores
+                .get(at)
+                .cloned()
+                .filter(|_| number(expected).is_none_or(|number| number.fract() == 0.0));
+        }
+        let numbers = scores.iter().skip(self.first).take(self.labels.len()).map(|score| number(score));
+        let numbers: Vec<f64> = numbers.collect::<Option<_>>()?;
+        if let [positive] = numbers[..] {
+            let is_binary =
+                (0.0..=1.0).contains(&positive) && ["0", "1"].iter().any(|class| is_same(class, expected));
+            return is_binary.then(|| u8::from(positive > 0.5).to_string());
+        }
+        let (_, likeliest) = numbers.iter().zip(&self.labels).min_by(|a, b| b.0.total_cmp(a.0))?;
+        self.labels.iter().any(|label| is_same(label, expected)).then(|| likeliest.clone())
+    }
+
+    /// Fails if the columns are neither the model's numbers nor its classes, or there were no rows.
+    pub(super) fn finish(self) -> Result<Report> {
+        let report = match (self.as_numbers, self.as_classes) {
+            (Some((_, numbers)), classes) if numbers.different == 0 || classes.is_none() => numbers,
+            (_, Some(classes)) => classes,
+            _ => {
+                return Err(Error::invalid(format!("the model gives {} numbers a row, and `--expect` names {}", self.labels.len(), self.columns.len()))
+                    .hint("name a column for each in their order, as `--expect p0,p1,p2`, or one with the model's classes"));
+            }
+        };
+        if report.rows == 0 { Err(Error::invalid("there are no rows to compare")) } else { Ok(report) }
+    }
+}
+
+impl Report {
+    fn add(&mut self, difference: Option<Difference>) {
+        self.rows += 1;
+        let Some(difference) = difference else { return };
+        self.different += 1;
+        let at = self.worst.partition_point(|known| known.by >= difference.by);
+        self.worst.insert(at, difference);
+        self.worst.truncate(SHOWN);
+    }
+
+    /// For people: that all rows agree, or those that differ most.
+    pub(super) fn text(&self) -> String {
+        if self.worst.is_empty() {
+            let what = if self.classes { "classes" } else { "scores" };
+            return format!("The {what} of all {} rows are as expected.", count(self.rows));
+        }
+        let mut table = Table::new(["ROW", "COLUMN", "SCORE", "EXPECTED", "DIFFERENCE"]);
+        for Difference { row, column, score, expected, by } in &self.worst {
+            let by = if by.is_finite() { format!("{by:.6}") } else { String::new() };
+            table.row([row.clone(), column.clone(), score.clone(), expected.clone(), by]);
+        }
+        table.to_string()
+    }
+
+    /// Fails if any row differs.
+    pub(super) fn check(&self) -> Result<()> {
+        let Some(Difference { row, column, score, expected, .. }) = self.worst.first() else { return Ok(()) };
+        Err(Error::invalid(format!(
+            "{} of {} rows differ, most at {row}: {score}, where `{column}` has {expected}",
+            count(self.different),
+            count(self.rows)
+        ))
+        .hint("check the order of the features in the manifest, and what it says of missing values"))
+    }
+}
+
+/// The longest label that a column is named after, as `setosa` or `p_setosa`.
+fn named_label(column: &str, labels: &[String]) -> Option<usize> {
+    let is_named = |label: &str| {
+        column.strip_suffix(label).is_some_and(|rest| rest.is_empty() || rest.ends_with(['_', '.']))
+    };
+    (0..labels.len()).filter(|at| is_named(&labels[*at])).max_by_key(|at| labels[*at].len())
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// A missing number is NaN, a bool 0 or 1.
+fn number(text: &str) -> Option<f64> {
+    match text.trim().to_lowercase().as_str() {
+        "" | "null" => Some(f64::NAN),
+        "true" => Some(1.0),
+        "false" => Some(0.0),
+        text => text.parse().ok(),
+    }
+}
+
+fn is_same(class: &str, expected: &str) -> bool {
+    class == expected || number(class).is_some_and(|class| Some(class) == number(expected))
+}
+
+/// The difference, if it is beyond the tolerance.
+fn excess(score: &str, expected: &str, tolerance: Tolerance) -> Option<f64> {
+    let (Some(score), Some(expected)) = (number(score), number(expected)) else { return Some(f64::INFINITY) };
+    match (score - expected).abs() {
+        _ if score == expected || (score.is_nan() && expected.is_nan()) => None,
+        by if by.is_finite() => (by > tolerance.atol + tolerance.rtol * expected.abs()).then_some(by),
+        _ => Some(f64::INFINITY),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// By how much one row of three classes differs.
+    fn differences(columns: &str, expected: &str) -> Result<Vec<f64>> {
+        let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+        let output = OutputSignature { name: "p".into(), kind: ElementKind::F32, elements: split("a,b,c") };
+        let mut comparison = Comparison::new(&split(columns), &[output], TOLERANCE);
+        comparison.add(
+            "line 2",
+            &[0.125, 0.625, 0.25].map(Value::from),
+            &expected.split(',').map(Value::from).collect::<Vec<_>>(),
+        );
+        Ok(comparison.finish()?.worst.iter().map(|difference| difference.by).collect())
+    }
+
+    #[test]
+    fn columns_are_numbers_in_order_or_by_label_or_classes() {
+        assert_eq!(differences("x,y,z", "0.125,0.625001,0.25"), Ok(vec![]));
+        assert_eq!(differences("x,y,z", "0.25,0.125,0.25"), Ok(vec![0.5]));
+        assert_eq!(differences("p_c,p_a", "0.25,0.125"), Ok(vec![]));
+        assert_eq!(differences("p_c", "inf"), Ok(vec![f64::INFINITY]));
+        assert_eq!(differences("class", "b"), Ok(vec![]));
+        assert_eq!(differences("class", "c"), Ok(vec![f64::INFINITY]));
+        assert!(differences("x", "0.25").is_err());
+    }
+}

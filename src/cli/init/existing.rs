@@ -1,0 +1,133 @@
+//! What there is of a model and its map already: in the folder that `init` writes to, and in the cluster.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::folder::ALIAS;
+use crate::cli::context::{Context, read_text};
+use embergrid_base::{
+    row::schema_file::{self, MapFile},
+    types::Result,
+};
+use embergrid_core::catalog::{BindingFile, Manifest};
+
+/// `init` needs no cluster, and does not wait long for one.
+const ASK_WITHIN: Duration = Duration::from_secs(2);
+
+/// What a new version has to fit.
+#[derive(Debug, Default)]
+pub(super) struct Existing {
+    /// The highest version so far; 0 if there is none.
+    pub(super) version: u32,
+    /// The features of that version, in order.
+    pub(super) features: Vec<String>,
+    /// The outputs of the cluster's latest version, with their labels.
+    pub(super) outputs: Option<Vec<(String, Vec<String>)>>,
+    /// The maps that the cluster scores with the model's alias.
+    pub(super) scored_maps: Vec<String>,
+    pub(super) map: Option<MapFile>,
+    /// The latest schema file, if it has all columns of the map.
+    pub(super) schema: Option<Document>,
+    /// The latest binding file.
+    pub(super) binding: Option<Document>,
+}
+
+/// A file that `init` writes, or keeps.
+#[derive(Clone, Debug)]
+pub(super) struct Document {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+    pub(super) is_new: bool,
+}
+
+impl Existing {
+    /// Reads the latest schema and binding of a map in a folder.
+    pub(super) fn of_map(out: &Path, map: &str) -> Result<Self> {
+        let (schema, binding) = (latest(out, map, "schema.toml")?, latest(out, map, "binding.toml")?);
+        let map = schema
+            .as_ref()
+            .map(|file| schema_file::parse(&file.path.to_string_lossy(), &file.text))
+            .transpose()?;
+        Ok(Existing { map, schema, binding, ..Existing::default() })
+    }
+
+    /// The model that the binding file names.
+    pub(super) fn bound_model(&self) -> Result<Option<String>> {
+        let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
+        Ok(self.binding.as_ref().map(parse).transpose()?.map(|binding| binding.model.name))
+    }
+
+    /// Adds the versions in a model's folder.
+    pub(super) fn read_versions(&mut self, folder: &Path) -> Result<()> {
+        self.version = names(folder).filter_map(|name| name.parse().ok()).max().unwrap_or(0);
+        let path = folder.join(self.version.to_string()).join("manifest.toml");
+        if path.exists() {
+            let manifest = Manifest::parse(&path.to_string_lossy(), &read_text(&path)?)?;
+            self.features = manifest.inputs.into_iter().flat_map(|input| input.features).collect();
+        }
+        Ok(())
+    }
+
+    /// Adds what the cluster has, as far as it answers and shows it to this user.
+    pub(super) fn ask_cluster(&mut self, context: &Context, map: &str, model: &str) {
+        let alias = format!("{model}@{ALIAS}");
+        let asking = async {
+            let client = context.connect().await.ok()?;
+            Some((client.describe(map).await, client.model(model).await, client.bindings().await))
+        };
+        let answer = context.block_on(async { Ok(tokio::time::timeout(ASK_WITHIN, asking).await) });
+        let Ok(Ok(Some((map, model, bindings)))) = answer else { return };
+        let following = bindings.into_iter().flatten().filter(|binding| binding.reference == alias);
+        self.scored_maps = following.map(|binding| binding.map).collect();
+        if let Ok(map) = map {
+            let map = MapFile {
+                key_name: map.key_name,
+                key_kind: map.key_kind,
+                schema: map.schema.as_deref().cloned(),
+                ..MapFile::plain(map.name)
+            };
+            let mut columns = map.schema.iter().flat_map(|schema| schema.columns());
+            if columns.any(|column| !self.has_column(&column.name)) {
+                (self.map, self.schema) = (Some(map), None);
+            }
+        }
+        let Ok(mut model) = model else { return };
+        if let Some(latest) = model.versions.pop() {
+            self.outputs =
+                Some(latest.outputs.into_iter().map(|output| (output.name, output.elements)).collect());
+            if latest.version > self.version {
+                self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
+            }
+        }
+        self.version = self.version.max(model.next_version.saturating_sub(1));
+    }
+
+    pub(super) fn has_column(&self, name: &str) -> bool {
+        self.map.as_ref().and_then(|map| map.schema.as_ref()?.column(name)).is_some()
+    }
+}
+
+/// `STEM.vN.ENDING` with the highest number, else `STEM.ENDING`.
+fn latest(out: &Path, stem: &str, ending: &str) -> Result<Option<Document>> {
+    let number = |name: &str| match name.strip_prefix(stem)?.strip_suffix(ending)?.strip_suffix('.')? {
+        "" => Some(0_u32),
+        version => version.strip_prefix(".v")?.parse().ok(),
+    };
+    let Some((_, name)) = names(out).filter_map(|name| Some((number(&name)?, name))).max() else {
+        return Ok(None);
+    };
+    let path = out.join(name);
+    Ok(Some(Document { text: read_text(&path)?, path, is_new: false }))
+}
+
+/// None if there is no such folder.
+fn names(folder: &Path) -> impl Iterator<Item = String> {
+    fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok())
+}

@@ -1,0 +1,133 @@
+//! The files of one run of `init`, and the commands that take them to a cluster.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write as _},
+    path::{Path, PathBuf},
+};
+
+use tempfile::NamedTempFile;
+
+use super::{existing::Document, files::Sketch};
+use crate::cli::{
+    rows::{Cell, Dialect, Format, Records, csv_line, unreadable, unwritable},
+    shell::quoted,
+};
+use embergrid_base::types::{Error, Result};
+
+/// The alias that `init` gives to each new version.
+pub(super) const ALIAS: &str = "champion";
+
+/// Files that are ready to be written.
+pub(super) struct Folder<'a> {
+    pub(super) sketch: Sketch<'a>,
+    pub(super) schema: Document,
+    pub(super) binding: Document,
+    /// Whether the binding names the version by its number.
+    is_pinned: bool,
+    /// The rows with a key, if the file has none, and the place for them.
+    numbered: Option<(NamedTempFile, PathBuf)>,
+}
+
+impl<'a> Folder<'a> {
+    pub(super) fn new(sketch: Sketch<'a>) -> Result<Self> {
+        let numbered = sketch.table.key.is_made_up().then(|| number_rows(&sketch)).transpose()?;
+        Ok(Folder {
+            sketch,
+            schema: sketch.schema(),
+            binding: sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS)),
+            is_pinned: false,
+            numbered: numbered.map(|copy| (copy, sketch.path("rows", "csv"))),
+        })
+    }
+
+    /// Binds the version by its number: the alias cannot move to it under a binding that does not fit it.
+    pub(super) fn pin(&mut self) {
+        self.binding = self.sketch.binding(&self.sketch.version().to_string());
+        self.is_pinned = true;
+    }
+
+    /// Where the rows can be read now, and how they are written.
+    pub(super) fn rows(&self) -> (&Path, Dialect) {
+        let dialect = self.sketch.table.dialect.clone();
+        match &self.numbered {
+            Some((copy, _)) => (copy.path(), Dialect { encoding: None, delimiter: None, ..dialect }),
+            None => (self.sketch.rows, dialect),
+        }
+    }
+
+    fn version_path(&self) -> PathBuf {
+        self.sketch.out.join(self.sketch.model).join(self.sketch.version().to_string())
+    }
+
+    /// Writes all new files, or none if one of them is there already.
+    pub(super) fn write(&self) -> Result<Vec<PathBuf>> {
+        let (sketch, version, manifest) = (&self.sketch, self.version_path(), self.sketch.manifest());
+        let mut files: Vec<(PathBuf, Box<dyn Read + '_>)> = Vec::new();
+        for (is_new, path, bytes) in [
+            (self.schema.is_new, self.schema.path.clone(), self.schema.text.as_bytes()),
+            (true, version.join(sketch.format.file(sketch.model_bytes)), sketch.model_bytes),
+            (true, version.join("manifest.toml"), manifest.as_bytes()),
+            (self.binding.is_new, self.binding.path.clone(), self.binding.text.as_bytes()),
+        ] {
+            if is_new {
+                files.push((path, Box::new(bytes)));
+            }
+        }
+        if let Some((copy, path)) = &self.numbered {
+            files.push((
+                path.clone(),
+                Box::new(copy.reopen().map_err(|error| unreadable(copy.path(), &error))?),
+            ));
+        }
+        if let Some((there, _)) = files.iter().find(|(path, _)| path.exists()) {
+            return Err(Error::conflict(format!("{} is there already", there.display()))
+                .hint("choose another folder with --out, or move it away"));
+        }
+        fs::create_dir_all(&version).map_err(|error| unwritable(&version, &error))?;
+        for (path, content) in &mut files {
+            File::create_new(&*path)
+                .and_then(|mut file| io::copy(content, &mut file))
+                .map_err(|error| unwritable(path, &error))?;
+        }
+        Ok(files.into_iter().map(|(path, _)| path).collect())
+    }
+
+    pub(super) fn commands(&self) -> Vec<String> {
+        let Sketch { map, model, table, rows, .. } = self.sketch;
+        let word = |path: &Path| quoted(&path.to_string_lossy());
+        let alias = if self.is_pinned { String::new() } else { format!(" --alias {ALIAS}") };
+        let mut commands = vec![
+            format!("embergrid map create {map} --schema {}", word(&self.schema.path)),
+            format!("embergrid model deploy {model} {}{alias}", word(&self.version_path())),
+            format!("embergrid binding apply {}", word(&self.binding.path)),
+        ];
+        if self.is_pinned {
+            commands.push(format!("embergrid model alias {model} {ALIAS} {}", self.sketch.version()));
+        }
+        let rows = self.numbered.as_ref().map_or(rows, |(_, path)| path);
+        let mut load = format!("embergrid map load {map} {} --key {}", word(rows), quoted(table.key.name()));
+        if Format::of(rows) != Ok(Format::Csv) {
+            load += " --format csv";
+        }
+        if !table.ignored.is_empty() {
+            load += &format!(" --ignore-columns {}", quoted(&table.ignored.join(",")));
+        }
+        commands.push(load + &self.rows().1.options());
+        commands
+    }
+}
+
+/// Copies the rows, in UTF-8 and separated by commas, with a first column that numbers them from 1.
+fn number_rows(sketch: &Sketch<'_>) -> Result<NamedTempFile> {
+    let from = File::open(sketch.rows).map_err(|error| unreadable(sketch.rows, &error))?;
+    let records = Records::open(from, &sketch.table.dialect)?;
+    let failed = |error| unwritable(&std::env::temp_dir(), &error);
+    let mut copy = io::BufWriter::new(NamedTempFile::new().map_err(failed)?);
+    let names = [sketch.table.key.name()].into_iter().chain(records.header.iter().map(String::as_str));
+    writeln!(copy, "{}", csv_line(names.map(Cell::bare), b',')).map_err(failed)?;
+    for (record, number) in records.zip(1_u64..) {
+        writeln!(copy, "{number},{}", csv_line(record?.cells(), b',')).map_err(failed)?;
+    }
+    copy.into_inner().map_err(|error| failed(error.into_error()))
+}

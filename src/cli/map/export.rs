@@ -1,0 +1,82 @@
+//! `embergrid map export`
+
+use std::{
+    fs::File,
+    io::{self, BufWriter, IsTerminal, Write},
+    path::PathBuf,
+};
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::{
+    context::Context,
+    failure::Result,
+    figures::count,
+    rows::{ExportLayout, Format, unwritable},
+};
+use embergrid_base::types::visible;
+use embergrid_client::Rows;
+
+/// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
+///
+/// Beside the key and the columns stand `__affinity`, `__version`, and for each binding `__model.BINDING`. In CSV an empty cell is
+/// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > 0.9\""
+)]
+pub(super) struct Export {
+    /// The map's name.
+    map: String,
+    /// The file, or `-` for stdout.
+    #[arg(value_name = "FILE|-", default_value = "-")]
+    file: PathBuf,
+    /// The file's format, where its name does not say it; stdout is CSV, or JSONL with `--json`.
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Only the rows that satisfy an SQL condition.
+    #[arg(long = "where", value_name = "EXPR")]
+    predicate: Option<String>,
+}
+
+impl Export {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let is_stdout = self.file.as_os_str() == "-";
+        let format = match self.format {
+            Some(format) => format,
+            None if !is_stdout => Format::of(&self.file)?,
+            None if context.output.json() => Format::Jsonl,
+            None => Format::Csv,
+        };
+        let map = context.map(&self.map).await?;
+        let layout = ExportLayout::new(&map.description(), format)?;
+        let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
+        if is_stdout {
+            return write(rows, &layout, io::stdout()).await.map(drop);
+        }
+        let file = File::create(&self.file).map_err(|error| unwritable(&self.file, &error))?;
+        let shown = self.file.display().to_string();
+        let written = write(rows, &layout, file)
+            .await
+            .inspect_err(|_| context.output.note(format_args!("{shown} is incomplete.")))?;
+        let text = format!("wrote {} rows to {shown}", count(written));
+        Ok(context.output.answer(&json!({ "rows": written, "file": shown }), text)?)
+    }
+}
+
+/// Returns the number of rows.
+async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write + IsTerminal) -> Result<u64> {
+    let (is_terminal, mut out) = (out.is_terminal(), BufWriter::new(out));
+    // Values may come from anybody, and a terminal obeys some.
+    let mut line =
+        |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });
+    layout.header().map(&mut line).transpose()?;
+    let mut written = 0;
+    while let Some((key, row)) = rows.next().await? {
+        line(layout.line(&key, &row)?)?;
+        written += 1;
+    }
+    out.flush()?;
+    Ok(written)
+}

@@ -1,0 +1,177 @@
+//! The records of a CSV file, read and written with their quotes: `"NA"` is a text where `NA` is a missing value.
+
+use std::{
+    borrow::Cow,
+    io::{self, BufRead, BufReader, Read},
+    ops::Range,
+};
+
+use csv_core::{ReadFieldResult, ReaderBuilder};
+
+use super::{
+    Dialect,
+    bounded::Bounded,
+    dialect::Decoded,
+    header::{DELIMITERS, column_names},
+};
+use embergrid_base::types::{Error, Result};
+
+/// One cell of a record.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::cli) struct Cell<'a> {
+    pub(in crate::cli) text: &'a str,
+    pub(in crate::cli) is_quoted: bool,
+}
+
+/// The cells of one line, or of several if a quoted cell has line breaks.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Record {
+    /// Where it begins, from 1.
+    pub(in crate::cli) line: u64,
+    text: String,
+    /// The place of each cell in the text, and whether it was quoted.
+    cells: Vec<(Range<usize>, bool)>,
+}
+
+/// The records under a header.
+#[derive(Debug)]
+pub(in crate::cli) struct Records<R> {
+    /// The names of the columns, made distinct.
+    pub(in crate::cli) header: Vec<String>,
+    pub(in crate::cli) delimiter: u8,
+    source: BufReader<Bounded<Decoded<R>>>,
+    parser: csv_core::Reader,
+    has_failed: bool,
+}
+
+impl<'a> Cell<'a> {
+    /// A cell that is quoted only if it has to be.
+    pub(in crate::cli) fn bare(text: &'a str) -> Self {
+        Cell { text, is_quoted: false }
+    }
+}
+
+impl Record {
+    /// The cell at this place; empty if there is none.
+    pub(in crate::cli) fn cell(&self, at: usize) -> Cell<'_> {
+        let Some((place, is_quoted)) = self.cells.get(at) else { return Cell::default() };
+        Cell { text: self.text.get(place.clone()).unwrap_or_default(), is_quoted: *is_quoted }
+    }
+
+    pub(in crate::cli) fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
+        (0..self.cells.len()).map(|at| self.cell(at))
+    }
+
+    /// Whether all cells are empty, as in the lines that spreadsheets leave at the end.
+    pub(in crate::cli) fn is_blank(&self) -> bool {
+        self.cells.iter().all(|(place, _)| place.is_empty())
+    }
+}
+
+impl<R: Read> Records<R> {
+    /// Decodes a file, and reads its header.
+    pub(in crate::cli) fn open(source: R, dialect: &Dialect) -> Result<Self> {
+        let (source, delimiter) = dialect.open(source)?;
+        let parser = ReaderBuilder::new().delimiter(delimiter).build();
+        let source = BufReader::new(Bounded::new(source));
+        let mut records = Records { header: Vec::new(), delimiter, source, parser, has_failed: false };
+        let header = records.read()?.ok_or_else(|| Error::invalid("the file is empty"))?;
+        records.header = column_names(header.cells().map(|cell| cell.text));
+        Ok(records)
+    }
+
+    fn read(&mut self) -> Result<Option<Record>> {
+        let mut record = Record { cells: Vec::with_capacity(self.header.len()), ..Record::default() };
+        let bytes = self.split(&mut record).map_err(|error| {
+            self.has_failed = true;
+            Error::invalid(format!("line {}: {error}", record.line))
+        })?;
+        record.text = String::from_utf8(bytes).map_err(|error| {
+            let cell =
+                record.cells.partition_point(|(place, _)| place.end <= error.utf8_error().valid_up_to());
+            Error::invalid(format!("line {}: cell {} is not UTF-8", record.line, cell + 1))
+                .hint("say what it is, as in `--encoding windows-1252`")
+        })?;
+        // A writer that quotes everything says nothing by it.
+        if record.cells.iter().all(|(_, is_quoted)| *is_quoted) {
+            record.cells.iter_mut().for_each(|(_, is_quoted)| *is_quoted = false);
+        }
+        Ok((!record.cells.is_empty()).then_some(record))
+    }
+
+    /// Finds the line and the cells of the next record, none at the end of the file, and returns their bytes.
+    fn split(&mut self, record: &mut Record) -> io::Result<Vec<u8>> {
+        self.source.get_mut().renew();
+        let (mut bytes, mut part) = (Vec::new(), [0; 256]);
+        record.line = self.parser.line();
+        while let Some(end @ [b'\r' | b'\n']) = self.source.fill_buf()?.get(..1) {
+            self.parser.read_field(end, &mut part);
+            self.source.consume(1);
+            record.line = self.parser.line();
+        }
+        loop {
+            let (start, is_quoted) = (bytes.len(), self.source.fill_buf()?.starts_with(b"\""));
+            let Some(is_last) = self.cell(is_quoted, &mut part, &mut bytes)? else { return Ok(bytes) };
+            record.cells.push((start..bytes.len(), is_quoted));
+            // Keeps broken characters of two cells from making a whole one.
+            bytes.push(b',');
+            if is_last {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    /// Appends one cell to `bytes`, and says whether it ends its record; none at the end of the file.
+    fn cell(&mut self, is_quoted: bool, part: &mut [u8], bytes: &mut Vec<u8>) -> io::Result<Option<bool>> {
+        let mut quotes = 0;
+        loop {
+            let input = self.source.fill_buf()?;
+            if input.is_empty() && quotes % 2 == 1 {
+                return Err(io::Error::other("a quote is left open until the end of the file"));
+            }
+            let (result, read, written) = self.parser.read_field(input, part);
+            if is_quoted {
+                quotes += input[..read].iter().filter(|byte| **byte == b'"').count();
+            }
+            self.source.consume(read);
+            bytes.extend_from_slice(&part[..written]);
+            match result {
+                ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
+                ReadFieldResult::Field { record_end } => return Ok(Some(record_end)),
+                ReadFieldResult::End => return Ok(None),
+            }
+        }
+    }
+}
+
+/// After a broken record the next one is read, unless the source has failed.
+impl<R: Read> Iterator for Records<R> {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Result<Record>> {
+        if self.has_failed {
+            return None;
+        }
+        let expected = self.header.len();
+        Some(self.read().transpose()?.and_then(|record| {
+            match record.cells.len() {
+                len if len == expected => Ok(record),
+                len => Err(Error::invalid(format!(
+                    "line {} has {len} cells, the header {expected}",
+                    record.line
+                ))
+                .hint("is a comma not quoted, or a quote left open?")),
+            }
+        }))
+    }
+}
+
+/// A record as RFC 4180 writes it, without the end of the line.
+pub(in crate::cli) fn csv_line<'a>(cells: impl Iterator<Item = Cell<'a>>, delimiter: u8) -> String {
+    let is_special = |byte: u8| byte == delimiter || DELIMITERS.contains(&byte) || b"\"\r\n".contains(&byte);
+    let written = cells.map(|cell| match cell.is_quoted || cell.text.bytes().any(is_special) {
+        true => Cow::Owned(format!("\"{}\"", cell.text.replace('"', "\"\""))),
+        false => Cow::Borrowed(cell.text),
+    });
+    written.collect::<Vec<_>>().join(&char::from(delimiter).to_string())
+}

@@ -1,0 +1,63 @@
+//! A model with categories from `init` to its removal: compared with its library, and followed by next versions.
+
+use std::{fs, thread::sleep, time::Duration};
+
+use crate::process::Node;
+
+/// One split: Namibia scores 0.75, everything else 0.25.
+const MODEL: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=1\n\
+    objective=regression\nfeature_names=home_country age\nfeature_infos=-1:0:1 [18:90]\n\n\
+    Tree=0\nnum_leaves=2\nnum_cat=1\nsplit_feature=0\nthreshold=0\ndecision_type=1\nleft_child=-1\nright_child=-2\n\
+    leaf_value=0.75 0.25\ncat_boundaries=0 1\ncat_threshold=2\n\nend of trees\n\n\
+    pandas_categorical:[[\"DE\", \"NA\"]]\n";
+const ROWS: &str = "id;age;HomeCountry;p\n1;NA;NA;0,75\n2;30;DE;0,25\n3;41;;0,25\n";
+
+#[test]
+fn versions_follow_each_other_and_are_removed() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let node = Node::start(&["--data-dir", &path("data")]);
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>());
+    let (model, rows) = (path("risk.model"), path("rows.csv"));
+    let init =
+        |out: &str| run(&format!("init {model} --rows {rows} --map people --out {} --expect p", path(out)));
+    fs::write(&model, MODEL).unwrap();
+    let wider = ROWS.replace('\n', ";note\n");
+    for (version, out, text, files) in
+        [(1, "a", ROWS, 4), (2, "a", ROWS, 2), (3, "a", wider.as_str(), 3), (4, "b", ROWS, 4)]
+    {
+        fs::write(&rows, text).unwrap();
+        let written = init(out).json();
+        assert_eq!(written["files"].as_array().unwrap().len(), files, "{written}");
+        for command in written["commands"].as_array().unwrap() {
+            run(command.as_str().unwrap().trim_start_matches("embergrid ")).json();
+        }
+        let row = run("map export people --where prediction>0.5").json();
+        assert_eq!(row["__model.people"], format!("risk@{version}"));
+    }
+
+    fs::write(&model, MODEL.replace("0.75", "0.5")).unwrap();
+    let verified = run(&format!(
+        "model verify {model} --rows {rows} --expect p --decimal , --null NA --verbatim HomeCountry"
+    ));
+    assert_eq!(verified.refusal(1)["message"], "1 of 3 rows differ, most at line 2: 0.5, where `p` has 0.75");
+    assert_eq!(
+        init("c").refusal(1)["message"],
+        "1 of 3 rows differ, most at line 2 (key 1): 0.5, where `p` has 0.75"
+    );
+    assert_eq!(run(&format!("model deploy risk {model}")).json()["changes"], serde_json::json!([]));
+
+    // Files go in the background.
+    let comes_to = |files| {
+        (0..600).any(|_| {
+            sleep(Duration::from_millis(50));
+            fs::read_dir(path("data/models")).unwrap().count() == files
+        })
+    };
+    run("model remove risk@1").json();
+    run("model remove risk@5").json();
+    assert!(comes_to(1), "the other versions share their file");
+    run("binding delete people").json();
+    run("model remove risk").json();
+    assert!(comes_to(0));
+}
