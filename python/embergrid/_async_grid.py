@@ -117,9 +117,8 @@ class AsyncGrid:
             outputs={column: each.element for column, each in scores.items()},
         )
         rows = wrap(sample)
-        if schema := _schema.plan(name, key, rows, version, scores, present):
-            if not present:
-                await version.check_types(session, rows)
+        features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))
+        if schema := _schema.plan(name, key, rows, features, scores, present):
             await session.run(client.create_map(name, schema))
         if (unscored := await session.run(client.apply_binding(definition))) and not owners:
             command = f"embergrid job score {name} --binding {binding} --addr {self.address}"

@@ -62,7 +62,7 @@ class TypedColumn:
             array = self._instants(zone) if self.buffered == "timestamp" else self.array
             array = array.cast(ARROW_TYPES[self.buffered])
         except pa.ArrowException:
-            # Some value does not fit. Only its row is to be refused.
+            # Arrow cannot convert some value. At most its row is to be refused.
             return self.array.to_pylist(), zone
         nulls = array.is_null().to_numpy(zero_copy_only=False).tobytes() if array.null_count else b""
         if self.buffered == "bool":
@@ -78,6 +78,8 @@ class TypedColumn:
         if array.type.tz is None:
             if zone is None:
                 raise InvalidError(f"the times in the column `{self.name}` have no time zone", ZONE_HINT)
+            if pc.max(pc.year(array)).as_py() > 2037:
+                raise pa.ArrowNotImplementedError("Arrow knows no daylight saving time after 2037")
             array = pc.assume_timezone(array, str(to_tzinfo(zone)))
         return pc.floor_temporal(array.cast(pa.timestamp(array.type.unit, "UTC")), unit="millisecond")
 

@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 
-from ._columns import Column, from_arrow, from_pandas
+from ._columns import Column, ObjectColumn, from_arrow, from_pandas
 from .errors import InvalidError
 
 
@@ -23,6 +23,8 @@ class Frame(ABC):
 
     def column(self, name: str, role: str = "column") -> Column:
         """The column of this name, else the index of this name."""
+        if not (self.rows or self.names):
+            return ObjectColumn(name, [])
         if (found := self.find(name)) is None:
             raise InvalidError(f"the frame lacks the {role} `{name}`", f"its columns are {listed(self.names)}")
         return found

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from . import _native
 from ._columns import Column, to_table
 from ._frames import Frame, listed
 from ._session import Session
@@ -76,26 +75,37 @@ class ModelVersion:
     async def predict(self, session: Session, frame: Frame, zone: Zone) -> pa.Table:
         """All elements of all outputs, in columns called `output[index]`."""
         client = await session.client()
-        return to_table(await session.run(await session.compute(lambda: self._request(client, frame, zone))))
+        columns = await session.compute(lambda: [frame.column(name, "feature") for name in self.features])
+        kinds = await self.feature_kinds(session, columns)
+        encoded = await session.compute(lambda: [(column.name, column.encode(zone)) for column in columns])
+        return to_table(await session.run(client.predict(self.pinned, frame.rows, encoded, list(kinds.values()))))
 
-    def _request(self, client: _native.Client, frame: Frame, zone: Zone) -> _native.Call[list[_native.OutputColumn]]:
-        columns = [frame.column(name, "feature") for name in self.features]
-        kinds = [self.column_kind(column) or "f64" for column in columns]
-        return client.predict(self.pinned, frame.rows, [(each.name, each.encode(zone)) for each in columns], kinds)
-
-    async def check_types(self, session: Session, frame: Frame) -> None:
-        """Refuses columns whose types the model does not take, by a prediction of no rows."""
-        kinds = [self.column_kind(frame.column(name, "feature")) or "f64" for name in self.features]
+    async def feature_kinds(self, session: Session, columns: list[Column]) -> dict[str, str]:
+        """The type for each feature's column. A prediction of no rows checks that the model takes them."""
         client = await session.client()
-        # Binding a model does not take the grant to predict with it.
-        with suppress(DeniedError):
-            await session.run(client.predict(self.pinned, 0, [(name, ([], None)) for name in self.features], kinds))
+        kinds = {column.name: self._kind(column) for column in columns}
+        while True:
+            try:
+                # Binding a model does not take the grant to predict with it.
+                with suppress(DeniedError):
+                    await session.run(
+                        client.predict(self.pinned, 0, [(name, ([], None)) for name in kinds], [*kinds.values()])
+                    )
+                return kinds
+            except InvalidError as error:
+                # Nulls alone do not show that a column has texts, and the input of a booster's categories is numeric.
+                named = (
+                    each.name
+                    for each in columns
+                    if f"column `{each.name}` is f64" in error.message and each.is_all_null()
+                )
+                if (text := next(named, None)) is None or kinds[text] == "str":
+                    raise
+                kinds[text] = "str"
 
-    def column_kind(self, column: Column) -> str | None:
-        """The type that holds a frame's column: the model is asked first, the values second."""
-        kind, takes = column.kind(), self.features.get(column.name)
-        if takes and (kind is None or (takes == "str" and column.is_all_null())):
-            kind = takes
+    def _kind(self, column: Column) -> str:
+        takes = self.features[column.name]
+        kind = column.kind() or takes
         # Whole numbers in a sample do not promise whole numbers for ever.
         return "f64" if takes in ("f32", "f64") and kind in ("i64", "f32") else kind
 

@@ -4,24 +4,41 @@ from __future__ import annotations
 
 from typing import Any
 
+import pyarrow as pa
+
 from . import _native, _toml
+from ._columns import Column, TypedColumn
 from ._frames import Frame, listed
 from ._model import ModelVersion, Score
 from .errors import ConflictError, InvalidError
 
 
+def feature_columns(model: ModelVersion, sample: Frame, present: _native.MapInfo | None) -> list[Column]:
+    """The model's features: as the map has them, else as the sample does."""
+    kinds = {column["name"]: column["type"] for column in (present["columns"] if present else [])}
+    return [
+        TypedColumn(name, pa.nulls(0), kinds[name]) if name in kinds else sample.column(name, "feature")
+        for name in model.features
+    ]
+
+
 def plan(
-    name: str, key: str, sample: Frame, model: ModelVersion, scores: dict[str, Score], present: _native.MapInfo | None
+    name: str,
+    key: str,
+    sample: Frame,
+    features: dict[str, str],
+    scores: dict[str, Score],
+    present: _native.MapInfo | None,
 ) -> str | None:
-    """The text of the schema file; None if the `present` map lacks nothing."""
+    """The text of the schema file; None if the `present` map lacks nothing. `features` has their types."""
     if present and present["key"] != key:
         raise ConflictError(f"the key of the map `{name}` is `{present['key']}`, not `{key}`")
     key_type = present["key_type"] if present else _key_type(sample, key)
     columns = {column["name"]: column for column in (present["columns"] if present else [])}
     known = len(columns)
-    for column in [*sample.names, *model.features]:
+    for column in [*sample.names, *features]:
         if column != key and column not in columns:
-            columns[column] = _data_column(column, sample, model)
+            columns[column] = _data_column(column, sample, features)
     if taken := [score for score in scores if score == key or (score in columns and not columns[score]["is_score"])]:
         hint = 'drop or rename the column, or give the score another name: score="risk"'
         raise InvalidError(f"{listed(taken)} names both a column and a score", hint)
@@ -45,8 +62,8 @@ def _key_type(sample: Frame, key: str) -> str:
     return kind
 
 
-def _data_column(name: str, sample: Frame, model: ModelVersion) -> dict[str, Any]:
-    kind = model.column_kind(sample.column(name, "feature"))
+def _data_column(name: str, sample: Frame, features: dict[str, str]) -> dict[str, Any]:
+    kind = features.get(name) or sample.column(name).kind()
     if kind is None:
         hint = "take a sample in which it has a value, or give it a type with `astype`"
         raise InvalidError(f"the column `{name}` has neither a type nor a value in the sample", hint)

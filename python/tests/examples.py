@@ -32,7 +32,7 @@ def customers(rows=400):
             "income €": random.lognormal(10, 1, rows).round(-2),
             "last seen": 1.7e9 + random.randint(0, 300, rows),
             "plan": random.choice(["free", "pro", "team", "nan"], rows, p=[0.5, 0.3, 0.18, 0.02]),
-            "region": pd.Categorical(random.choice(["south", "north", "east"], rows), ["south", "north", "east"]),
+            "region": pd.Categorical(random.choice(["süd", "north", "東"], rows), ["süd", "north", "東"]),
             "tier": random.choice([10, 20, 30], rows),
             "active": random.rand(rows) < 0.5,
             "joined": pd.date_range("2024-01-01", periods=rows),
@@ -44,7 +44,7 @@ def customers(rows=400):
     for effect in (
         frame.plan == "pro",
         frame.plan.isna(),
-        frame.region == "east",
+        frame.region == "東",
         frame.tier == 20,
         frame.active,
         frame["income €"].isna(),

@@ -11,8 +11,10 @@ from examples import assert_close, customers
 from sklearn import ensemble, linear_model
 from sklearn import preprocessing as pre
 from sklearn.base import BaseEstimator, TransformerMixin
+from sklearn.calibration import CalibratedClassifierCV
 from sklearn.compose import ColumnTransformer, TransformedTargetRegressor
 from sklearn.decomposition import PCA
+from sklearn.feature_extraction.text import TfidfVectorizer
 from sklearn.feature_selection import SelectKBest
 from sklearn.impute import SimpleImputer
 from sklearn.model_selection import GridSearchCV
@@ -66,9 +68,16 @@ PIPELINES = {
         numbers=make_pipeline(SimpleImputer(), pre.FunctionTransformer(np.log1p)),
     ),
     "search": GridSearchCV(prepared(linear_model.Ridge()), {"ridge__alpha": [1, 10]}, cv=2),
+    "bins": prepared(linear_model.Ridge(), numbers=make_pipeline(SimpleImputer(), pre.KBinsDiscretizer())),
+    "isotonic": CalibratedClassifierCV(prepared(linear_model.LogisticRegression()), cv=2, method="isotonic"),
+    "sigmoid": CalibratedClassifierCV(prepared(ensemble.RandomForestClassifier(**TREES)), cv=2),
+    "votes": ensemble.VotingRegressor(
+        [("ridge", prepared(linear_model.Ridge())), ("trees", prepared(lightgbm.LGBMRegressor(verbose=-1, **TREES)))],
+        weights=[1, 3],
+    ),
     "xgboost": prepared(xgboost.XGBClassifier(**TREES)),
     "sparse xgboost": prepared(xgboost.XGBRegressor(**TREES), sparse_threshold=1),
-    "lightgbm": prepared(lightgbm.LGBMClassifier(verbose=-1, **TREES)),
+    "lightgbm": prepared(lightgbm.LGBMClassifier(verbose=-1, **TREES), numbers="passthrough"),
     "catboost": prepared(catboost.CatBoostClassifier(**CAT)),
 }
 
@@ -88,6 +97,9 @@ ESTIMATORS = {
     "lightgbm": (lightgbm.LGBMClassifier(verbose=-1, min_data_per_group=5, **TREES), CODED, THIRDS),
     "lightgbm array": (lightgbm.LGBMClassifier(verbose=-1, **TREES), PLAIN.to_numpy(), BINARY),
     "catboost": (catboost.CatBoostRegressor(**CAT), X[NUMBERS], TARGET),
+    "catboost of bools": (catboost.CatBoostClassifier(**CAT), PLAIN, BINARY > 0),
+    "histograms": (ensemble.HistGradientBoostingClassifier(max_iter=8), CODED, THIRDS),
+    "words": (make_pipeline(TfidfVectorizer(), linear_model.Ridge()), X.plan.fillna("Café à Köln") + " plan", TARGET),
     "array": (linear_model.LogisticRegression(max_iter=1000), PLAIN.to_numpy(), THIRDS),
     "polars": (prepared(linear_model.Ridge()), pl.from_pandas(X), TARGET),
     "None is no NaN": (
@@ -121,6 +133,13 @@ def test_unseen_categories_count_as_the_encoder_says(grid, name):
     grid.deploy(name, model, sample=X.head())
     unseen = X.assign(plan="gold", tier=20.5)
     assert_close(grid.predict(name, unseen), model.predict(unseen))
+
+
+def test_a_category_may_be_null_in_all_rows(grid, name):
+    model = xgboost.XGBRegressor(enable_categorical=True, **TREES).fit(CODED, TARGET)
+    grid.deploy(name, model, sample=CODED)
+    rows = CODED[CODED.plan.isna()]
+    assert_close(grid.predict(name, rows.to_dict("records")), model.predict(rows))
 
 
 def test_classes_name_the_scores(grid, name):

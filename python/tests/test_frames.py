@@ -68,7 +68,7 @@ def test_a_frame_that_does_not_fit_stores_nothing(payments, frame):
     ]:
         with pytest.raises(embergrid.InvalidError, match=reason):
             payments.put_all(given)
-    assert payments.size() == 0
+    assert len(payments.put_all([])) == payments.size() == 0
 
 
 def test_values_and_nulls_of_every_type(bind):
@@ -108,6 +108,8 @@ def test_times_without_a_zone_need_one(bind, frame):
         rows.put(0, given.iloc[0])
     rows.put_all(given.head(1), timezone="Europe/Paris")
     assert rows.get(0)["at"] == datetime(2025, 7, 1, 10, tzinfo=timezone.utc)
+    rows.put_all(given.assign(at=pd.Timestamp("2045-07-01 12:00")), timezone="Europe/Paris")
+    assert rows.get(0)["at"].hour == 10
     with pytest.raises(embergrid.PutAllError, match="1 of 2 .* skipped or repeated"):
         rows.put_all(given, timezone="Europe/Paris")
 

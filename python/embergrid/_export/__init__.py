@@ -5,7 +5,7 @@ from typing import Any
 
 from .._frames import is_instance
 from ..errors import ExportError, InvalidError
-from . import boosted, network, pipeline
+from . import boosted, network, pipeline, steps
 from .package import Package
 from .sample import Sample
 
@@ -17,7 +17,7 @@ def export(model: Any, rows: Any, converters: Mapping[type, tuple[Any, ...]], nu
         if not (isinstance(step, type) and isinstance(hooks, tuple | list) and len(hooks) in (2, 3)):
             raise InvalidError(f"converters= cannot use {step!r}", "write {Step: (shape_calculator, converter)}")
     sample = Sample.of(rows, takes_nulls=nulls == "auto")
-    model = pipeline.unwrap(model)
+    model = steps.unwrap(model)
     if boosted.is_xgboost(model):
         return boosted.export_xgboost(model, sample)
     if boosted.is_lightgbm(model):

@@ -1,13 +1,16 @@
 """XGBoost and LightGBM, in their own formats: the grid reads those exactly."""
 
+import json
 import re
 from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 
 from .._frames import is_instance
+from ..errors import ExportError
 from .package import Input, Output, Package
 from .sample import Golden, Sample
 
@@ -26,7 +29,7 @@ def export_xgboost(model: Any, sample: Sample) -> Package:
     import xgboost
 
     is_booster = isinstance(model, xgboost.Booster)
-    booster = model.copy() if is_booster else predicting_trees(model)
+    booster = model.copy() if is_booster else _predicting_trees(model)
     booster.set_attr(scikit_learn=None)
     sample = sample.select(booster.feature_names)
 
@@ -35,12 +38,14 @@ def export_xgboost(model: Any, sample: Sample) -> Package:
         return model.predict(xgboost.DMatrix(rows, enable_categorical=True)) if is_booster else _predict(model, rows)
 
     golden, features = Golden(sample, predict), list(sample.frame)
-    inputs = [Input("features", "f32", features, _probe(golden, features), _xgboost_categories(booster))]
+    categories = _xgboost_categories(booster, sample)
+    _store_whole(booster, categories)
+    inputs = [Input("features", "f32", features, golden.probe_nulls(features), categories)]
     output = Output("prediction", "f32", _labels(model, golden))
     return Package("xgboost", bytes(booster.save_raw("ubj")), inputs, output, golden, f"xgboost=={xgboost.__version__}")
 
 
-def predicting_trees(estimator: Any) -> Any:
+def _predicting_trees(estimator: Any) -> Any:
     """A booster that predicts as an XGBoost estimator does: up to the best iteration, and probabilities."""
     booster = estimator.get_booster()
     booster = booster[: booster.best_iteration + 1] if booster.attr("best_iteration") else booster.copy()
@@ -49,14 +54,42 @@ def predicting_trees(estimator: Any) -> Any:
     return booster
 
 
-def _xgboost_categories(booster: Any) -> dict[str, list[Any]]:
+def _xgboost_categories(booster: Any, sample: Sample) -> dict[str, list[Any]]:
     # Before 3.1 a booster does not know them.
     if not (booster.feature_names and "c" in (booster.feature_types or ()) and hasattr(booster, "get_categories")):
         return {}
     known = booster.get_categories(export_to_arrow=True)
-    return (
-        {} if known.empty() else {name: values.to_pylist() for name, values in known.to_arrow() if values is not None}
-    )
+    lists = [] if known.empty() else known.to_arrow()
+    return {name: _restored(values, sample.frame[name]) for name, values in lists if values is not None}
+
+
+def _restored(stored: Any, column: pd.Series) -> list[Any]:
+    """XGBoost 3.2 cuts texts beyond ASCII at the wrong places. The sample has them whole."""
+    if pa.types.is_string(stored.type) and isinstance(column.dtype, pd.CategoricalDtype):
+        whole, pieces = list(column.cat.categories), stored.cast(pa.binary()).to_pylist()
+        if list(map(len, whole)) == list(map(len, pieces)) and "".join(whole).encode().startswith(b"".join(pieces)):
+            return whole
+        if not b"".join(pieces).isascii() and not set(map(str.encode, whole)) <= set(pieces):
+            hint = "give a sample whose column has the same list of categories as in training"
+            raise ExportError(f"XGBoost has garbled the categories of `{column.name}`, which are not all ASCII", hint)
+        return [piece.decode(errors="replace") for piece in pieces]
+    return list(stored.to_pylist())
+
+
+def _store_whole(booster: Any, categories: dict[str, list[Any]]) -> None:
+    """Writes restored texts into the booster."""
+    restored = {name: values for name, values in categories.items() if not "".join(map(str, values)).isascii()}
+    if not restored:
+        return
+    document = json.loads(booster.save_raw("json"))
+    trees = document["learner"]["gradient_booster"]
+    for name, values in restored.items():
+        texts = [value.encode() for value in values]
+        trees.get("gbtree", trees)["model"]["cats"]["enc"][booster.feature_names.index(name)] = {
+            "offsets": np.cumsum([0, *map(len, texts)]).tolist(),
+            "values": np.frombuffer(b"".join(texts), np.int8).tolist(),
+        }
+    booster.load_model(bytearray(json.dumps(document, ensure_ascii=False).encode()))
 
 
 def export_lightgbm(model: Any, sample: Sample) -> Package:
@@ -66,7 +99,7 @@ def export_lightgbm(model: Any, sample: Sample) -> Package:
     sample = sample.select(_lightgbm_features(booster.feature_name(), sample))
     golden, features = Golden(sample, lambda frame: _predict(model, frame)), list(sample.frame)
     categories = dict(zip(sample.frame.select_dtypes("category"), booster.pandas_categorical or (), strict=False))
-    inputs = [Input("features", "f64", features, _probe(golden, features), categories)]
+    inputs = [Input("features", "f64", features, golden.probe_nulls(features), categories)]
     output = Output("prediction", "f64", _labels(model, golden))
     return Package(
         "lightgbm", booster.model_to_string().encode(), inputs, output, golden, f"lightgbm=={lightgbm.__version__}"
@@ -88,10 +121,6 @@ def _predict(model: Any, rows: Any) -> Any:
     # Of two classes a booster gives the second alone, unless it was trained as for many.
     is_binary = probabilities.shape[1:] == (2,) and np.allclose(probabilities.sum(axis=1), 1)
     return probabilities[:, 1] if is_binary and not str(model.objective).startswith("multi") else probabilities
-
-
-def _probe(golden: Golden, features: list[str]) -> bool:
-    return bool(golden.probe_nulls(features))
 
 
 def _labels(model: Any, golden: Golden) -> list[str]:

@@ -1,9 +1,12 @@
 """Single steps that others convert: skl2onnx, onnxmltools, CatBoost, or the user's hooks."""
 
 import copy
+import json
+import re
 import sys
 import tempfile
 from collections.abc import Mapping
+from functools import cache
 from importlib import import_module
 from typing import Any
 
@@ -13,12 +16,16 @@ import pandas as pd
 import skl2onnx
 from scipy import sparse
 from skl2onnx.common import data_types, exceptions, shape_calculator
+from sklearn.feature_extraction.text import CountVectorizer
+from sklearn.preprocessing import QuantileTransformer
 
 from .._frames import is_instance, listed
 from .graph import OPSETS, Column, Graph, Unsupported
 
 Converters = Mapping[type, tuple[Any, ...]]
 TENSORS = {"f32": data_types.FloatTensorType, "f64": data_types.DoubleTensorType, "str": data_types.StringTensorType}
+#: Patterns of words, and their least lengths.
+WORDS = {r"(?u)\b\w\w+\b": 2, r"(?u)\b\w+\b": 1, r"\b\w+\b": 1, r"\w+": 1}
 #: Their converters keep 64 bits. Trees compare in 32 bits in scikit-learn too.
 DOUBLE = (
     "sklearn.linear_model",
@@ -28,15 +35,18 @@ DOUBLE = (
 )
 
 
-def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, output: int, converters: Converters) -> str:
-    """Adds a step to the graph, and returns its output at this position. `given` is the sample as it reaches it."""
-    kind = "f64" if type(fitted).__module__.startswith(DOUBLE) and type(fitted) not in converters else "f32"
+def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, method: str, converters: Converters) -> str:
+    """Adds a step to the graph, and returns the result of its `method`. `given` is the sample as it reaches it."""
+    _refuse_approximations(fitted, converters)
+    # Of a classifier skl2onnx has only the probabilities in 64 bits.
+    is_double = type(fitted).__module__.startswith(DOUBLE) and (method == "predict_proba" or not _is_classifier(fitted))
+    kind = "f64" if is_double and type(fitted) not in converters else "f32"
     if all(column.matrix.kind == "str" for column in columns):
         kind = "str"
     if is_instance(fitted, "catboost", "CatBoost"):
         model = _catboost(fitted)
     else:
-        model = _skl2onnx(fitted, TENSORS[kind]([None, len(columns)]), converters)
+        model = _skl2onnx(fitted, TENSORS[kind]([None, len(columns)]), method, converters)
         _route_missing_values(fitted, model)
     argument = graph.gather(columns, kind)
     if is_instance(fitted, "xgboost", "XGBModel"):
@@ -44,15 +54,47 @@ def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, output
         for marker in [0] * sparse.issparse(given) + [fitted.missing] * (not pd.isna(fitted.missing)):
             is_missing = graph.add("Equal", argument, graph.constant(marker, kind))
             argument = graph.add("Where", is_missing, graph.constant(np.nan, kind), argument)
-    return graph.inline(model, argument, output)
+    return graph.inline(model, argument, {"predict": 0, "transform": -1}.get(method, 1))
 
 
-def _skl2onnx(fitted: Any, tensor: Any, converters: Converters) -> onnx.ModelProto:
+def _is_classifier(fitted: Any) -> bool:
+    return hasattr(fitted, "classes_")
+
+
+def _refuse_approximations(fitted: Any, converters: Converters) -> None:
+    """These conversions are right for most rows, so that a sample may not show the difference."""
+    for part in [fitted, *getattr(fitted, "get_params", dict)().values()]:
+        is_rough = isinstance(part, QuantileTransformer) or getattr(part, "method", None) == "isotonic"
+        if getattr(part, "sublinear_tf", False) or (getattr(part, "stop_words", None) and part.ngram_range[1] > 1):
+            is_rough = True
+        if is_rough and type(part) not in converters:
+            raise Unsupported(f"skl2onnx only approximates {type(part).__name__}")
+
+
+@cache
+def _word_character() -> str:
+    """The class of Python's word characters, as ranges."""
+    runs = re.findall(r"\w+", "".join(map(chr, range(sys.maxunicode + 1))))
+    return "[" + "".join(f"{run[0]}-{run[-1]}" for run in runs) + "]"
+
+
+def _options(fitted: Any, method: str) -> dict[str, Any] | None:
+    if isinstance(fitted, CountVectorizer) and fitted.analyzer == "word":
+        # In ONNX's patterns `\w` and `\b` know ASCII alone, in Python's all letters.
+        if fitted.token_pattern not in WORDS:
+            raise Unsupported(f"its token_pattern is none of {listed(WORDS)}")
+        return {"tokenexp": f"{_word_character()}{{{WORDS[fitted.token_pattern]},}}"}
+    return {"raw_scores": True} if method == "decision_function" and _is_classifier(fitted) else None
+
+
+def _skl2onnx(fitted: Any, tensor: Any, method: str, converters: Converters) -> onnx.ModelProto:
     _register_boosters()
+    options = _options(fitted, method)
     try:
         return skl2onnx.convert_sklearn(
             _convertible(fitted),
             initial_types=[("X", tensor)],
+            options=options,
             target_opset=OPSETS,
             custom_shape_calculators={step: hooks[0] for step, hooks in converters.items()},
             custom_conversion_functions={step: hooks[1] for step, hooks in converters.items()},
@@ -101,10 +143,23 @@ def _route_missing_values(fitted: Any, model: onnx.ModelProto) -> None:
             lists["nodes_missing_value_tracks_true"][:] = [int(left[tree][at] == 1) for tree, at in places]
 
 
+def _numbered_classes(fitted: Any) -> Any:
+    """CatBoost exports no classes that are bools or floats. Only their probabilities are used here."""
+    fitted = fitted.copy()
+    metadata = fitted.get_metadata()
+    if "class_params" in metadata:
+        numbered = {"class_label_type": "Integer", "class_names": list(range(len(fitted.classes_)))}
+        metadata["class_params"] = json.dumps(json.loads(metadata["class_params"]) | numbered)
+    return fitted
+
+
 def _catboost(fitted: Any) -> onnx.ModelProto:
     if places := fitted.get_cat_feature_indices() + fitted.get_text_feature_indices():
         names = listed(fitted.feature_names_[at] for at in places)
         raise Unsupported(f"CatBoost exports no categorical features, so {names} must be encoded by a step before it")
     with tempfile.NamedTemporaryFile(suffix=".onnx") as file:
-        fitted.save_model(file.name, format="onnx")
+        try:
+            _numbered_classes(fitted).save_model(file.name, format="onnx")
+        except sys.modules["catboost"].CatBoostError as error:
+            raise Unsupported(f"CatBoost says: {error}") from error
         return onnx.load(file.name)

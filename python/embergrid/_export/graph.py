@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -55,6 +56,7 @@ class Graph:
         self.with_none = set(with_none)
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
+        self.functions: dict[tuple[str, str], onnx.FunctionProto] = {}
         #: The features that each value stands for. Inputs are laid out last, when it is known which are read.
         self._reads: dict[str, list[str]] = {}
         self._names = (f"v{number}" for number in itertools.count())
@@ -63,8 +65,15 @@ class Graph:
         """A column of the frame."""
         return Column(Matrix(FRAME, kind, 0), 0, (name,))
 
-    def features_read(self) -> set[str]:
-        return set(itertools.chain.from_iterable(self._reads.values()))
+    def feature_groups(self) -> list[list[str]]:
+        """The features that are read, grouped by the steps that read them."""
+        readers, groups = defaultdict(list), defaultdict(list)
+        for value, features in self._reads.items():
+            for feature in features:
+                readers[feature].append(value)
+        for feature, values in readers.items():
+            groups[tuple(values)].append(feature)
+        return list(groups.values())
 
     def add(self, operator: str, *inputs: str, **attributes: Any) -> str:
         """Adds a node, and returns the name of its output."""
@@ -85,7 +94,7 @@ class Graph:
         accepted = ("str",) if kind == "str" else ("f32", "f64", "i64")
         if misfits := [column for column in columns if column.matrix.kind not in accepted]:
             wanted = "texts" if kind == "str" else "numbers"
-            raise Unsupported(f"it can be exported for {wanted}, and {listed(sources(misfits))} holds none")
+            raise Unsupported(f"it takes {wanted}, and the sample has none in {listed(sources(misfits))}")
         parts = []
         for matrix, run in itertools.groupby(columns, lambda column: column.matrix):
             part = self._slice(matrix, list(run))
@@ -117,7 +126,9 @@ class Graph:
 
     def inline(self, model: onnx.ModelProto, argument: str, output: int) -> str:
         """Adds a model of one input, and returns the name of its output at this position."""
-        graph = onnx.compose.add_prefix_graph(model.graph, f"{next(self._names)}_")
+        self.functions |= {(function.domain, function.name): function for function in model.functions}
+        graph = model.graph
+        _prefix(graph, f"{next(self._names)}_")
         self.nodes += [helper.make_node("Identity", [argument], [graph.input[0].name]), *graph.node]
         self.constants += graph.initializer
         name = graph.output[output].name
@@ -130,8 +141,21 @@ class Graph:
         nodes = [*self.nodes, helper.make_node("Reshape", shaped, [output.name])]
         ports = [_port(each.name, each.kind, len(each.features)) for each in inputs]
         graph = helper.make_graph(nodes, "pipeline", ports, [_port(output.name, output.kind, width)], self.constants)
-        opsets = [helper.make_opsetid(domain, version) for domain, version in OPSETS.items()]
-        return bytes(helper.make_model(graph, opset_imports=opsets, ir_version=9).SerializeToString())
+        domains = {domain: 1 for domain, _ in self.functions} | OPSETS
+        opsets = [helper.make_opsetid(*each) for each in domains.items()]
+        model = helper.make_model(graph, opset_imports=opsets, functions=list(self.functions.values()), ir_version=9)
+        return bytes(model.SerializeToString())
+
+
+def _prefix(graph: onnx.GraphProto, prefix: str) -> None:
+    """Renames all values. `onnx.compose` misses those that a subgraph takes from outside."""
+    for value in [*graph.input, *graph.output, *graph.initializer, *graph.value_info]:
+        value.name = prefix + value.name
+    for node in graph.node:
+        for names in (node.input, node.output):
+            names[:] = [name and prefix + name for name in names]
+        for attribute in node.attribute:
+            _prefix(attribute.g, prefix)
 
 
 def _port(name: str, kind: str, width: int) -> onnx.ValueInfoProto:

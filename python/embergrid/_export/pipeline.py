@@ -10,7 +10,7 @@ from sklearn.pipeline import Pipeline
 
 from .._columns import from_pandas
 from .._frames import NumpyFrame, PolarsFrame
-from ..errors import InvalidError
+from ..errors import ExportError, InvalidError
 from .foreign import Converters
 from .graph import Graph
 from .package import Input, Output, Package
@@ -18,15 +18,10 @@ from .sample import Golden, Sample
 from .steps import Converter, Flow
 
 
-def unwrap(model: Any) -> Any:
-    """The estimator within searches and pipelines of one step."""
-    if type(model) is Pipeline and len(model) == 1:
-        return unwrap(model[0])
-    return unwrap(model.best_estimator_) if hasattr(model, "best_estimator_") else model
-
-
 def export(model: Any, sample: Sample, converters: Converters) -> Package:
     sample, method = sample.select(_feature_names(model)), _method(model)
+    if method == "predict_proba" and isinstance(getattr(model, "classes_", None), list):
+        raise ExportError("a classifier of several targets cannot be exported", "deploy a model for each target")
     golden = Golden(sample, lambda frame: getattr(model, method)(_as_trained(model, frame, sample)))
     kinds = {name: _input_kind(name, values) for name, values in sample.frame.items()}
 
@@ -38,8 +33,10 @@ def export(model: Any, sample: Sample, converters: Converters) -> Package:
         return (graph, result) if graph.with_none == with_none else convert(graph.with_none)
 
     graph, result = convert(sample.with_none())
-    features = sorted(graph.features_read(), key=list(kinds).index)
-    inputs, predictions = _inputs(features, kinds, golden.probe_nulls(features, graph.with_none)), golden.predictions()
+    nullable: dict[str, bool] = {}
+    for group in graph.feature_groups():
+        nullable |= dict.fromkeys(group, golden.probe_nulls(group, graph.with_none))
+    inputs, predictions = _inputs(kinds, nullable), golden.predictions()
     output = _output(model, method, predictions)
     content = graph.serialize(inputs, result, output, predictions.shape[1])
     library = type(model).__module__.partition(".")[0]
@@ -78,9 +75,9 @@ def _input_kind(name: str, values: pd.Series) -> str:
     return "f64" if kind in ("bool", "i64") else kind
 
 
-def _inputs(features: list[str], kinds: dict[str, str], nullable: set[str]) -> list[Input]:
+def _inputs(kinds: dict[str, str], nullable: dict[str, bool]) -> list[Input]:
     """One input for each run of features with the same type and null policy."""
-    runs = itertools.groupby(features, lambda name: (kinds[name], name in nullable))
+    runs = itertools.groupby((name for name in kinds if name in nullable), lambda name: (kinds[name], nullable[name]))
     return [Input(f"input_{at}", kind, list(names), takes) for at, ((kind, takes), names) in enumerate(runs)]
 
 

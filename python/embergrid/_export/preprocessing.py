@@ -93,6 +93,18 @@ def _polynomial(graph: Graph, step: Step) -> list[Column]:
     return Matrix(product, step.kind, step.width).columns(sources(step.columns))
 
 
+def _bins(graph: Graph, step: Step) -> list[Column]:
+    binned = []
+    for column, edges in zip(step.columns, step.fitted.bin_edges_, strict=True):
+        count, is_ordinal = len(edges) - 1, step.fitted.encode == "ordinal"
+        passed = compute(graph, graph.gather([column], "f64"), "f64", [("GreaterOrEqual", [*edges[1:-1], np.nan])])
+        value = graph.add("ReduceSum", graph.cast(passed, "f32"), graph.constant([1], "i64"))
+        if not is_ordinal:
+            value = graph.cast(graph.add("Equal", value, graph.constant(range(count), "f32")), "f32")
+        binned += Matrix(value, "f32", 1 if is_ordinal else count).columns(column.sources)
+    return binned
+
+
 def _imputer(graph: Graph, step: Step) -> list[Column]:
     imputer, fills = step.fitted, step.fitted.statistics_
     if all(column.matrix.kind != "str" for column in step.columns) and not any(isinstance(fill, str) for fill in fills):
@@ -140,6 +152,7 @@ def _is_missing_number(graph: Graph, values: str, kind: str, marker: Any) -> str
 CONVERTERS = {
     impute.SimpleImputer: _imputer,
     preprocessing.FunctionTransformer: _function,
+    preprocessing.KBinsDiscretizer: _bins,
     preprocessing.MaxAbsScaler: _scaler,
     preprocessing.MinMaxScaler: _scaler,
     preprocessing.PolynomialFeatures: _polynomial,

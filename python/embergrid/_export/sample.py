@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -73,30 +73,24 @@ class Golden:
         """Shape (rows, elements)."""
         return np.concatenate(self._predictions)
 
-    def probe_nulls(self, names: Iterable[str], with_none: Container[str] = ()) -> set[str]:
-        """Adds rows with nulls. Returns the columns in which the library takes them."""
+    def probe_nulls(self, names: list[str], with_none: Container[str] = ()) -> bool:
+        """Whether the library takes nulls in all these columns. If so, adds a row with a null for each."""
         if not self._sample.takes_nulls:
-            return set()
-        return self._probe([(name, None if name in with_none else np.nan) for name in names])
-
-    def _probe(self, changes: list[tuple[str, Any]]) -> set[str]:
-        """One row for each change. If the library refuses them, bisects to find those that it takes."""
-        frame = self._sample.frame
-        positions = np.arange(len(changes))
-        probes = frame.iloc[positions % len(frame)].reset_index(drop=True)
-        for at, (name, value) in enumerate(changes):
-            column = probes[name].astype(float) if probes[name].dtype == bool else probes[name]
-            if value is None:
-                column = column.astype(object)
-            probes[name] = column.mask(positions == at, value)
-        predictions = self._try(probes)
-        if predictions is None:
-            half = len(changes) // 2
-            return self._probe(changes[:half]) | self._probe(changes[half:]) if half else set()
+            return False
+        frame, positions = self._sample.frame, np.arange(len(names))
+        columns = dict(frame.iloc[positions % len(frame)].reset_index(drop=True).items())
+        for at, name in enumerate(names):
+            column = columns[name].astype(float) if columns[name].dtype == bool else columns[name]
+            columns[name] = (
+                column.astype(object).mask(positions == at, None) if name in with_none else column.mask(positions == at)
+            )
+        probes = pd.DataFrame(columns)
+        if (predictions := self._try(probes)) is None:
+            return False
         self._frames.append(probes)
         self._predictions.append(predictions)
-        self.origins += [f"a row in which `{name}` is null" for name, _ in changes]
-        return {name for name, _ in changes}
+        self.origins += [f"a row in which `{name}` is null" for name in names]
+        return True
 
     def _try(self, frame: pd.DataFrame) -> Any:
         try:

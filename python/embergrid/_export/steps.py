@@ -13,17 +13,37 @@ from typing import Any
 import numpy as np
 import pandas as pd
 from scipy import sparse
+from sklearn.calibration import CalibratedClassifierCV
 from sklearn.compose import ColumnTransformer, TransformedTargetRegressor
+from sklearn.ensemble import (
+    HistGradientBoostingClassifier,
+    HistGradientBoostingRegressor,
+    VotingClassifier,
+    VotingRegressor,
+)
 from sklearn.feature_selection import SelectorMixin
 from sklearn.pipeline import FeatureUnion, Pipeline
 from sklearn.utils import _safe_indexing
 
-from .._frames import listed
+from .._frames import is_instance, listed
 from ..errors import ExportError
-from . import encoders, foreign, preprocessing
+from . import calibration, encoders, foreign, preprocessing, trees
 from .graph import Column, Graph, Matrix, Unsupported, sources
 
 CONVERTERS = preprocessing.CONVERTERS | encoders.CONVERTERS
+
+
+def unwrap(model: Any) -> Any:
+    """The estimator within wrappers that leave its probabilities as they are."""
+    if type(model) is Pipeline and len(model) == 1:
+        return unwrap(model[0])
+    if is_instance(model, "sklearn.frozen", "FrozenEstimator"):
+        return unwrap(model.estimator)
+    if type(model).__name__ in ("FixedThresholdClassifier", "TunedThresholdClassifierCV") and hasattr(
+        model, "predict_proba"
+    ):
+        return unwrap(getattr(model, "estimator_", model.estimator))
+    return unwrap(model.best_estimator_) if hasattr(model, "best_estimator_") else model
 
 
 @dataclass(frozen=True)
@@ -51,16 +71,52 @@ class Converter:
 
     def predict(self, model: Any, flow: Flow, method: str) -> str:
         """Adds a predictor, and returns the value that equals its `method`."""
-        model = getattr(model, "best_estimator_", model)
+        model = unwrap(model)
         if isinstance(model, Pipeline):
             *steps, (name, last) = model.steps
             return self.predict(last, self._chain(steps, flow).into(name), method)
         with _naming(model, flow):
-            if isinstance(model, TransformedTargetRegressor) and model.transformer is None:
-                inner = self.graph.cast(self.predict(model.regressor_, flow.into("regressor"), method), "f64")
-                return preprocessing.compute(self.graph, inner, "f64", preprocessing.arithmetic_of(model.inverse_func))
-            output = 0 if method == "predict" else 1
-            return foreign.convert(self.graph, model, flow.columns, flow.data, output, self._converters)
+            own = None if type(model) in self._converters else self._predictor(model, flow, method)
+            return own or foreign.convert(self.graph, model, flow.columns, flow.data, method, self._converters)
+
+    def _predictor(self, model: Any, flow: Flow, method: str) -> str | None:
+        """Converts the predictors that skl2onnx computes otherwise, or within which there may be pipelines."""
+        graph = self.graph
+
+        def member(inner: Any, response: str = method) -> str:
+            return graph.cast(self.predict(inner, flow, response), "f64")
+
+        def calibrated(fold: Any) -> str:
+            response = "decision_function" if hasattr(fold.estimator, "decision_function") else "predict_proba"
+            return calibration.calibrate(graph, member(fold.estimator, response), fold.calibrators)
+
+        if isinstance(model, HistGradientBoostingClassifier | HistGradientBoostingRegressor):
+            return trees.histogram(graph, model, self._histogram_features(model, flow), method)
+        if is_instance(model, "lightgbm", "LGBMModel"):
+            return trees.lightgbm(graph, model, flow.columns, method)
+        if isinstance(model, TransformedTargetRegressor) and model.transformer is None:
+            return preprocessing.compute(
+                graph, member(model.regressor_), "f64", preprocessing.arithmetic_of(model.inverse_func)
+            )
+        if isinstance(model, CalibratedClassifierCV):
+            return graph.add("Mean", *map(calibrated, model.calibrated_classifiers_))
+        if isinstance(model, VotingRegressor) or (isinstance(model, VotingClassifier) and model.voting == "soft"):
+            weights = np.array(model._weights_not_none or [1] * len(model.estimators_))
+            votes = zip(model.estimators_, weights / weights.sum(), strict=True)
+            return graph.add(
+                "Sum", *(graph.add("Mul", member(each), graph.constant(share, "f64")) for each, share in votes)
+            )
+        return None
+
+    def _histogram_features(self, model: Any, flow: Flow) -> list[Column]:
+        """The model encodes its categories itself, and puts them first."""
+        if model._preprocessor is None:
+            return flow.columns
+        encoder = model._preprocessor.named_transformers_["encoder"]
+        return (
+            self._transform(encoder, flow.select(model.is_categorical_)).columns
+            + flow.select(~model.is_categorical_).columns
+        )
 
     def _chain(self, steps: list[tuple[str, Any]], flow: Flow) -> Flow:
         for name, step in steps:
@@ -89,7 +145,7 @@ class Converter:
         # A `ColumnTransformer` passes columns through with a `FunctionTransformer` that has no function.
         if type(step) in CONVERTERS and (type(step) not in self._converters or getattr(step, "func", ...) is None):
             return CONVERTERS[type(step)](self.graph, preprocessing.Step(step, flow.columns, kind, width))
-        value = foreign.convert(self.graph, step, flow.columns, flow.data, -1, self._converters)
+        value = foreign.convert(self.graph, step, flow.columns, flow.data, "transform", self._converters)
         if result.dtype.kind in "OU" and any(isinstance(each, str) for each in result.flat):
             return Matrix(value, "str", width).columns(sources(flow.columns))
         return Matrix(self.graph.cast(value, kind), kind, width).columns(sources(flow.columns))

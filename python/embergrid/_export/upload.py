@@ -53,7 +53,7 @@ async def _compare(session: Session, version: ModelVersion, package: Package, at
     try:
         table = await version.predict(session, PandasFrame(package.golden.rows()), None)
     except InvalidError as error:
-        raise ExportError(f"the grid cannot score the sample: {error.message}", "nothing was deployed") from None
+        raise ExportError(f"the grid cannot score the sample: {error}", "nothing was deployed") from None
     given, expected = table.to_pandas().to_numpy(), package.expected()
     same = np.isclose(given, expected, rtol=0, atol=atol) if expected.dtype.kind == "f" else given == expected
     if not same.all():
