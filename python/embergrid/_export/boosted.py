@@ -34,7 +34,7 @@ def export_xgboost(model: Any, sample: Sample) -> Package:
     sample = sample.select(booster.feature_names)
 
     def predict(frame: pd.DataFrame) -> Any:
-        rows = frame if booster.feature_names else frame.to_numpy(float)
+        rows = sample.as_given(frame) if booster.feature_names else frame.to_numpy(float)
         return model.predict(xgboost.DMatrix(rows, enable_categorical=True)) if is_booster else _predict(model, rows)
 
     golden, features = Golden(sample, predict), list(sample.frame)

@@ -9,7 +9,7 @@ from sklearn.base import is_outlier_detector
 from sklearn.pipeline import Pipeline
 
 from .._columns import from_pandas
-from .._frames import NumpyFrame, PolarsFrame
+from .._frames import NumpyFrame
 from ..errors import ExportError, InvalidError
 from .foreign import Converters
 from .graph import Graph
@@ -61,9 +61,7 @@ def _as_trained(model: Any, frame: pd.DataFrame, sample: Sample) -> Any:
     first = model[0] if isinstance(model, Pipeline) else model
     if type(first).__module__ == "sklearn.feature_extraction.text":
         return frame.squeeze(axis=1)
-    if sample.origin is PolarsFrame:
-        return sys.modules["polars"].from_pandas(frame)
-    return frame.to_numpy() if sample.origin is NumpyFrame and not _feature_names(model) else frame
+    return frame.to_numpy() if sample.origin is NumpyFrame and not _feature_names(model) else sample.as_given(frame)
 
 
 def _input_kind(name: str, values: pd.Series) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import warnings
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, replace
@@ -43,6 +44,10 @@ class Sample:
         if lacking := [name for name in features if name not in self.frame]:
             raise InvalidError(f"the sample lacks {listed(lacking)}", "give it the columns of the training")
         return replace(self, frame=self.frame[list(features)])
+
+    def as_given(self, frame: pd.DataFrame) -> Any:
+        """Rows for the library, which treats a frame of polars otherwise than one of pandas."""
+        return sys.modules["polars"].from_pandas(frame) if self.origin is PolarsFrame else frame
 
     def with_none(self) -> set[str]:
         """The columns whose missing values the library sees as None. scikit-learn tells that from NaN."""
