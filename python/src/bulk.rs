@@ -56,12 +56,15 @@ impl Batch {
     }
 }
 
-/// Stores a frame. Returns the score columns, and the position, class and text of each refusal.
+/// The position of a row, and the class and text of its error.
+type Refusal = (usize, &'static str, String);
+
+/// Stores a frame. Returns the score columns and the refusals.
 pub(crate) async fn put_all(
     map: Map,
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
-) -> Result<(Vec<OutputColumn>, Vec<(usize, &'static str, String)>)> {
+) -> Result<(Vec<OutputColumn>, Vec<Refusal>)> {
     let schema = map.description().require_schema()?.clone();
     let puts = store(map, &keys, &Packer::new(&schema, columns)?).await?;
     let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
