@@ -15,12 +15,13 @@
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
 //! | `core` | `expr` | SQL scalar expressions over rows | types, row |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, topology, mutant |
+//! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, topology, mutant, rolling |
 //! | | `binding` | PURE: a binding compiled for one catalog version | types, row, expr, catalog |
-//! | | `partition` | PURE: one replica of one partition | base, expr, store, catalog, binding |
+//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, catalog, binding |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
-//! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, binding, store, catalog, partition, filter, feed |
+//! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, binding, store, catalog, partition, filter, feed |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row |
 //! | | `client` | the SDK | base, wire |
@@ -62,6 +63,11 @@ pub mod docs {
     #[doc = include_str!("docs/models.md")]
     pub mod models {}
 
+    /// [expressions]: reference::expressions
+    /// [HTTP]: reference::http
+    #[doc = include_str!("docs/rolling.md")]
+    pub mod rolling {}
+
     /// [settings]: reference::settings
     /// [metrics]: reference::metrics
     /// [limits]: reference::limits
@@ -77,6 +83,7 @@ pub mod docs {
         pub mod expressions {}
 
         /// [expressions]: expressions
+        /// [rolling features]: super::rolling
         #[doc = include_str!("docs/reference/files.md")]
         pub mod files {}
 

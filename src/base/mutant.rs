@@ -211,6 +211,28 @@ mutants! {
     SnapshotLosesChanges,
     /// Rule 26: that a row leaves the predicate is not told.
     HidesLeaving,
+
+    // Rolling features.
+    /// Rule 28: an overwrite is another event.
+    CountsOverwrites,
+    /// Rule 29: an event counts only those that are committed.
+    CountsCommittedEvents,
+    /// Rule 29: an admitted event is refused when its score is late.
+    RefusesAdmittedEvents,
+    /// Rule 30: an event is appended when its scores come, before earlier ones of its entity.
+    EventsOvertake,
+    /// Rule 33: a history is dropped though its entity is not idle.
+    DropsActiveEntities,
+    /// Rule 34: features that are added take effect at the primary without an entry.
+    DefinesSilently,
+    /// Rule 35: a learner folds events before it has their entity's history.
+    FoldsBeforeCopy,
+    /// Rule 35: a learner folds events that a copied history has already.
+    FoldsTwice,
+    /// Rule 36: a feature that was added is read before its backfill.
+    ReadsBeforeBackfill,
+    /// Rule 36: a rebuilt history lacks the events since its rows were read.
+    BackfillMissesEvents,
 }
 
 impl Mutant {
@@ -223,6 +245,14 @@ impl Mutant {
 
     /// Whether copies that are spoilt are not to be found out by their checksum: it would hide every fault of a copy.
     pub fn spoils_copies() -> bool {
-        [Mutant::CopyOverwrites, Mutant::CopyRevives, Mutant::AdmitsUnfilled].into_iter().any(Mutant::is_on)
+        [
+            Mutant::CopyOverwrites,
+            Mutant::CopyRevives,
+            Mutant::AdmitsUnfilled,
+            Mutant::FoldsBeforeCopy,
+            Mutant::FoldsTwice,
+        ]
+        .into_iter()
+        .any(Mutant::is_on)
     }
 }

@@ -84,7 +84,7 @@ impl OpEncoder {
             bytes: block.split().freeze(),
             key_at,
             key_len: key.len() as u16,
-            is_write: !matches!(verb, Verb::Get(_)),
+            is_write: !verb.is_read(),
         }
     }
 }

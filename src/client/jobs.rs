@@ -16,7 +16,18 @@ impl Client {
             map: map.to_string(),
             binding: binding.to_string(),
             r#where: condition.map(ToString::to_string),
+            backfill: false,
         };
+        self.request_job(request).await
+    }
+
+    /// Starts a job that computes the rolling features which were added to a map, or returns the one that is under way.
+    pub async fn start_backfill(&self, map: &str) -> Result<v1::JobDescription> {
+        self.request_job(v1::StartJobRequest { map: map.to_string(), backfill: true, ..Default::default() })
+            .await
+    }
+
+    async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
         self.call_once(|channel| {
             let request = request.clone();
             async move { channel::admin(channel).start_job(request).await }

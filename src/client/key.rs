@@ -61,3 +61,10 @@ impl IntoKey for &[u8] {
         KeyRef::Bytes(self).into_key()
     }
 }
+
+/// An affinity and a key: `("card-17", 7)`.
+impl<A: ToString, K: IntoKey> IntoKey for (A, K) {
+    fn into_key(self) -> Result<Key> {
+        Ok(Key::new(self.1.into_key()?.payload(), Some(self.0.to_string().as_bytes()))?)
+    }
+}

@@ -19,6 +19,7 @@ mod map;
 mod options;
 mod predict;
 mod read;
+mod rolling;
 mod row;
 mod score;
 mod subscription;

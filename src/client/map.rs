@@ -17,7 +17,7 @@ use super::{
 };
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
-    row::{self, MAX_ROW_BYTES},
+    row::{self, MAX_ROW_BYTES, Schema},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -74,8 +74,11 @@ impl Map {
         Ok(row::from_json(self.description().require_schema()?, object)?.into())
     }
 
-    fn encoder(&self) -> OpEncoder {
-        OpEncoder::new(self.inner.description.read().id.0)
+    /// An encoder, and the schema if keys take their affinity from the rows.
+    fn encoder(&self) -> (OpEncoder, Option<Arc<Schema>>) {
+        let description = self.inner.description.read();
+        let schema = description.schema.as_ref().filter(|schema| schema.affinity().is_some());
+        (OpEncoder::new(description.id.0), schema.cloned())
     }
 
     /// Encodes the operations of one call.
@@ -131,7 +134,12 @@ impl Map {
     }
 }
 
-fn encode(encoder: &mut OpEncoder, key: impl IntoKey, verb: &Verb) -> Result<EncodedOp> {
+fn encode(
+    (encoder, schema): &mut (OpEncoder, Option<Arc<Schema>>),
+    key: impl IntoKey,
+    verb: &Verb,
+) -> Result<EncodedOp> {
+    let mut key = key.into_key()?;
     if let Verb::Put(put) = verb {
         let bytes = put.value.len();
         if bytes > MAX_ROW_BYTES {
@@ -139,8 +147,11 @@ fn encode(encoder: &mut OpEncoder, key: impl IntoKey, verb: &Verb) -> Result<Enc
                 "the value has {bytes} bytes, more than the limit of {MAX_ROW_BYTES}"
             )));
         }
+        if let Some(schema) = schema {
+            key = row::with_affinity(key, row::RowRef::trusted(schema, &put.value)?)?;
+        }
     }
-    Ok(encoder.encode(key.into_key()?.packed(), verb))
+    Ok(encoder.encode(key.packed(), verb))
 }
 
 /// Decodes a row. The description must [know](knows) it.

@@ -88,7 +88,8 @@ impl Map {
         self.put_op(key, v1::PutOp { value, ttl_ms: millis(ttl), ..Default::default() }).await
     }
 
-    /// Stores rows in one batch; each has its own result. They may take effect in any order.
+    /// Stores rows in one batch; each has its own result. Rows of one partition are admitted in their order, unless one
+    /// has to be sent again.
     pub async fn put_all<K, T>(&self, entries: impl IntoIterator<Item = (K, T)>) -> Result<Vec<Result<Put>>>
     where
         K: IntoKey,
@@ -138,8 +139,13 @@ impl Map {
     /// Runs an update such as `SET visits = visits + 1` on a row, at its primary. Returns the new row.
     pub async fn execute_on_key(&self, key: impl IntoKey, update: &str) -> Result<Row> {
         let op = v1::ExecuteOp { update: update.to_string() };
-        let written = written(self.call(key, Verb::Execute(op)).await?)?;
-        let row = written.row.ok_or_else(|| Error::internal("the update's answer lacks the row"))?;
+        self.call_for_row(key, Verb::Execute(op)).await
+    }
+
+    /// Sends an operation whose answer has a row that the primary has computed.
+    pub(super) async fn call_for_row(&self, key: impl IntoKey, verb: Verb) -> Result<Row> {
+        let written = written(self.call(key, verb).await?)?;
+        let row = written.row.ok_or_else(|| Error::internal("the answer lacks the row"))?;
         self.row(*row).await
     }
 

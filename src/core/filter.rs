@@ -30,7 +30,7 @@ impl RowFilter {
     pub fn compile(map: &Map, condition: Option<&str>) -> Result<RowFilter> {
         let schema = map.schema().cloned();
         let scope = match &schema {
-            Some(schema) => Scope::feature(schema, map.key_kind),
+            Some(schema) => Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref()),
             None => Scope::plain(map.key_kind),
         };
         let predicate = condition.map(|text| Predicate::parse(text, &scope).map(Arc::new)).transpose()?;

@@ -9,5 +9,6 @@ pub mod expr;
 pub mod feed;
 pub mod filter;
 pub mod partition;
+pub mod rolling;
 pub mod store;
 pub mod worker;

@@ -15,6 +15,7 @@
 
 mod access;
 mod audit;
+mod backfill;
 mod connections;
 mod cross_site;
 mod entry;

@@ -14,10 +14,13 @@ pub enum Writer {
 
 /// Refuses a row that lacks a value, has one out of range, or has a score from a client.
 ///
-/// The row must be written under the schema itself: what is stored under an older one stays readable, but nothing new
-/// is written under it. NaN passes; whether it may be scored is the binding's decision.
+/// The row must be written under a schema that has all columns which clients write, so that an outdated writer erases
+/// nothing. NaN passes; whether it may be scored is the binding's decision.
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
-    if row.schema_id() != schema.id() {
+    let is_older = row.schema_id() != schema.id();
+    if is_older
+        && schema.columns().iter().any(|column| column.since > row.schema_id() && !column.is_computed())
+    {
         return Err(Error::invalid(format!(
             "the row is for schema {}; the map has schema {}",
             row.schema_id(),
@@ -28,12 +31,12 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
     }
-    if writer == Writer::Client && !schema.scores().is_within(row.nulls()) {
-        return Err(first(
-            schema,
-            |i| !row.is_null(i) && schema.columns()[i].is_score,
-            convert::score_written,
-        ));
+    let is_forged = |i: usize| !row.is_null(i) && schema.columns()[i].is_computed();
+    if writer == Writer::Client
+        && (is_older || !schema.computed().is_within(row.nulls()))
+        && (0..schema.columns().len()).any(is_forged)
+    {
+        return Err(first(schema, is_forged, convert::computed_written));
     }
     schema.ranged().try_for_each(|i| match row.f64(i) {
         Some(number) if !schema.columns()[i].admits(number) => {

@@ -61,7 +61,7 @@ impl<'s> Builder<'s> {
             return Err(Error::invalid(format!("there is no column {i} in {}", schema.columns().len())));
         };
         if let (Scalar::F64(number), Kind::F64, Span::Fixed { at, .. }) = (value, column.kind, slot.span())
-            && !column.is_score
+            && !column.is_computed()
             && column.admits(number)
         {
             // The short way for what most features are.
@@ -71,8 +71,8 @@ impl<'s> Builder<'s> {
             return Ok(());
         }
         let value = convert::fit(column, value)?;
-        if column.is_score && self.writer == Writer::Client && !value.is_null() {
-            return Err(convert::score_written(column));
+        if column.is_computed() && self.writer == Writer::Client && !value.is_null() {
+            return Err(convert::computed_written(column));
         }
         match slot.span() {
             Span::Fixed { at, len } => {
@@ -98,7 +98,7 @@ impl<'s> Builder<'s> {
     }
 
     /// The packed row. Refuses a missing value of a column that is not nullable, and a row over the size limit.
-    pub fn finish(mut self) -> Result<Vec<u8>> {
+    pub fn finish(self) -> Result<Vec<u8>> {
         let nulls = &self.head[HEADER_BYTES..self.schema.layout().fixed_at];
         if self.schema.required().meets(nulls) {
             let mut columns = self.schema.columns().iter().enumerate();
@@ -108,6 +108,11 @@ impl<'s> Builder<'s> {
                 |(_, column)| convert::missing(column),
             ));
         }
+        self.finish_partial()
+    }
+
+    /// The packed row with whatever was set: for a reply, not for a map.
+    pub fn finish_partial(mut self) -> Result<Vec<u8>> {
         let mut end = 0;
         let mut at = self.schema.layout().offsets_at;
         for (from, to) in &self.spans {

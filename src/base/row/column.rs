@@ -21,6 +21,12 @@ pub struct Column {
     pub max: Option<f64>,
     /// Whether it holds a score: nullable, null until scored, not writable by clients.
     pub is_score: bool,
+    /// Whether the grid fills it when the row is created: a rolling feature, or [`CREATED`](super::CREATED).
+    #[serde(default)]
+    pub is_rolling: bool,
+    /// Whether its value is the affinity of the row's key.
+    #[serde(default)]
+    pub is_affinity: bool,
     /// The schema that introduced it. Set by [`Schema`](super::Schema).
     pub(super) since: SchemaId,
 }
@@ -35,6 +41,8 @@ impl Column {
             min: None,
             max: None,
             is_score: false,
+            is_rolling: false,
+            is_affinity: false,
             since: SchemaId::default(),
         }
     }
@@ -42,6 +50,16 @@ impl Column {
     /// A column that a binding fills.
     pub fn score(name: impl Into<String>, kind: Kind) -> Self {
         Column { is_score: true, nullable: true, ..Column::new(name, kind) }
+    }
+
+    /// A column that the grid fills when the row is created.
+    pub fn rolling(name: impl Into<String>, kind: Kind) -> Self {
+        Column { is_rolling: true, nullable: true, ..Column::new(name, kind) }
+    }
+
+    /// Whether the grid fills it, and clients cannot.
+    pub fn is_computed(&self) -> bool {
+        self.is_score || self.is_rolling
     }
 
     /// Lets it be null.

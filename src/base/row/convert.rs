@@ -57,7 +57,14 @@ pub(super) fn missing(column: &Column) -> Error {
         .hint(format!("it is {} and not nullable", column.kind))
 }
 
-pub(super) fn score_written(column: &Column) -> Error {
+pub(super) fn computed_written(column: &Column) -> Error {
+    if column.is_rolling {
+        return Error::invalid(format!(
+            "the column `{}` is computed by the grid, and clients cannot write it",
+            column.name
+        ))
+        .hint("leave it out");
+    }
     Error::invalid(format!("the column `{}` is a score, which clients cannot write", column.name))
         .hint("leave it out; the binding fills it")
 }

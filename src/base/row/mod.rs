@@ -5,6 +5,7 @@
 //! a [`Builder`], or from JSON ([`from_json`]), a struct ([`to_row`]) or a file's cells ([`text`]).
 
 mod admission;
+mod affinity;
 mod builder;
 mod column;
 mod convert;
@@ -16,6 +17,7 @@ mod layout;
 mod packed;
 #[cfg(test)]
 mod properties;
+pub mod rolling_file;
 #[cfg(test)]
 pub(crate) mod samples;
 mod scalar;
@@ -26,6 +28,7 @@ mod ser;
 pub mod text;
 
 pub use admission::{Writer, check};
+pub use affinity::{require_affinity, with_affinity};
 pub use builder::Builder;
 pub use column::Column;
 pub use de::from_row;
@@ -38,6 +41,8 @@ pub use schema::Schema;
 pub use scores::with_scores;
 pub use ser::to_row;
 
+/// The column of a map with rolling features that holds the version of a row's first write.
+pub const CREATED: &str = "__created";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

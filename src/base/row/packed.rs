@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::{
-    Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, set_bits},
 };
 use crate::types::{Error, Result, SchemaId, Timestamp};
@@ -107,6 +107,14 @@ impl<'a> RowRef<'a> {
     pub fn values(&self) -> impl Iterator<Item = Scalar<'a>> + use<'a> {
         let row = *self;
         (0..row.schema.columns().len()).map(move |i| row.value(i))
+    }
+
+    /// The rolling features with their names.
+    pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
+        let columns = self.schema.columns().iter().zip(self.values());
+        columns
+            .filter(|(column, _)| column.is_rolling && column.name != CREATED)
+            .map(|(column, value)| (column.name.as_str(), value))
     }
 
     #[inline]

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Column, Kind, MAX_COLUMNS, MAX_NAME_BYTES, MAX_ROW_BYTES,
+    CREATED, Column, Kind, MAX_COLUMNS, MAX_NAME_BYTES, MAX_ROW_BYTES,
     layout::{Layout, Slot, SlotSet},
 };
 use crate::types::{Error, Result, SchemaId, nearest, shown_name};
 
-/// The columns of a feature map: data first, then scores.
+/// The columns of a feature map: data first, then rolling features, then scores.
 ///
 /// A schema evolves by adding nullable columns under a new id ([`Schema::evolve`]). It reads the rows of all its
 /// ancestors: the columns that such a row lacks are null.
@@ -27,8 +27,9 @@ pub struct Schema {
     layouts: Vec<Layout>,
     /// Columns that are not nullable.
     required: SlotSet,
-    /// Score columns.
-    scores: SlotSet,
+    /// Columns that the grid fills.
+    computed: SlotSet,
+    affinity: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
     /// Columns whose bytes may be wrong: bools and text.
@@ -87,7 +88,7 @@ impl Schema {
         self.id
     }
 
-    /// Its columns, data first, then scores.
+    /// Its columns: data first, then rolling features, then scores.
     pub fn columns(&self) -> &[Column] {
         &self.columns
     }
@@ -117,9 +118,14 @@ impl Schema {
         })
     }
 
-    /// How many columns come before the scores.
+    /// The index of the column whose value is the affinity of a row's key.
+    pub fn affinity(&self) -> Option<usize> {
+        self.affinity
+    }
+
+    /// How many columns clients write: they come before those that the grid fills.
     pub fn data_columns(&self) -> usize {
-        self.columns.iter().take_while(|column| !column.is_score).count()
+        self.columns.iter().take_while(|column| !column.is_computed()).count()
     }
 
     /// Whether rows written under the schema `id` can be read.
@@ -150,9 +156,9 @@ impl Schema {
         &self.required
     }
 
-    /// The score columns.
-    pub(super) fn scores(&self) -> &SlotSet {
-        &self.scores
+    /// The columns that the grid fills.
+    pub(super) fn computed(&self) -> &SlotSet {
+        &self.computed
     }
 
     /// The columns with a range.
@@ -186,7 +192,7 @@ impl Schema {
             )));
         }
         columns.iter().try_for_each(validate)?;
-        if let Some(pair) = columns.windows(2).find(|pair| pair[0].is_score && !pair[1].is_score) {
+        if let Some(pair) = columns.windows(2).find(|pair| pair[0].is_computed() && !pair[1].is_computed()) {
             return Err(Error::invalid(format!("the column `{}` comes after a score", pair[1].name)));
         }
         if columns.iter().map(|column| column.since).max() != Some(id) {
@@ -198,11 +204,23 @@ impl Schema {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
         };
-        let (required, scores) = (set(|column| !column.nullable), set(|column| column.is_score));
+        let (required, computed) = (set(|column| !column.nullable), set(Column::is_computed));
+        let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let fallible = listed(&columns, |column| matches!(column.kind, Kind::Bool | Kind::Str));
-        let schema =
-            Schema { id, columns, by_name, slots, by_slot, layouts, required, scores, ranged, fallible };
+        let schema = Schema {
+            id,
+            columns,
+            by_name,
+            slots,
+            by_slot,
+            layouts,
+            required,
+            computed,
+            affinity,
+            ranged,
+            fallible,
+        };
         match schema.layout().variable_at {
             0..=MAX_ROW_BYTES => Ok(schema),
             bytes => Err(Error::invalid(format!(
@@ -221,14 +239,18 @@ fn validate(column: &Column) -> Result<()> {
             name.len()
         )));
     }
+    let is_reserved = (name.starts_with("__") || name == "this") && !(column.is_rolling && name == CREATED);
     // Schema files refuse more characters. What was stored before they did is read all the same.
-    if name.trim() != name || name.contains(char::is_control) || name.starts_with("__") || name == "this" {
+    if name.trim() != name || name.contains(char::is_control) || is_reserved {
         return Err(Error::invalid(format!("`{}` cannot name a column", shown_name(name))).hint(
             "names have no control characters or outer spaces, do not start with `__` and are not `this`",
         ));
     }
     if column.is_score && !column.nullable {
         return refuse("is a score and must be nullable".into());
+    }
+    if column.is_affinity && (column.nullable || !matches!(column.kind, Kind::Str | Kind::I32 | Kind::I64)) {
+        return refuse("cannot be the affinity: that takes a str, i32 or i64 which is not nullable".into());
     }
     let bounds = [column.min, column.max];
     if bounds.iter().flatten().any(|bound| !bound.is_finite()) {

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use super::{Column, Kind, MAX_COLUMNS, Schema};
+use super::{
+    Column, Kind, MAX_COLUMNS, Schema,
+    rolling_file::{Rolling, Section},
+};
 use crate::types::{Error, KeyKind, Result, SchemaId, check_name, is_deceptive, read_toml, shown_name};
 
 /// What a schema file says.
@@ -20,6 +23,9 @@ pub struct MapFile {
     /// What becomes of a write that there is no room for.
     #[serde(default)]
     pub when_full: WhenFull,
+    /// The rolling features. The catalog adds their columns to the schema.
+    #[serde(default)]
+    pub rolling: Option<Rolling>,
 }
 
 /// What becomes of a write that adds bytes while a node that has to keep them is at its memory limit.
@@ -42,6 +48,7 @@ impl MapFile {
             key_kind: None,
             schema: None,
             when_full: WhenFull::default(),
+            rolling: None,
         }
     }
 }
@@ -60,6 +67,7 @@ struct File {
     scores: Vec<Spanned<ScoreEntry>>,
     #[serde(default)]
     when_full: WhenFull,
+    rolling: Option<Section>,
 }
 
 #[derive(Default, PartialEq, Deserialize)]
@@ -76,6 +84,7 @@ struct KeyEntry {
     name: String,
     #[serde(rename = "type")]
     kind: KeyKind,
+    affinity: Option<Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -130,8 +139,26 @@ pub fn parse(name: &str, text: &str) -> Result<MapFile> {
             .hint("leave out `when_full`, or write `kind = \"plain\"`")
             .within(name));
     }
+    let schema = match file.key.as_ref().and_then(|key| key.affinity.as_ref()) {
+        Some(column) => Some(
+            mark_affinity(schema, column.get_ref()).map_err(|error| error.within(at(column.span().start)))?,
+        ),
+        None => schema,
+    };
+    let rolling = match (&file.rolling, &schema) {
+        (Some(section), Some(schema)) => Some(section.check(schema, at)?),
+        (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").within(name)),
+        (None, _) => None,
+    };
     let (key_name, key_kind) = file.key.map(|key| (key.name, key.kind)).unzip();
-    Ok(MapFile { map: file.map.into_inner(), key_name, key_kind, schema, when_full: file.when_full })
+    Ok(MapFile { map: file.map.into_inner(), key_name, key_kind, schema, when_full: file.when_full, rolling })
+}
+
+fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
+    let schema = schema.ok_or_else(|| Error::invalid("a plain map has no column for an affinity"))?;
+    let mut columns = schema.columns().to_vec();
+    columns[schema.require(column)?].is_affinity = true;
+    Schema::new(schema.id(), columns)
 }
 
 /// Refuses a name that reads as another one where it is shown.

@@ -154,3 +154,13 @@ impl fmt::Debug for Digest {
         fmt::Display::fmt(self, f)
     }
 }
+
+impl MapId {
+    /// The ids from this one on are not given to maps: they name the tables of their histories.
+    pub const HISTORIES: MapId = MapId(1 << 31);
+
+    /// The table in which a store keeps the histories of this map's entities.
+    pub fn histories(self) -> MapId {
+        MapId(self.0 | Self::HISTORIES.0)
+    }
+}

@@ -27,7 +27,7 @@ impl List {
             table.row([
                 job.job.to_string(),
                 job.map,
-                job.binding,
+                if job.features.is_empty() { job.binding } else { "(backfill)".to_owned() },
                 job.r#where.unwrap_or_default(),
                 job.state,
                 count(job.done),

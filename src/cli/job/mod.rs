@@ -10,14 +10,16 @@ use super::{
 };
 use embergrid_client::wire::v1::JobDescription;
 
+mod backfill;
 mod cancel;
 mod list;
 mod pause;
+mod progress;
 mod resume;
 mod score;
 mod show;
 
-/// Score the rows that are stored, and follow the jobs that do.
+/// Score or backfill the rows that are stored, and follow the jobs that do.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant")]
 pub(super) struct Job {
@@ -28,6 +30,7 @@ pub(super) struct Job {
 #[derive(Debug, Subcommand)]
 enum Command {
     Score(score::Score),
+    Backfill(backfill::Backfill),
     List(list::List),
     Show(show::Show),
     Pause(pause::Pause),
@@ -39,6 +42,7 @@ impl Job {
     pub(super) async fn run(self, context: &Context) -> Result {
         match self.command {
             Command::Score(command) => command.run(context).await,
+            Command::Backfill(command) => command.run(context).await,
             Command::List(command) => command.run(context).await,
             Command::Show(command) => command.run(context).await,
             Command::Pause(command) => command.run(context).await,
@@ -54,6 +58,7 @@ fn object(job: &JobDescription) -> Value {
         "job": job.job,
         "map": job.map,
         "binding": job.binding,
+        "features": job.features,
         "where": job.r#where,
         "state": job.state,
         "total": job.total,
@@ -69,11 +74,13 @@ fn object(job: &JobDescription) -> Value {
 fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let (task, done) = match job.features.is_empty() {
+        true => (format!("scores {} under {}{condition}", job.map, job.binding), "scored"),
+        false => (format!("backfills {} of {}", job.features.join(", "), job.map), "done"),
+    };
     format!(
-        "job {} scores {} under {}{condition}: {}{reason}, {} of {} rows scored, {} refused, in {}",
+        "job {} {task}: {}{reason}, {} of {} rows {done}, {} refused, in {}",
         job.job,
-        job.map,
-        job.binding,
         job.state,
         count(job.done),
         count(job.total),

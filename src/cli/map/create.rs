@@ -13,7 +13,8 @@ use crate::cli::{
 
 /// Create a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
-/// Creating it again with the same definition does nothing; with another definition it is a conflict.
+/// Creating it again with the same definition does nothing. New nullable columns, scores and rolling features are added, and a
+/// job computes the features for the stored rows; any other change is a conflict.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true).args(["schema", "plain"]))]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]
@@ -37,7 +38,18 @@ impl Create {
             Some(how) => Some(plain_schema(&self.map, how)),
             None => self.schema.as_deref().map(read_text).transpose()?,
         };
-        let map = context.connect().await?.create_map(&self.map, schema.as_deref()).await?;
+        let client = context.connect().await?;
+        let map = client.create_map(&self.map, schema.as_deref()).await?;
+        let jobs = client.jobs().await.unwrap_or_default();
+        if let Some(job) =
+            jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
+        {
+            context.output.note(format_args!(
+                "job {0} computes {1} for the stored rows; `embergrid job show {0}` shows its progress",
+                job.job,
+                job.features.join(", ")
+            ));
+        }
         let columns = map.schema.as_ref().map_or(0, |schema| schema.columns().len());
         let kind = if map.schema.is_some() { "feature" } else { "plain" };
         let text = match kind {

@@ -7,6 +7,7 @@ use super::{context::Context, failure::Result};
 mod create;
 mod drop;
 mod export;
+mod features;
 mod get;
 mod list;
 mod load;
@@ -31,6 +32,7 @@ enum Command {
     Size(size::Size),
     Put(put::Put),
     Get(get::Get),
+    Features(features::Features),
     Remove(remove::Remove),
     Load(load::Load),
     Export(export::Export),
@@ -45,6 +47,7 @@ impl Map {
             Command::Drop(command) => command.run(context).await,
             Command::Size(command) => command.run(context).await,
             Command::Put(command) => command.run(context).await,
+            Command::Features(command) => command.run(context).await,
             Command::Get(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
             Command::Load(command) => command.run(context).await,

@@ -11,6 +11,7 @@ use crate::cli::{
 };
 use embergrid_base::types::{Error, Key};
 use embergrid_client::{Map, Score};
+use embergrid_core::store::Lineage;
 
 /// Put one row; prints its version, the old row and the scores.
 #[derive(Debug, Args)]
@@ -24,9 +25,12 @@ pub(super) struct Put {
     /// The row as a JSON object; for a plain map, the value as it is.
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     row: String,
-    /// Keep the row in the partition of this affinity; it is part of the key.
+    /// Keep the row in the partition of this affinity; it is part of the key. A map with an affinity column takes it from the row.
     #[arg(long)]
     affinity: Option<String>,
+    /// Store nothing: print the row with the rolling features and the scores that it would get.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl Put {
@@ -39,8 +43,12 @@ impl Put {
         })?;
         let map = context.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
-        let put = map.put_raw(&key, pack(&map, &value)?.into()).await?;
-        let is_plain = map.description().schema.is_none();
+        let (row, is_plain) = (pack(&map, &value)?.into(), map.description().schema.is_none());
+        if self.dry_run {
+            let object = shape::stored(&key, &map.predict_raw(&key, row).await?, is_plain)?;
+            return Ok(context.output.answer(&object, shape::lines(&object))?);
+        }
+        let put = map.put_raw(&key, row).await?;
         let object = json!({
             "key": key.payload(),
             "version": put.version.0,
@@ -68,6 +76,12 @@ fn pack(map: &Map, value: &Value) -> Result<Vec<u8>> {
 fn told(score: &Score) -> String {
     let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
     let binding = &score.binding;
+    if score.model_version == Lineage::REFUSED {
+        return format!(
+            "\n  no score ({}): the model cannot take the row; `--dry-run` says why",
+            binding.name
+        );
+    }
     format!(
         "\n  {}  ({}, {} version {})",
         values.join(", "),

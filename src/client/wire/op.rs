@@ -50,10 +50,25 @@ impl<'a> OpRef<'a> {
                     op.verb =
                         Some(Verb::Execute(v1::ExecuteOp::decode(delimited(wire_type, tag, &mut rest)?)?))
                 }
+                11 => {
+                    op.verb =
+                        Some(Verb::Features(v1::FeaturesOp::decode(delimited(wire_type, tag, &mut rest)?)?))
+                }
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
         Ok(op)
+    }
+}
+
+impl Verb {
+    /// Whether the operation changes nothing, so that it needs no request number and can always be repeated.
+    pub fn is_read(&self) -> bool {
+        match self {
+            Verb::Get(_) | Verb::Features(_) => true,
+            Verb::Put(put) => put.mode == v1::PutMode::DryRun as i32,
+            Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) => false,
+        }
     }
 }
 

@@ -59,6 +59,8 @@ impl From<&Column> for v1::Column {
             kind: kind.into(),
             nullable: column.nullable,
             score: column.is_score,
+            rolling: column.is_rolling,
+            affinity: column.is_affinity,
             elements,
             min: column.min,
             max: column.max,
@@ -111,7 +113,8 @@ fn column(wire: &v1::Column) -> Result<Column> {
         true => Column::score(wire.name.clone(), kind),
         false => Column::new(wire.name.clone(), kind),
     };
-    let column = if wire.nullable { column.nullable() } else { column };
+    let mut column = if wire.nullable { column.nullable() } else { column };
+    (column.is_rolling, column.is_affinity) = (wire.rolling, wire.affinity);
     Ok(column.range(wire.min, wire.max))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Compiled, ModelKey,
+    Compiled, Mode, ModelKey, OnDeadline,
     compiled::{FeaturePlan, InputPlan},
     outputs, sources,
 };
@@ -27,6 +27,13 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
+    if map.rolling.is_some() && file.mode == Mode::Sync && file.on_deadline != OnDeadline::StoreUnscored {
+        return Err(Error::invalid(format!(
+            "the map `{}` has rolling features, so a late score cannot refuse a row that others have counted",
+            map.name
+        ))
+        .hint("write `on_deadline = \"store_unscored\"` in the binding"));
+    }
     check_features(file, model)?;
     let inputs = model
         .inputs

@@ -11,7 +11,7 @@ use crate::{
     expr::{Expr, Scope},
 };
 use embergrid_base::{
-    row::{Kind, Schema},
+    row::{CREATED, Kind, Schema},
     types::{Categories, Error, KeyKind, Result},
 };
 
@@ -102,6 +102,9 @@ fn misfit(what: std::fmt::Arguments<'_>, kind: Kind, element: Element<'_>) -> Er
 /// Refuses score columns as features: at a write they hold null, or the scores of the previous row.
 fn check_written(column: usize, schema: &Schema) -> Result<()> {
     let column = &schema.columns()[column];
+    if column.name == CREATED {
+        return Err(Error::invalid(format!("the column `{CREATED}` is null until the row is committed")));
+    }
     if !column.is_score {
         return Ok(());
     }

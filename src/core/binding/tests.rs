@@ -35,6 +35,7 @@ fn map() -> Map {
         key_kind: None,
         kind: MapKind::Feature { schemas: vec![schema.into()] },
         when_full: WhenFull::Refuse,
+        rolling: None,
     }
 }
 

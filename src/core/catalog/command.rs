@@ -119,6 +119,17 @@ pub enum Command {
         /// The present time.
         at: Timestamp,
     },
+    /// Starts a job that computes rolling features for the stored rows of a map. It takes over from one that is not done.
+    StartBackfill {
+        /// The map's name.
+        map: String,
+        /// The names of the features.
+        features: Vec<String>,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+    },
     /// Pauses a job.
     PauseJob {
         /// The job.

@@ -1,4 +1,4 @@
-//! The state of jobs, which score the stored rows of a map.
+//! The state of jobs, which score or backfill the stored rows of a map.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, Timestamp};
 
-/// Scores the stored rows of a map, partition by partition, at the primaries.
+/// Works through the stored rows of a map, partition by partition, at the primaries.
 ///
 /// Progress is recorded by partition. An interrupted partition is scanned again from the beginning, and rows
 /// that the job has scored already are skipped: their lineage names the job.
@@ -14,16 +14,13 @@ use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, Timestamp};
 pub struct Job {
     /// Its id, which is never reused.
     pub id: JobId,
-    /// The map whose rows it scores.
+    /// The map whose rows it changes.
     pub map: MapId,
     /// The map's name.
     pub map_name: String,
-    /// The binding. Each row is scored by the model version that is current at that time.
-    pub binding: BindingId,
-    /// The binding's name.
-    pub binding_name: String,
-    /// A SQL condition that selects rows; all rows if none.
-    pub condition: Option<String>,
+    /// What it computes.
+    #[serde(flatten)]
+    pub task: JobTask,
     /// Its state.
     pub state: JobState,
     /// Why it failed.
@@ -42,6 +39,26 @@ pub struct Job {
     pub(super) since: Option<Timestamp>,
 }
 
+/// What a job computes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum JobTask {
+    /// Scores.
+    Score {
+        /// The binding. Each row is scored by the model version that is current at that time.
+        binding: BindingId,
+        /// The binding's name.
+        binding_name: String,
+        /// A SQL condition that selects rows; all rows if none.
+        condition: Option<String>,
+    },
+    /// Rolling features that were added after the rows.
+    Backfill {
+        /// Their names.
+        features: Vec<String>,
+    },
+}
+
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,7 +71,7 @@ pub enum JobState {
     Done,
     /// It was cancelled. Scores that it has stored stay.
     Cancelled,
-    /// Its binding was changed or deleted. Scores that it has stored stay.
+    /// Its binding or its map was changed or deleted. Scores that it has stored stay.
     Failed,
 }
 
@@ -86,6 +103,14 @@ impl JobPart {
 }
 
 impl Job {
+    /// The binding that it scores under; none for a backfill.
+    pub fn binding(&self) -> Option<BindingId> {
+        match self.task {
+            JobTask::Score { binding, .. } => Some(binding),
+            JobTask::Backfill { .. } => None,
+        }
+    }
+
     /// Whether the job has work to do in a partition.
     pub fn is_open(&self, partition: PartitionId) -> bool {
         self.state == JobState::Running && !self.finished.contains(&partition)

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
 use embergrid_base::{
-    row::Schema,
-    types::{KeyKind, MapId},
+    row::{Schema, rolling_file::Rolling},
+    types::{KeyKind, MapId, SchemaId},
 };
 
 /// A map of the cluster.
@@ -26,6 +26,9 @@ pub struct Map {
     /// What becomes of a write that there is no room for.
     #[serde(default)]
     pub when_full: WhenFull,
+    /// Its rolling features.
+    #[serde(default)]
+    pub rolling: Option<Rolling>,
 }
 
 /// The type of a map's values.
@@ -42,6 +45,22 @@ pub enum MapKind {
 }
 
 impl Map {
+    /// The names of the rolling features that were added after a schema of the map; after its first one if none is given.
+    pub fn features_added(&self, after: Option<SchemaId>) -> Vec<String> {
+        let (MapKind::Feature { schemas }, Some(rolling)) = (&self.kind, &self.rolling) else {
+            return Vec::new();
+        };
+        let Some(before) = schemas.iter().find(|schema| after.is_none_or(|id| schema.id() == id)) else {
+            return Vec::new();
+        };
+        rolling
+            .features
+            .iter()
+            .map(|feature| feature.name.clone())
+            .filter(|name| before.column(name).is_none())
+            .collect()
+    }
+
     /// The present schema, under which rows are written; none for a plain map.
     pub fn schema(&self) -> Option<&Arc<Schema>> {
         match &self.kind {

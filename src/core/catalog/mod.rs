@@ -42,7 +42,7 @@ pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use grant::{Grant, NamePattern};
 pub use health::Health;
-pub use job::{Job, JobPart, JobState, JobTally};
+pub use job::{Job, JobPart, JobState, JobTally, JobTask};
 pub use key::ClusterKey;
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};

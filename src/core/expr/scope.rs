@@ -14,17 +14,25 @@ pub struct Scope<'s> {
     pub(super) schema: Option<&'s Schema>,
     /// `None` where the map takes any key.
     pub(super) key: Option<KeyKind>,
+    /// Another name for `__key`.
+    pub(super) key_name: Option<&'s str>,
 }
 
 impl<'s> Scope<'s> {
     /// The columns of a feature map and `__key`.
     pub fn feature(schema: &'s Schema, key: Option<KeyKind>) -> Self {
-        Scope { schema: Some(schema), key }
+        Scope { schema: Some(schema), key, key_name: None }
     }
 
     /// `this`, the bytes of a plain map's value, and `__key`.
     pub fn plain(key: Option<KeyKind>) -> Self {
-        Scope { schema: None, key }
+        Scope { schema: None, key, key_name: None }
+    }
+
+    /// Lets the key be called by the name that the map gives it, too.
+    #[must_use]
+    pub fn with_key_name(self, key_name: Option<&'s str>) -> Self {
+        Scope { key_name, ..self }
     }
 }
 

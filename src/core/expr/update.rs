@@ -97,6 +97,19 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
             column.name
         )));
     }
+    if column.is_rolling {
+        return Err(Error::invalid(format!(
+            "the column `{}` is computed by the grid, and clients cannot write it{at}",
+            column.name
+        )));
+    }
+    if column.is_affinity {
+        return Err(Error::invalid(format!(
+            "the column `{}` is the affinity, a part of the key{at}",
+            column.name
+        ))
+        .hint("remove the row, and write another one"));
+    }
     let fits = match (column.kind, value) {
         (_, Type::Null) => column.nullable,
         (Kind::Timestamp, Type::Str | Type::Int) => true,

@@ -6,7 +6,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Frame, MapView, Origin, Proposal, Request};
-use crate::{binding::Compiled, catalog::Replica, store::Record};
+use crate::{
+    binding::Compiled,
+    catalog::{Map, Replica},
+    rolling::Untimely,
+    store::Record,
+};
 use embergrid_base::types::{
     Epoch, Error, Generation, JoinId, Key, NodeId, PartitionId, Position, RowVersion,
 };
@@ -56,6 +61,8 @@ pub enum Effect {
     },
     /// Alert the operator: the replicas hold different rows, and nobody can say which are right.
     Differ(Difference),
+    /// Count an event of this map that is out of order.
+    Untimely(Arc<Map>, Untimely),
 }
 
 /// The checksums of replicas that hold different rows.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{Cutover, Outcome};
+use super::{Cutover, Definition, HistoryChange, Outcome};
 use crate::store::Record;
 use embergrid_base::types::{CatalogVersion, Error, MapId, Position, RequestId, SessionId, Timestamp};
 
@@ -60,7 +60,7 @@ pub enum Change {
         /// The row after.
         new: Record,
     },
-    /// Scores are added to a row. Its version stays (rule 10).
+    /// Scores or backfilled features are added to a row. Its version stays (rule 10).
     Scored {
         /// The map.
         map: MapId,
@@ -98,6 +98,20 @@ pub enum Change {
     EvictSessions(Box<[EvictedSession]>),
     /// A session has ended.
     EndSession(SessionId),
+    /// The histories of a map get series, or their series become ready (rule 34).
+    Define {
+        /// The map.
+        map: MapId,
+        /// The definition from here on.
+        definition: Arc<Definition>,
+    },
+    /// The history of an entity changes. An event follows the put of its row, in the same entry.
+    History {
+        /// The map.
+        map: MapId,
+        /// The change.
+        change: HistoryChange,
+    },
 }
 
 impl Change {
@@ -109,7 +123,11 @@ impl Change {
                 Some((*map, Some(old), Some(new)))
             }
             Change::Remove { map, old } | Change::Expire { map, old } => Some((*map, Some(old), None)),
-            Change::Catalog(_) | Change::EvictSessions(_) | Change::EndSession(_) => None,
+            Change::Catalog(_)
+            | Change::EvictSessions(_)
+            | Change::EndSession(_)
+            | Change::Define { .. }
+            | Change::History { .. } => None,
         }
     }
 
@@ -118,6 +136,7 @@ impl Change {
         match self {
             Change::Catalog(catalog) => catalog.size(),
             Change::EvictSessions(evicted) => size_of_val(&**evicted),
+            Change::History { change, .. } => 2 * size_of::<Change>() + change.record().size(),
             _ => 0,
         }
     }

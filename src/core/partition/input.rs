@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Frame, JobBatch, Ticket, View};
 use crate::{binding::Scores, catalog::Configuration, expr::Update};
-use embergrid_base::types::{Epoch, Error, JoinId, Key, MapId, NodeId, RequestId, RowVersion, SessionId};
+use embergrid_base::types::{
+    Epoch, Error, JoinId, Key, MapId, NodeId, RequestId, RowVersion, SessionId, Timestamp,
+};
 
 /// An event that a core handles.
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub enum Input {
         /// The scores, or the failure.
         result: Result<Scores, Error>,
     },
-    /// A job has scored rows that are stored.
+    /// A job has computed something for rows that are stored.
     Job(JobBatch),
     /// The node has another version of the catalog. It takes effect here through an entry of the log.
     View(Arc<View>),
@@ -84,7 +86,7 @@ pub struct Origin {
     pub tag: u64,
 }
 
-/// A write operation on one key.
+/// An operation on one key that the primary decides.
 #[derive(Clone, Debug)]
 pub enum Op {
     /// Writes a row.
@@ -112,6 +114,18 @@ pub enum Op {
         /// Counted from now; for ever if none.
         ttl: Option<Ttl>,
     },
+    /// Reads the rolling features of the key's entity.
+    Features {
+        /// The event time that the windows end at; now if none.
+        at: Option<Timestamp>,
+    },
+}
+
+impl Op {
+    /// Whether it changes nothing, whatever its result.
+    pub fn is_read(&self) -> bool {
+        matches!(self, Op::Features { .. } | Op::Put { mode: PutMode::DryRun, .. })
+    }
 }
 
 /// The condition under which a put writes.
@@ -126,6 +140,8 @@ pub enum PutMode {
     IfPresent,
     /// The row has this version; otherwise a conflict.
     IfVersion(RowVersion),
+    /// Never: the reply has the row with the features and scores that it would get.
+    DryRun,
 }
 
 /// A time to live.

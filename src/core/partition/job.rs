@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{MapView, Origin};
+use super::{BackfillStep, MapView, Origin};
 use crate::{
     binding::{Compiled, Score},
     store::{Lineage, Parts, Record},
@@ -20,21 +20,33 @@ use embergrid_base::{
     types::{BindingId, Error, JobId, Result},
 };
 
-/// Rows of one map, with the scores of one binding.
+/// The results of a job for one map.
 #[derive(Debug)]
 pub struct JobBatch {
-    /// Where the reply goes. It says `applied` if every row was stored. Otherwise the rows tell which were: see
-    /// [`Record::is_scored_by`].
+    /// Where the reply goes.
     pub origin: Origin,
-    /// The job.
-    pub job: JobId,
-    /// The binding.
-    pub binding: BindingId,
     /// The map and its bindings as the job knew them. If the partition has others, the batch is refused.
     pub map: Arc<MapView>,
-    /// The rows. A batch without rows is a barrier: the reply says that the partition has cut over to the
-    /// binding, and that all earlier entries are committed.
-    pub rows: Vec<ScoredRow>,
+    /// The results.
+    pub work: JobWork,
+}
+
+/// What a job has computed.
+#[derive(Debug)]
+pub enum JobWork {
+    /// Rows with the scores of one binding. The reply says `applied` if every row was stored. Otherwise the rows tell which
+    /// were: see [`Record::is_scored_by`].
+    Scores {
+        /// The job.
+        job: JobId,
+        /// The binding.
+        binding: BindingId,
+        /// The rows. A batch without rows is a barrier: the reply says that the partition has cut over to the
+        /// binding, and that all earlier entries are committed.
+        rows: Vec<ScoredRow>,
+    },
+    /// A step of a backfill.
+    Backfill(BackfillStep),
 }
 
 /// A row as it was read, and with its scores.

@@ -5,7 +5,7 @@
 //!
 //! 1. admission: the lease is valid, the limits are kept, and the request is no duplicate;
 //! 2. key locks: one operation at a time on each key, in order of arrival;
-//! 3. decision over the latest version of the row, committed or not;
+//! 3. decision over the latest version of the row, committed or not; rolling features, if the map has any;
 //! 4. scores, if the map has bindings: [`Effect::Score`] out, [`Input::Scored`] in;
 //! 5. a log entry: appended, replicated to every in-sync replica, committed, applied, published;
 //! 6. the reply. The entry carries it too, so that every replica can answer a retry.
@@ -19,11 +19,13 @@
 
 mod account;
 mod admission;
+mod backfill;
 mod context;
 mod core;
 mod effect;
 mod entry;
 mod expiry;
+mod histories;
 mod input;
 mod int_map;
 mod job;
@@ -45,11 +47,13 @@ mod view;
 mod written;
 
 pub use account::{Account, Progress};
+pub use backfill::{BackfillStep, Replay};
 pub use core::{Core, Setup};
 pub use effect::{Difference, Effect, Outcome, ScoreTask, Ticket};
 pub use entry::{Answer, Answered, Change, Entry, EvictedSession};
+pub use histories::{Definition, Definitions, HistoryChange};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
-pub use job::{JobBatch, ScoredRow};
+pub use job::{JobBatch, JobWork, ScoredRow};
 pub use limits::Limits;
 pub use log::{Gone, Log};
 pub use replication::{Body, Frame, Part, Place, Proposal, Timing, Verdict};

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, score_requests::ScoreSet};
+use super::{
+    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, primary::AdmittedEvent,
+    score_requests::ScoreSet,
+};
 use crate::{
     expr::Update,
     store::{KeyHash, Record},
@@ -43,6 +46,8 @@ impl Operation {
 pub(super) struct Write {
     pub(super) value: Bytes,
     pub(super) lifetime: Lifetime,
+    /// The event that it is, in a map with rolling features.
+    pub(super) event: Option<Box<AdmittedEvent>>,
 }
 
 /// The time to live of a written row.
@@ -67,6 +72,8 @@ pub(super) enum Decision<'a> {
     Remove(Record),
     /// This row's expiry changes.
     SetTtl(Record, Option<Ttl>),
+    /// The features of the entity are read.
+    Features(Option<Timestamp>),
 }
 
 /// A write that waits for its scores.
@@ -96,6 +103,7 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>) -> Decision<'a> {
             Some(record) => Decision::Update(record.clone(), update.clone()),
             None => Decision::Answer(Err(Box::new(Error::not_found("there is no row to update")))),
         },
+        Op::Features { at } => Decision::Features(*at),
         Op::SetTtl { ttl } => match current {
             Some(record) => Decision::SetTtl(record.clone(), *ttl),
             None => Decision::Answer(Ok(not_applied(None, false))),
@@ -111,7 +119,7 @@ enum Condition {
 
 fn condition(mode: PutMode, current: Option<&Record>) -> Condition {
     let met = match mode {
-        PutMode::Always => true,
+        PutMode::Always | PutMode::DryRun => true,
         PutMode::IfAbsent => current.is_none(),
         PutMode::IfPresent => current.is_some(),
         PutMode::IfVersion(expected) => {
@@ -159,7 +167,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
     }
     let row = RowRef::trusted(schema, old.value())?;
     let value = update.apply(row, key.payload())?.into();
-    Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()) })
+    Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()), event: None })
 }
 
 /// The reply to an operation that was applied.

@@ -65,6 +65,8 @@ enum ScoreSlot {
     Requested(Ticket),
     Computed(Scores),
     Missing,
+    /// The model cannot take the row.
+    Refused,
 }
 
 /// The scores of one row, by binding.
@@ -94,12 +96,33 @@ impl ScoreSet {
 
     /// Stores the result of a request; none if it failed.
     pub(super) fn resolve(&mut self, ticket: Ticket, scores: Option<Scores>) {
+        self.fill(ticket, scores.map_or(ScoreSlot::Missing, ScoreSlot::Computed));
+    }
+
+    /// Notes that the model cannot take the row, so that it is not tried again.
+    pub(super) fn refuse(&mut self, ticket: Ticket) {
+        self.fill(ticket, ScoreSlot::Refused);
+    }
+
+    /// The same for all scores that have come: the row cannot take them.
+    pub(super) fn refuse_computed(&mut self) {
+        let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
+        computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused);
+    }
+
+    /// Waits no longer for the scores that have not come.
+    pub(super) fn give_up(&mut self) {
+        let requested = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)));
+        requested.for_each(|(_, slot)| *slot = ScoreSlot::Missing);
+    }
+
+    fn fill(&mut self, ticket: Ticket, result: ScoreSlot) {
         let is_of = |requested: &Ticket| *requested == ticket || Mutant::TakesStaleScores.is_on();
         let mut slots = self.slots.iter_mut();
         let found =
             slots.find(|(_, slot)| matches!(slot, ScoreSlot::Requested(requested) if is_of(requested)));
         if let Some((_, slot)) = found {
-            *slot = scores.map_or(ScoreSlot::Missing, ScoreSlot::Computed);
+            *slot = result;
         }
     }
 
@@ -108,11 +131,11 @@ impl ScoreSet {
         !self.slots.iter().any(|(_, slot)| matches!(slot, ScoreSlot::Requested(_)))
     }
 
-    /// The bindings without scores.
+    /// The bindings whose scores are yet to be computed.
     pub(super) fn missing(&self) -> impl Iterator<Item = &Arc<Compiled>> {
         self.slots
             .iter()
-            .filter(|(_, slot)| !matches!(slot, ScoreSlot::Computed(_)))
+            .filter(|(_, slot)| matches!(slot, ScoreSlot::Requested(_) | ScoreSlot::Missing))
             .map(|(binding, _)| binding)
     }
 
@@ -120,17 +143,20 @@ impl ScoreSet {
     pub(super) fn computed(&self) -> impl Iterator<Item = (&Arc<Compiled>, &Scores)> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
             ScoreSlot::Computed(scores) => Some((binding, scores)),
-            ScoreSlot::Requested(_) | ScoreSlot::Missing => None,
+            ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused => None,
         })
     }
 
-    /// The lineage of the scores that have come.
+    /// The lineage of the scores that have come, or were refused.
     pub(super) fn lineage(&self) -> SmallVec<[Lineage; 2]> {
-        let lineage = |binding: &Compiled| Lineage {
-            binding: binding.id,
-            model_version: binding.model.version,
-            job: None,
+        let lineage = |(binding, slot): &(Arc<Compiled>, ScoreSlot)| {
+            let model_version = match slot {
+                ScoreSlot::Computed(_) => binding.model.version,
+                ScoreSlot::Refused => Lineage::REFUSED,
+                ScoreSlot::Requested(_) | ScoreSlot::Missing => return None,
+            };
+            Some(Lineage { binding: binding.id, model_version, job: None })
         };
-        self.computed().map(|(binding, _)| lineage(binding)).collect()
+        self.slots.iter().filter_map(lineage).collect()
     }
 }

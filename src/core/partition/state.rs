@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Change, Cutover, Entry, Limits, Log, sessions::Sessions, tail::Tail};
+use super::{
+    Change, Cutover, Definitions, Entry, Limits, Log, histories::Histories, sessions::Sessions, tail::Tail,
+};
 use crate::store::Writer;
 use embergrid_base::types::{CatalogVersion, Position, Seq, SessionId, Timestamp};
 
@@ -14,6 +16,7 @@ pub(super) struct ReplicaState {
     /// The uncommitted entries after them.
     pub(super) tail: Tail,
     pub(super) sessions: Sessions,
+    pub(super) histories: Histories,
     /// Partition time as of the last committed entry.
     pub(super) time: Timestamp,
 }
@@ -26,15 +29,24 @@ impl ReplicaState {
             log: Log::new(start, CatalogVersion::default(), limits),
             tail: Tail::default(),
             sessions: Sessions::new(limits),
+            histories: Histories::default(),
             time: Timestamp(i64::MIN),
         }
     }
 
     /// Starts anew as the target of a copy: entries after `at` will follow, and the state up to there will be
     /// copied.
-    pub(super) fn reset(&mut self, at: Position, time: Timestamp, catalog: &Cutover, limits: &Limits) {
+    pub(super) fn reset(
+        &mut self,
+        at: Position,
+        time: Timestamp,
+        catalog: &Cutover,
+        definitions: Definitions,
+        limits: &Limits,
+    ) {
         self.store.clear();
         self.store.change_maps(&catalog.created, &catalog.dropped);
+        self.histories = Histories::awaiting_copy(definitions, &mut self.store);
         self.log = Log::new(at, catalog.version, limits);
         self.tail = Tail::default();
         self.sessions.reset(limits);
@@ -101,13 +113,24 @@ impl ReplicaState {
                     let hash = changes.hash(old.key());
                     changes.remove(*map, hash, old.key());
                 }
-                Change::Catalog(_) | Change::EvictSessions(_) | Change::EndSession(_) => {}
+                Change::Catalog(_)
+                | Change::EvictSessions(_)
+                | Change::EndSession(_)
+                | Change::Define { .. }
+                | Change::History { .. } => {}
             }
         }
         drop(changes);
         for change in &entry.changes {
             match change {
-                Change::Catalog(catalog) => self.store.change_maps(&catalog.created, &catalog.dropped),
+                Change::Catalog(catalog) => {
+                    self.store.change_maps(&catalog.created, &catalog.dropped);
+                    self.histories.drop_maps(&catalog.dropped, &mut self.store);
+                }
+                Change::Define { map, definition } => {
+                    self.histories.define(*map, definition, &mut self.store)
+                }
+                Change::History { map, change } => self.histories.apply(entry, *map, change, &mut self.store),
                 Change::EvictSessions(evicted) => self.sessions.evict(evicted),
                 Change::EndSession(session) => self.sessions.end(*session),
                 _ => {}

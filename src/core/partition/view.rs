@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     binding::{Compiled, compile},
     catalog::{Catalog, Map},
+    rolling::{Layout, Plan},
 };
 use embergrid_base::types::{CatalogVersion, MapId, Result};
 
@@ -21,6 +22,8 @@ pub struct View {
     pub version: CatalogVersion,
     /// The maps.
     pub maps: BTreeMap<MapId, Arc<MapView>>,
+    /// The layouts of the maps with rolling features, so that a cut-over need not look at the others.
+    pub layouts: BTreeMap<MapId, Arc<Layout>>,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -44,6 +47,8 @@ pub struct MapView {
     pub map: Arc<Map>,
     /// The bindings that score its rows, by id.
     pub bindings: Vec<Arc<Compiled>>,
+    /// Its rolling features.
+    pub rolling: Option<Arc<Plan>>,
 }
 
 impl View {
@@ -59,9 +64,14 @@ impl View {
         let view = |map: &Arc<Map>| {
             let mut bindings = bindings.remove(&map.id).unwrap_or_default();
             bindings.sort_by_key(|binding| binding.id);
-            (map.id, Arc::new(MapView { map: map.clone(), bindings }))
+            let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
+            let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
+            Ok((map.id, Arc::new(MapView { map: map.clone(), bindings, rolling })))
         };
-        Ok(View { version: catalog.version, maps: catalog.maps().map(view).collect() })
+        let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
+        let layouts =
+            maps.iter().filter_map(|(id, map)| Some((*id, map.rolling.as_ref()?.layout.clone()))).collect();
+        Ok(View { version: catalog.version, maps, layouts })
     }
 
     /// The cut-over of a partition that has these maps, by id.

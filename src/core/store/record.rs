@@ -49,13 +49,17 @@ pub const MAX_LINEAGE: usize = u8::MAX as usize;
 pub struct Lineage {
     /// The binding.
     pub binding: BindingId,
-    /// The version of the model.
+    /// The version of the model, or [`Lineage::REFUSED`].
     pub model_version: u32,
     /// The job that requested the score; none if the write of the row did.
     pub job: Option<JobId>,
 }
 
 impl Lineage {
+    /// In place of a model version: the model cannot take the row, which is stored without the score and not tried again
+    /// (protocol rule 29).
+    pub const REFUSED: u32 = 0;
+
     fn is_by_job(&self) -> bool {
         self.job.is_some()
     }
@@ -93,6 +97,20 @@ pub struct Parts<'a> {
     pub unscored: bool,
     /// The origin of each score in the row; at most [`MAX_LINEAGE`].
     pub lineage: SmallVec<[Lineage; 2]>,
+}
+
+impl<'a> Parts<'a> {
+    /// A key and a value, without version, expiry or scores.
+    pub fn of(key: &'a [u8], value: &'a [u8]) -> Self {
+        Parts {
+            key,
+            value,
+            row_version: RowVersion(0),
+            expires_at: None,
+            unscored: false,
+            lineage: SmallVec::new(),
+        }
+    }
 }
 
 /// A stored row. It is immutable, and a clone is another handle of the same memory.

@@ -81,12 +81,17 @@ impl Writer {
 
     /// The maps that the store holds, by id.
     pub fn maps(&self) -> impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone + '_ {
+        self.tables().take(self.tables.len() - self.tables.range(MapId::HISTORIES..).count())
+    }
+
+    /// The maps, and then the tables of their [histories](MapId::histories).
+    pub fn tables(&self) -> impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone + '_ {
         self.tables.keys().copied()
     }
 
     /// Visits every row, one shard at a time.
     pub fn for_each(&self, mut visit: impl FnMut(MapId, &Record)) {
-        for (map, table) in &self.tables {
+        for (map, table) in self.tables.range(..MapId::HISTORIES) {
             table.for_each(|record| visit(*map, record));
         }
     }
@@ -108,7 +113,7 @@ impl Writer {
 
     /// Removes all maps and rows.
     pub fn clear(&mut self) {
-        let all: Vec<MapId> = self.maps().collect();
+        let all: Vec<MapId> = self.tables().collect();
         self.change_maps(&[], &all);
     }
 

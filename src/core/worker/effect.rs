@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::Proposed;
 use crate::{
+    catalog::Map,
     feed,
     partition::{Core, Difference, Entry, Origin, Outcome, Request, ScoreTask},
+    rolling::Untimely,
     store::Reader,
 };
 use embergrid_base::types::{Error, NodeId, PartitionId, PlacementVersion};
@@ -37,6 +39,8 @@ pub enum Effect {
     Free(Box<Core>),
     /// Tell the operator: replicas hold different rows, and nobody can say which are right.
     Differ(Difference),
+    /// Count an event of this map that is out of order.
+    Untimely(Arc<Map>, Untimely),
 }
 
 /// A request that waited while its primary handed over its role (protocol rule 18). Nothing was decided on it, and it keeps its

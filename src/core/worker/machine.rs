@@ -316,6 +316,7 @@ impl Worker {
                     Effect::Propose(Proposed { partition, generation, epoch, change })
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
+                partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
             });
         }
     }

@@ -287,6 +287,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::Configure(_)
         | Command::ResetLost { .. }
         | Command::StartJob { .. }
+        | Command::StartBackfill { .. }
         | Command::PauseJob { .. }
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }

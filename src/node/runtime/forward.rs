@@ -12,6 +12,7 @@ use super::{grid::Grid, threads::outcome};
 use crate::net::{Call, Net, Raw};
 use embergrid_base::types::{
     CatalogVersion, Error, Key, MapId, NodeId, PartitionId, PlacementVersion, RequestId, Result, RowVersion,
+    Timestamp,
 };
 use embergrid_core::{
     expr::Update,
@@ -70,6 +71,7 @@ enum PackedOp {
     /// Its text, which is compiled anew.
     Update(String),
     SetTtl(Option<Ttl>),
+    Features(Option<Timestamp>),
 }
 
 /// Sends off what the workers of this node forward, until the node ends.
@@ -179,6 +181,7 @@ impl Packed {
             Op::Remove { expected, want_old } => PackedOp::Remove { expected, want_old },
             Op::Update(update) => PackedOp::Update(update.text().to_owned()),
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
+            Op::Features { at } => PackedOp::Features(at),
         };
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
         Packed { partition, id, acknowledged_below, map, key, op, left_us }
@@ -188,7 +191,7 @@ impl Packed {
         let value = match &self.op {
             PackedOp::Put { value: Raw(value), .. } => value.len(),
             PackedOp::Update(text) => text.len(),
-            PackedOp::Remove { .. } | PackedOp::SetTtl(_) => 0,
+            PackedOp::Remove { .. } | PackedOp::SetTtl(_) | PackedOp::Features(_) => 0,
         };
         size_of::<Self>() + value
     }
@@ -202,6 +205,7 @@ impl Packed {
             PackedOp::Remove { expected, want_old } => Op::Remove { expected, want_old },
             PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text)?)),
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
+            PackedOp::Features(at) => Op::Features { at },
         };
         let deadline_us = left_us.map(|left_us| now_us.saturating_add(left_us));
         let origin = Origin::default();

@@ -77,6 +77,7 @@ pub struct Metrics {
     infer_durations: Family<Histogram>,
     events: Family<Counter>,
     overruns: Family<Counter>,
+    untimely_events: Family<Counter>,
     sessions: Family<Gauge>,
     differences: Family<Counter>,
     control_commits: Family<Histogram>,
@@ -229,6 +230,12 @@ impl Metrics {
                 &["map"],
                 counter,
             ),
+            untimely_events: Family::new(
+                "embergrid_rolling_untimely_events_total",
+                "Events out of order: `late`, `too_late` for features, or from the `future`.",
+                &["map", "kind"],
+                counter,
+            ),
             sessions: Family::new("embergrid_sessions", "Client sessions open.", &[], gauge),
             control_commits: Family::new(
                 "embergrid_control_commit_seconds",
@@ -302,6 +309,11 @@ impl Metrics {
     /// Subscribers of a map that were too slow.
     pub fn overruns(&self, map: &str) -> Arc<Counter> {
         self.overruns.with(&[map])
+    }
+
+    /// Events of a map with rolling features that came out of order in this way.
+    pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
+        self.untimely_events.with(&[map, kind])
     }
 
     /// Client sessions open.
@@ -381,6 +393,7 @@ impl Metrics {
         self.infer_durations.write(out)?;
         self.events.write(out)?;
         self.overruns.write(out)?;
+        self.untimely_events.write(out)?;
         self.sessions.write(out)?;
         self.control_commits.write(out)?;
         self.differences.write(out)?;

@@ -13,7 +13,7 @@ use super::{
 pub enum Kind {
     /// put, set, put_if_absent, replace.
     Put = 0,
-    /// get, contains_key.
+    /// get, contains_key, get_features, predict.
     Get = 1,
     /// remove.
     Remove = 2,

@@ -21,7 +21,7 @@ impl Admin for Service {
     async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
         self.respond(request, async |request, _| {
             let file = map_file(&request)?;
-            self.grid.propose(Command::CreateMap(file)).await?;
+            self.define_map(file).await?;
             describe::named_map(&self.grid.catalog(), &request.name)
         })
         .await

@@ -1,9 +1,9 @@
-//! Scoring jobs: how they are started and described.
+//! Jobs: how they are started and described.
 
 use crate::server::{access::Caller, service::Service, size};
 use embergrid_base::types::{JobId, Result, Timestamp};
 use embergrid_client::wire::v1;
-use embergrid_core::catalog::{Action, Job};
+use embergrid_core::catalog::{Action, Job, JobTask};
 
 /// Starts a job over the rows that the map has now. A condition takes `read`, as the progress tells how many rows match it.
 pub(super) async fn start(
@@ -11,7 +11,19 @@ pub(super) async fn start(
     caller: &Caller,
     request: v1::StartJobRequest,
 ) -> Result<v1::JobDescription> {
-    let v1::StartJobRequest { map, binding, r#where } = request;
+    let v1::StartJobRequest { map, binding, r#where, backfill } = request;
+    if backfill {
+        let catalog = service.grid.catalog();
+        let map = catalog.map(&map)?;
+        let job = match catalog
+            .jobs()
+            .find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over())
+        {
+            Some(job) => job.id,
+            None => service.start_backfill(map, map.features_added(None)).await?,
+        };
+        return describe(service, caller, job.0);
+    }
     if r#where.is_some() {
         caller.check("Admin/StartJob", Action::Read(&map))?;
     }
@@ -37,11 +49,16 @@ pub(super) fn list(service: &Service, caller: &Caller) -> v1::ListJobsReply {
 /// What tells of rows is left out for a caller who may not read them.
 fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription {
     let may_read = caller.may(Action::Read(&job.map_name));
+    let (binding, condition, features) = match job.task.clone() {
+        JobTask::Score { binding_name, condition, .. } => (binding_name, condition, Vec::new()),
+        JobTask::Backfill { features } => (String::new(), None, features),
+    };
     v1::JobDescription {
         job: job.id.0,
         map: job.map_name.clone(),
-        binding: job.binding_name.clone(),
-        r#where: job.condition.clone().filter(|_| may_read),
+        binding,
+        features,
+        r#where: condition.filter(|_| may_read),
         state: job.state.to_string(),
         total: job.total(),
         done: job.tally.done,

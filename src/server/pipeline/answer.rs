@@ -17,7 +17,7 @@ pub(in crate::server) enum Answer<'a> {
     /// The result of a read on this node.
     Read { found: Result<Option<Record>>, only_version: bool },
     /// The result of a write on this node.
-    Written { outcome: Result<Outcome>, map: &'a MapView, is_update: bool },
+    Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
     /// Another node's reply, as it was received.
     Forwarded(Element<'a>),
     /// The operation was refused, and not executed.
@@ -61,8 +61,8 @@ impl AnswerSink for EncodedReplies {
         let answer = match answer {
             Answer::Forwarded(reply) => return self.ready.push_with(reply, &[(TAG, tag)]),
             Answer::Read { found, only_version } => encoding::read(found, only_version),
-            Answer::Written { outcome, map, is_update } => {
-                encoding::written(map, outcome, is_update || self.needs_rows)
+            Answer::Written { outcome, map, has_row } => {
+                encoding::written(map, outcome, has_row || self.needs_rows)
             }
             Answer::Refused(error) => reply::Answer::Error(error.into()),
             Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),

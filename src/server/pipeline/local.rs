@@ -56,7 +56,7 @@ struct Write {
     tag: u32,
     bytes: usize,
     map: Arc<MapView>,
-    is_update: bool,
+    has_row: bool,
     kind: Kind,
     since_us: u64,
 }
@@ -111,8 +111,8 @@ impl LocalExecutor {
             }
             Ok(Checked::Write { map, request }) => {
                 let bytes = bytes + self.old_value_bytes(partition, &request);
-                let is_update = matches!(request.op, Op::Update(_));
-                self.under_way.insert(Write { tag, bytes, map: map.clone(), is_update, kind, since_us });
+                let has_row = matches!(request.op, Op::Update(_)) || request.op.is_read();
+                self.under_way.insert(Write { tag, bytes, map: map.clone(), has_row, kind, since_us });
                 self.bytes += bytes;
                 self.requests.push((partition, request));
             }
@@ -177,7 +177,7 @@ impl LocalExecutor {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
             self.tally.count(write.kind, Outcome::of(&outcome), now_us.saturating_sub(write.since_us));
-            let answer = Answer::Written { outcome, map: &write.map, is_update: write.is_update };
+            let answer = Answer::Written { outcome, map: &write.map, has_row: write.has_row };
             answers.push(write.tag, answer);
         }
         self.received = received;

@@ -160,6 +160,9 @@ impl<S: AnswerSink> Batch<'_, S> {
         {
             return local.refuse(operation.tag, operation.kind(), error, answers);
         }
+        if let Err(error) = operation.add_affinity(view) {
+            return local.refuse(operation.tag, operation.kind(), error, answers);
+        }
         let partition = grid.partition_of(&operation.key);
         match primaries.node(partition) {
             Some(node) if node == grid.me() => {

@@ -6,7 +6,7 @@ use prost::DecodeError;
 
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, RowRef, Writer},
-    types::{Error, Key, KeyKind, MapId, RequestId, Result, RowVersion, SessionId},
+    types::{Error, Key, KeyKind, MapId, RequestId, Result, RowVersion, SessionId, Timestamp},
 };
 use embergrid_client::wire::{
     Element, OpRef,
@@ -58,12 +58,23 @@ impl<'a> Operation<'a> {
         Ok((tag, Ok(Operation { tag, number, map, key, deadline_ms, verb, encoded })))
     }
 
+    /// Completes the key of a put with the affinity in its row. The SDK does so itself, to find the partition.
+    pub(super) fn add_affinity(&mut self, view: &View) -> Result<()> {
+        if let (Verb::Put(put), None) = (&self.verb, &self.encoded)
+            && let Some(schema) = view.maps.get(&self.map).and_then(|map| map.map.schema())
+            && schema.affinity().is_some()
+        {
+            self.key = row::with_affinity(self.key.clone(), RowRef::trusted(schema, &put.value)?)?;
+        }
+        Ok(())
+    }
+
     /// The memory that the operation takes up while it is under way, in bytes.
     pub(super) fn size(&self) -> usize {
         let payload = match &self.verb {
             Verb::Put(put) => put.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
-            Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) => 0,
+            Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Features(_) => 0,
         };
         self.key.packed().len() + payload
     }
@@ -76,7 +87,8 @@ impl<'a> Operation<'a> {
     /// The kind under which metrics count the operation.
     pub(super) fn kind(&self) -> Kind {
         match self.verb {
-            Verb::Get(_) => Kind::Get,
+            Verb::Get(_) | Verb::Features(_) => Kind::Get,
+            Verb::Put(_) if self.verb.is_read() => Kind::Get,
             Verb::Put(_) => Kind::Put,
             Verb::Remove(_) => Kind::Remove,
             Verb::SetTtl(_) => Kind::SetTtl,
@@ -108,11 +120,14 @@ impl<'a> BatchContext<'a> {
     pub(super) fn check(&self, operation: Operation<'_>, slot: usize) -> Result<Checked<'a>> {
         let Operation { number, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
-        check_key(map, &key)?;
+        // Of the key that names an entity only the affinity counts.
+        if !matches!(verb, Verb::Features(_)) {
+            check_key(map, &key)?;
+        }
         let op = match verb {
             Verb::Get(get) => return Ok(Checked::Read { map: id, key, only_version: get.only_version }),
             Verb::Put(put) => {
-                check_value(map, &put.value)?;
+                check_value(map, &key, &put.value)?;
                 let mode = put_mode(put.mode, put.expected_version)?;
                 Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
             }
@@ -120,11 +135,12 @@ impl<'a> BatchContext<'a> {
                 Op::Remove { expected: op.expected_version.map(RowVersion), want_old: op.want_old }
             }
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
+            Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
             Verb::Execute(op) => update(map, &op.update)?,
         };
         let request = Request {
             origin: Origin { connection: 0, tag: slot as u64 },
-            id: (number > 0).then_some(RequestId { session: self.session, number }),
+            id: (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number }),
             acknowledged_below: self.acknowledged_below,
             map: id,
             key,
@@ -147,7 +163,7 @@ pub(in crate::server) fn no_map(grid: &Grid, id: MapId) -> Error {
         .hint("retry in a moment, or open the map by its name again")
 }
 
-/// Refuses a key of another type than the map's.
+/// Refuses a key of another type than the map's, or without the affinity that the map's keys have.
 fn check_key(map: &MapView, key: &Key) -> Result<()> {
     let kind = key.payload().kind();
     match map.map.key_kind {
@@ -163,13 +179,19 @@ fn check_key(map: &MapView, key: &Key) -> Result<()> {
                 name(expected)
             )))
         }
-        _ => Ok(()),
+        _ => map.map.schema().map_or(Ok(()), |schema| row::require_affinity(schema, key)),
     }
 }
 
-fn check_value(map: &MapView, value: &[u8]) -> Result<()> {
+fn check_value(map: &MapView, key: &Key, value: &[u8]) -> Result<()> {
     match map.map.schema() {
-        Some(schema) => row::check(schema, RowRef::new(schema, value)?, Writer::Client),
+        Some(schema) => {
+            let row = RowRef::new(schema, value)?;
+            if schema.affinity().is_some() {
+                row::with_affinity(key.clone(), row)?;
+            }
+            row::check(schema, row, Writer::Client)
+        }
         None if value.len() > MAX_ROW_BYTES => Err(Error::invalid(format!(
             "the value has {} bytes, more than the limit of {MAX_ROW_BYTES}",
             value.len()
@@ -193,6 +215,7 @@ fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
         Ok(v1::PutMode::IfAbsent) => Ok(PutMode::IfAbsent),
         Ok(v1::PutMode::IfPresent) => Ok(PutMode::IfPresent),
         Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
+        Ok(v1::PutMode::DryRun) => Ok(PutMode::DryRun),
         Err(_) => Err(Error::invalid(format!("this node does not know the put mode {mode}"))
             .hint("is the client newer than the node?")),
     }

@@ -90,7 +90,8 @@ impl Need {
 
 fn need(verb: &Verb) -> Need {
     match verb {
-        Verb::Get(_) => Need::Read,
+        Verb::Get(_) | Verb::Features(_) => Need::Read,
+        Verb::Put(_) if verb.is_read() => Need::Read,
         Verb::Put(put) if put.mode == PutMode::Always as i32 => Need::Write,
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // A new time to live takes effect only on a row that is there, and the answer says so.
@@ -103,7 +104,7 @@ fn withhold_old(verb: &mut Verb) -> bool {
     match verb {
         Verb::Put(put) => std::mem::take(&mut put.want_old),
         Verb::Remove(remove) => std::mem::take(&mut remove.want_old),
-        Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) => false,
+        Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Features(_) => false,
     }
 }
 

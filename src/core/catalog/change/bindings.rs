@@ -25,7 +25,7 @@ pub(super) fn apply(catalog: &mut Catalog, file: &BindingFile) -> Change {
     let binding = Binding { id, file: file.clone(), map, model_version };
     let before = catalog.bindings.insert(file.name.clone(), Arc::new(binding));
     if let Some(before) = before {
-        jobs::fail_of(catalog, before.id, "the binding was defined anew");
+        jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");
     }
     Ok((Response::Binding { id, changed: true }, true))
 }
@@ -77,6 +77,6 @@ fn check_owner(catalog: &Catalog, map: &Map, file: &BindingFile) -> Result<()> {
 pub(super) fn delete(catalog: &mut Catalog, name: &str) -> Change {
     let id = catalog.binding(name)?.id;
     catalog.bindings.remove(name);
-    jobs::fail_of(catalog, id, "the binding was deleted");
+    jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
     Ok((Response::BindingDeleted { id }, true))
 }

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, take};
 use crate::catalog::{
-    Catalog, Job, JobPart, JobState, JobTally, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Response,
+    Catalog, Job, JobPart, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map,
+    Response,
 };
-use embergrid_base::types::{BindingId, Error, JobId, JobsVersion, Result, Timestamp};
+use embergrid_base::types::{Error, JobId, JobsVersion, Result, Timestamp};
 
 /// The parameters of a new job.
 pub(super) struct Start<'a> {
@@ -32,8 +33,8 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
             "the condition has {bytes} bytes, more than {MAX_CONDITION_BYTES}"
         )));
     }
-    let active = || catalog.jobs.values().filter(|job| !job.state.is_over());
-    if let Some(other) = active().find(|job| job.binding == binding.id) {
+
+    if let Some(other) = active(catalog).find(|job| job.binding() == Some(binding.id)) {
         return Err(Error::conflict(format!(
             "job {} scores `{}` under `{}` already: it is {}",
             other.id, asked.map, asked.binding, other.state
@@ -43,23 +44,60 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
             _ => "wait for it: `embergrid job show`, or cancel it: `embergrid job cancel`",
         }));
     }
-    check_limit("jobs that are not over", active().count(), MAX_RUNNING_JOBS)?;
+    let (binding_name, condition) = (binding.file.name.clone(), asked.condition.map(str::to_owned));
+    add(catalog, &map, JobTask::Score { binding: binding.id, binding_name, condition }, asked.rows, asked.at)
+}
+
+pub(super) fn start_backfill(
+    catalog: &mut Catalog,
+    map: &str,
+    features: &[String],
+    rows: u64,
+    at: Timestamp,
+) -> Change {
+    let map = catalog.map(map)?.clone();
+    let mut asked: BTreeSet<&String> = features.iter().collect();
+    let mut earlier = None;
+    for job in active(catalog).filter(|job| job.map == map.id) {
+        if let JobTask::Backfill { features } = &job.task {
+            asked.extend(features);
+            earlier = Some(job.id);
+        }
+    }
+    let known = map.rolling.iter().flat_map(|rolling| &rolling.features).map(|feature| &feature.name);
+    let features: Vec<String> = known.filter(|name| asked.contains(name)).cloned().collect();
+    if features.is_empty() {
+        return Err(Error::invalid(format!(
+            "the map `{}` has no rolling features that were added after it",
+            map.name
+        ))
+        .hint("add them under [rolling] in its schema, and run `embergrid map create` again"));
+    }
+    let started = add(catalog, &map, JobTask::Backfill { features }, rows, at)?;
+    fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
+    Ok(started)
+}
+
+fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
+    catalog.jobs.values().filter(|job| !job.state.is_over())
+}
+
+fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp) -> Change {
+    check_limit("jobs that are not over", active(catalog).count(), MAX_RUNNING_JOBS)?;
     let id = JobId(take(&mut catalog.next.job, "job")?);
     let job = Job {
         id,
         map: map.id,
         map_name: map.name.clone(),
-        binding: binding.id,
-        binding_name: binding.file.name.clone(),
-        condition: asked.condition.map(str::to_owned),
+        task,
         state: JobState::Running,
         reason: None,
-        rows: asked.rows,
+        rows,
         tally: JobTally::default(),
         refusal: None,
         finished: BTreeSet::new(),
         ran_ms: 0,
-        since: Some(asked.at),
+        since: Some(at),
     };
     catalog.jobs.insert(id, Arc::new(job));
     forget_the_oldest(catalog);
@@ -138,10 +176,9 @@ pub(super) fn progress(catalog: &mut Catalog, id: JobId, parts: &[JobPart], at: 
     answer(id, state)
 }
 
-/// Ends the jobs of a binding that was changed or deleted.
-pub(super) fn fail_of(catalog: &mut Catalog, binding: BindingId, reason: &str) {
-    let of = |job: &&Arc<Job>| job.binding == binding && !job.state.is_over();
-    let ids: Vec<JobId> = catalog.jobs.values().filter(of).map(|job| job.id).collect();
+/// Ends the jobs that cannot go on.
+pub(super) fn fail(catalog: &mut Catalog, is_affected: impl Fn(&Job) -> bool, reason: &str) {
+    let ids: Vec<JobId> = active(catalog).filter(|job| is_affected(job)).map(|job| job.id).collect();
     for id in &ids {
         if let Ok(job) = job_mut(catalog, *id) {
             job.reason = Some(reason.to_owned());

@@ -2,23 +2,29 @@
 
 use std::sync::Arc;
 
-use super::{Change, check_limit, listing, take};
+use super::{Change, check_limit, jobs, listing, take};
 use crate::catalog::{Catalog, MAX_MAPS, Map, MapFile, MapKind, Response, check_name};
+use crate::rolling::with_features;
 use embergrid_base::{
-    row::{Column, MAX_NAME_BYTES, Schema},
+    row::{Column, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
 pub(super) fn create(catalog: &mut Catalog, file: &MapFile) -> Change {
     check_name("map", &file.map)?;
+    let mut file = file.clone();
+    if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
+        *schema = with_features(schema, file.key_kind, rolling)?;
+    }
     match catalog.map_ids.get(&file.map).and_then(|id| catalog.maps.get(id)).cloned() {
-        Some(map) => evolve(catalog, &map, file),
-        None => add(catalog, file),
+        Some(map) => evolve(catalog, &map, &file),
+        None => add(catalog, &file),
     }
 }
 
 fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
     check_limit("maps", catalog.maps.len(), MAX_MAPS)?;
+    check_limit("map ids", catalog.next.map as usize, MapId::HISTORIES.0 as usize)?;
     if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
         return Err(Error::invalid(format!("the key's name has 1 to {MAX_NAME_BYTES} bytes")));
     }
@@ -40,6 +46,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
         key_kind: file.key_kind,
         kind,
         when_full: file.when_full,
+        rolling: file.rolling.clone(),
     };
     let schema = map.schema().map(|schema| schema.id());
     catalog.map_ids.insert(map.name.clone(), id);
@@ -80,9 +87,15 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let Some(present) = map.schema() else {
         return Err(Error::internal(format!("{place} has no schema")));
     };
+    let rolling =
+        evolve_rolling(map.rolling.as_ref(), file.rolling.as_ref()).map_err(|error| error.within(&place))?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
-        return Ok((Response::Map { id: map.id, schema: Some(present.id()), changed: false }, false));
+        let changed = rolling != map.rolling;
+        if changed {
+            catalog.maps.insert(map.id, Arc::new(Map { rolling, ..map.clone() }));
+        }
+        return Ok((Response::Map { id: map.id, schema: Some(present.id()), changed }, changed));
     }
     let id = SchemaId(catalog.next.schema);
     let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
@@ -90,9 +103,32 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
     schemas.push(Arc::new(schema));
-    let evolved = Map { kind: MapKind::Feature { schemas }, ..map.clone() };
+    let evolved = Map { kind: MapKind::Feature { schemas }, rolling, ..map.clone() };
     catalog.maps.insert(map.id, Arc::new(evolved));
     Ok((Response::Map { id: map.id, schema: Some(id), changed: true }, true))
+}
+
+/// The rolling features after a file has added its new ones. Definitions never change in place (protocol rule 36).
+fn evolve_rolling(present: Option<&Rolling>, asked: Option<&Rolling>) -> Result<Option<Rolling>> {
+    let Some(present) = present else { return Ok(asked.cloned()) };
+    let Some(asked) =
+        asked.filter(|asked| (&asked.time, asked.lateness_ms) == (&present.time, present.lateness_ms))
+    else {
+        return Err(Error::conflict(format!(
+            "[rolling] has the time `{}` and a lateness of {} ms, which cannot change",
+            present.time, present.lateness_ms
+        ))
+        .hint("drop the map to define it anew"));
+    };
+    if let Some(changed) = present.features.iter().find(|feature| !asked.features.contains(feature)) {
+        return Err(Error::conflict(format!(
+            "the rolling feature `{}` is missing or has another definition",
+            changed.name
+        ))
+        .hint("stored rows hold its values: keep it as it is, and give the new definition a new name"));
+    }
+    let added = asked.features.iter().filter(|feature| !present.features.contains(feature));
+    Ok(Some(Rolling { features: present.features.iter().chain(added).cloned().collect(), ..asked.clone() }))
 }
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
@@ -152,6 +188,12 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
     if old.is_score != new.is_score {
         return Some(if old.is_score { "is a score".into() } else { "is not a score".into() });
     }
+    if old.is_rolling != new.is_rolling {
+        return Some(format!("is {}a rolling feature", if old.is_rolling { "" } else { "not " }));
+    }
+    if old.is_affinity != new.is_affinity {
+        return Some(format!("is {}the affinity of the key", if old.is_affinity { "" } else { "not " }));
+    }
     if old.nullable != new.nullable {
         return Some(if old.nullable { "is nullable".into() } else { "is not nullable".into() });
     }
@@ -174,5 +216,6 @@ pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
     }
     catalog.map_ids.remove(name);
     catalog.maps.remove(&id);
+    jobs::fail(catalog, |job| job.map == id, "the map was dropped");
     Ok((Response::MapDropped { id }, true))
 }

@@ -45,6 +45,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             let condition = condition.as_deref();
             jobs::start(catalog, &jobs::Start { map, binding, condition, rows: *rows, at: *at })
         }
+        Command::StartBackfill { map, features, rows, at } => {
+            jobs::start_backfill(catalog, map, features, *rows, *at)
+        }
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
         Command::ResumeJob { job, at } => jobs::resume(catalog, *job, *at),
         Command::CancelJob { job, at } => jobs::cancel(catalog, *job, *at),

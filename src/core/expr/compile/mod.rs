@@ -102,7 +102,7 @@ impl Compiler<'_> {
 
     fn name(&self, name: &Ident) -> Result<Typed> {
         let place = place(name.span.start);
-        if name.value == "__key" {
+        if name.value == "__key" || self.scope.key_name == Some(&name.value) {
             let declared = self.scope.key.is_some();
             return Ok((Node::Key { declared }, Type::of_key(self.scope.key)));
         }

@@ -8,7 +8,8 @@ use embergrid_base::{
 };
 
 use super::{Primary, log_writer::NewEntry, operations::WaitingOperation};
-use crate::partition::{Change, Effect, key_locks::OpId};
+use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId};
+use crate::rolling::Layout;
 
 impl Primary<'_> {
     /// Cuts over to the latest catalog version that the node has. Writes that wait for scores of a binding
@@ -34,7 +35,13 @@ impl Primary<'_> {
                 true => view.cutover(self.state.store.maps()),
                 false => view.cutover(before.maps.keys().copied()),
             };
-            self.log().append(NewEntry::of(Change::Catalog(Arc::new(cutover))), effects);
+            let mut defined = self.new_definitions(&view, &cutover);
+            if Mutant::DefinesSilently.is_on() && cutover.created.is_empty() {
+                defined.drain(..).for_each(|change| self.log().note_appended(&change));
+            }
+            let mut entry = NewEntry::of(Change::Catalog(Arc::new(cutover)));
+            entry.changes.extend(defined);
+            self.log().append(entry, effects);
         }
         let is_kept = |map: MapId| view.maps.contains_key(&map);
         let is_changed = |map: MapId| match (before.maps.get(&map), view.maps.get(&map)) {
@@ -53,11 +60,33 @@ impl Primary<'_> {
         let mut affected: Vec<OpId> = affected.map(|(id, _)| *id).collect();
         affected.sort_unstable();
         let mut requests = self.requests();
-        for id in affected {
-            if let Some(WaitingOperation { op, .. }) = requests.scoring.operations.unpark(id) {
-                requests.start(op, Some(id), effects);
+        // All are taken out first, so that no event lets the next one follow it with the scores of the old model.
+        let affected: Vec<_> = affected
+            .into_iter()
+            .filter_map(|id| Some((id, requests.scoring.operations.unpark(id)?)))
+            .collect();
+        for (id, WaitingOperation { op, scoring, .. }) in affected {
+            let event = scoring.map(|scoring| scoring.write).filter(|write| write.event.is_some());
+            match event.zip(view.maps.get(&op.request.map)) {
+                // An admitted event keeps its features and its place (rule 29).
+                Some((write, map)) => requests.scoring.begin(op, Some(id), write, map.clone(), effects),
+                None => requests.start(op, Some(id), effects),
             }
         }
+    }
+
+    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill.
+    fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
+        let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
+            let ready = match self.primary.head.definitions.get(&map) {
+                Some(present) if present.layout.series() == layout.series() => return None,
+                Some(present) => present.ready,
+                None if cutover.created.binary_search(&map).is_ok() => layout.series(),
+                None => 0,
+            };
+            Some(Change::Define { map, definition: Arc::new(Definition { layout: layout.clone(), ready }) })
+        };
+        view.layouts.iter().filter_map(define).collect()
     }
 
     /// Ends the sessions that were reported as over while this replica could not append an entry.

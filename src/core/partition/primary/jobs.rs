@@ -1,52 +1,80 @@
-//! Rows that a job has scored (protocol rules 10 and 25).
+//! The results of jobs: scores and backfilled features (protocol rules 10, 25 and 36).
 
-use embergrid_base::types::{BindingId, Error, JobId, MapId};
+use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
-use super::{log_writer::NewEntry, operations::Operations};
+use super::{backfills::Backfill, events::no_features, log_writer::NewEntry, operations::Operations};
 use crate::partition::{
-    Change, Effect, JobBatch, Outcome, ScoredRow, View, key_locks::MapKeyHash, pending::PendingReply,
+    Change, Effect, JobBatch, JobWork, MapView, Outcome, ScoredRow, View, key_locks::MapKeyHash,
+    pending::PendingReply,
 };
 
-/// Stores the scores that jobs have computed.
-pub(in crate::partition) struct JobScores<'a> {
+/// Stores what jobs have computed.
+pub(in crate::partition) struct JobResults<'a> {
     pub(super) operations: Operations<'a>,
     pub(super) view: &'a View,
 }
 
-impl JobScores<'_> {
-    /// Stores the scores of all rows that are unchanged since the job read them, in one entry. The reply
-    /// waits until that entry commits; if no row is taken, until everything appended before has committed.
-    pub(super) fn store(&mut self, batch: JobBatch, effects: &mut Vec<Effect>) {
-        let JobBatch { origin, job, binding, map, rows } = batch;
-        let is_current = || {
-            let view = self.view.maps.get(&map.map.id);
-            view.is_some_and(|view| {
-                view.scores_like(&map) && view.bindings.iter().any(|bound| bound.id == binding)
-            })
+/// The changes of one batch, and its reply.
+pub(super) struct Stored {
+    pub(super) changes: SmallVec<[Change; 1]>,
+    pub(super) outcome: Outcome,
+}
+
+impl Stored {
+    pub(super) fn new(changes: SmallVec<[Change; 1]>, applied: bool) -> Self {
+        Stored { changes, outcome: Outcome { applied, ..Outcome::default() } }
+    }
+}
+
+impl JobResults<'_> {
+    /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until everything appended
+    /// before has committed.
+    pub(super) fn store(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
+        let Stored { changes, outcome } = match self.check(&map, &work).and_then(|()| self.decide(&map, work))
+        {
+            Ok(stored) => stored,
+            Err(error) => return effects.push(Effect::Reply { origin, answer: Err(error) }),
         };
-        let check = self.operations.log.check_serving().and_then(|()| match is_current() {
-            true => Ok(()),
-            false => Err(Error::conflict("the map or its bindings are not what was scored")),
-        });
-        // Each row gets the job's name, and moves to other memory.
-        let check = check.and_then(|()| match self.operations.log.full_node(None, &[]) {
-            Some(node) => Err(self.operations.log.no_room(node)),
-            None => Ok(()),
-        });
-        if let Err(error) = check {
-            return effects.push(Effect::Reply { origin, answer: Err(error) });
-        }
-        let row_count = rows.len();
-        let taken = rows.into_iter().filter_map(|row| self.scored(job, binding, map.map.id, row));
-        let changes: SmallVec<[Change; 1]> = taken.collect();
-        let answer = Ok(Outcome { applied: changes.len() == row_count, ..Outcome::default() });
-        let reply = PendingReply { origin, answer };
+        let reply = PendingReply { origin, answer: Ok(outcome) };
         let log = &mut self.operations.log;
         if !changes.is_empty() {
             log.append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
         } else if let Err(reply) = log.head.pending.reply_after(None, reply) {
             reply.send(effects);
+        }
+    }
+
+    fn check(&self, map: &MapView, work: &JobWork) -> Result<()> {
+        let log = &self.operations.log;
+        log.check_serving()?;
+        let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
+            JobWork::Scores { binding, .. } => {
+                view.scores_like(map) && view.bindings.iter().any(|bound| bound.id == *binding)
+            }
+            JobWork::Backfill(_) => view.map == map.map,
+        });
+        if !is_current {
+            return Err(Error::conflict("the map or its bindings are not what was scored"));
+        }
+        // Each row grows, and moves to other memory.
+        log.full_node(None, &[]).map_or(Ok(()), |node| Err(log.no_room(node)))
+    }
+
+    fn decide(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {
+        let map = view.map.id;
+        match work {
+            JobWork::Scores { job, binding, rows } => {
+                let row_count = rows.len();
+                let changes: SmallVec<_> =
+                    rows.into_iter().filter_map(|row| self.scored(job, binding, map, row)).collect();
+                let is_complete = changes.len() == row_count;
+                Ok(Stored::new(changes, is_complete))
+            }
+            JobWork::Backfill(step) => {
+                let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
+                Backfill { operations: &mut self.operations, map, plan }.take(step)
+            }
         }
     }
 

@@ -8,11 +8,11 @@ use embergrid_base::{
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::maintenance::Maintenance;
+use super::{entities::PendingEntities, maintenance::Maintenance};
 use crate::{
     catalog::Configuration,
     partition::{
-        Answered, Change, Effect, Entry, Ttl,
+        Answered, Change, Definitions, Effect, Entry, HistoryChange, Ttl,
         admission::{Admission, Cost},
         context::Context,
         key_locks::MapKeyHash,
@@ -38,7 +38,6 @@ pub(in crate::partition) struct LogWriter<'a> {
 }
 
 /// The primary's end of the log, as of the last entry that it has appended.
-#[derive(Debug)]
 pub(in crate::partition) struct LogHead {
     pub(in crate::partition) seq: Seq,
     /// Partition time, which never goes back.
@@ -47,6 +46,10 @@ pub(in crate::partition) struct LogHead {
     pub(in crate::partition) catalog: CatalogVersion,
     /// The replies that wait for uncommitted entries, and an index of their rows.
     pub(in crate::partition) pending: PendingCommits,
+    /// The definitions of histories in effect.
+    pub(in crate::partition) definitions: Definitions,
+    /// The histories with all that was admitted.
+    pub(in crate::partition) entities: PendingEntities,
 }
 
 /// An entry that has no position yet.
@@ -142,7 +145,7 @@ impl LogWriter<'_> {
         self.head.time = self.partition_time();
         let NewEntry { answered, changes, replies, cost } = entry;
         for change in &changes {
-            self.note_missing_scores(change);
+            self.note_appended(change);
         }
         let seq = self.head.seq;
         let Configuration { generation, epoch, .. } = *self.context.configuration;
@@ -210,6 +213,9 @@ impl LogWriter<'_> {
         self.state.apply(entry);
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store);
+            if let Change::History { map, change } = change {
+                self.head.entities.commit(*map, change.record().key());
+            }
         }
         if let Some(cost) = on_commit.cost {
             self.admission.leave(cost);
@@ -228,10 +234,31 @@ impl LogWriter<'_> {
                 if let Change::Catalog(catalog) = change {
                     self.head.catalog = catalog.version;
                 }
-                self.note_missing_scores(change);
+                self.note_appended(change);
             }
             let store = &self.state.store;
             self.head.pending.push(&entry, OnCommit::default(), |key| store.hash(key));
+        }
+    }
+
+    /// Brings the primary's own state up to a change that was appended.
+    pub(super) fn note_appended(&mut self, change: &Change) {
+        match change {
+            Change::History { map, change: HistoryChange::Event(event) } => {
+                self.maintenance.journals.note(*map, event)
+            }
+            Change::Define { map, definition } => {
+                self.head.definitions.insert(*map, definition.clone());
+                self.maintenance.sweeps.begin(*map, definition, self.context);
+                self.maintenance.journals.end(*map);
+            }
+            Change::Catalog(cutover) if !cutover.dropped.is_empty() => {
+                self.head.definitions.retain(|map, _| !cutover.drops(*map));
+                self.head.entities.keep_maps(|map| !cutover.drops(map));
+                self.maintenance.sweeps.keep_maps(|map| !cutover.drops(map));
+                cutover.dropped.iter().for_each(|map| self.maintenance.journals.end(*map));
+            }
+            _ => self.note_missing_scores(change),
         }
     }
 

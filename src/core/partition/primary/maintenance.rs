@@ -1,6 +1,6 @@
-//! Background work on stored rows: scores that are missing, rows that expire.
+//! Background work on stored rows: scores that are missing, rows that expire, entities that are idle.
 //!
-//! Both queues follow from the rows themselves, so they are not replicated: a new primary rebuilds them (rule
+//! The queues follow from the rows themselves, so they are not replicated: a new primary rebuilds them (rule
 //! 23).
 
 use embergrid_base::{
@@ -8,12 +8,15 @@ use embergrid_base::{
     types::{Key, MapId, Timestamp},
 };
 
+use super::{backfills::Journals, idle_entities::Sweeps};
 use crate::{
     partition::{
         Change,
+        context::Context,
         expiry::{Due, ExpiryQueue},
         rescore_queue::RescoreQueue,
         score_requests::ScoreSet,
+        state::ReplicaState,
     },
     store::{Record, Writer},
 };
@@ -23,14 +26,24 @@ use crate::{
 pub(in crate::partition) struct Maintenance {
     pub(super) rescoring: RescoreQueue,
     pub(super) expiry: ExpiryQueue,
+    pub(super) sweeps: Sweeps,
+    pub(super) journals: Journals,
 }
 
 impl Maintenance {
     /// Fills the queues from the committed rows.
-    pub(super) fn rebuild(store: &Writer, max_rescoring: usize, now_us: u64) -> Self {
-        let mut queues =
-            Maintenance { rescoring: RescoreQueue::new(max_rescoring), expiry: ExpiryQueue::default() };
-        store.for_each(|map, record| {
+    pub(super) fn rebuild(state: &ReplicaState, context: &Context) -> Self {
+        let now_us = context.now.mono_us;
+        let mut queues = Maintenance {
+            rescoring: RescoreQueue::new(context.limits.rescoring),
+            expiry: ExpiryQueue::default(),
+            sweeps: Sweeps::default(),
+            journals: Journals::default(),
+        };
+        for (map, definition) in &state.histories.definitions {
+            queues.sweeps.begin(*map, definition, context);
+        }
+        state.store.for_each(|map, record| {
             if !record.unscored() && record.expires_at().is_none() {
                 return;
             }

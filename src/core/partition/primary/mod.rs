@@ -3,19 +3,23 @@
 //! Each concern is a struct that borrows the parts of [`PrimaryState`] that it works on. A request passes
 //! four of them, each of which holds the next:
 //!
-//! 1. [`Requests`]: admission, duplicates, key locks, the decision over the current row;
+//! 1. [`Requests`]: admission, duplicates, key locks, the decision over the current row, rolling features;
 //! 2. [`Scoring`]: scores that a write waits for;
 //! 3. [`Operations`]: parked operations, and how each of them ends;
 //! 4. [`LogWriter`]: append, commit, apply, reply.
 //!
-//! [`Rescoring`], [`Expiration`] and [`JobScores`] write to the log without a client's request. The concerns
+//! [`Rescoring`], [`Expiration`] and [`JobResults`] write to the log without a client's request. The concerns
 //! of replication are in [`replication`](super::replication). What touches all of them is a method of
 //! [`Primary`] itself: dispatch, catalog cut-over, take-over and hand-over of the role.
 
+mod backfills;
 mod cutover;
 mod deferred;
+mod entities;
+mod events;
 mod eviction;
 mod expiration;
+mod idle_entities;
 mod jobs;
 mod log_writer;
 mod maintenance;
@@ -32,11 +36,12 @@ use embergrid_base::{
 };
 
 use self::{
-    deferred::DeferredInputs, expiration::Expiration, jobs::JobScores, log_writer::LogHead,
-    maintenance::Maintenance, operations::Operations, requests::Requests, rescoring::Rescoring,
-    scoring::Scoring,
+    deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, jobs::JobResults,
+    log_writer::LogHead, maintenance::Maintenance, operations::Operations, requests::Requests,
+    rescoring::Rescoring, scoring::Scoring,
 };
 pub(super) use self::{
+    entities::AdmittedEvent,
     log_writer::LogWriter,
     operations::{OperationTable, WaitingOperation},
 };
@@ -83,7 +88,6 @@ impl PrimaryState {
         // The previous primary has released its lease, or may hold it for as long as this replica granted it.
         let is_released = context.configuration.handed_over || Mutant::ServesBeforeLeaseEnds.is_on();
         let from_us = if is_released { 0 } else { context.granted_until_us };
-        let now_us = context.now.mono_us;
         let mut primary = PrimaryState {
             phase: Phase::TakingOver { from_us, upto },
             peers: Peers::new(context, committed),
@@ -95,12 +99,14 @@ impl PrimaryState {
                 time: state.tail.last().map_or(state.time, |entry| entry.time),
                 catalog: state.log.catalog(),
                 pending: PendingCommits::default(),
+                definitions: state.histories.definitions.clone(),
+                entities: PendingEntities::default(),
             },
             admission: Admission::new(&context.limits),
             operations: OperationTable::default(),
             deferred: DeferredInputs::default(),
             score_requests: ScoreRequests::new(epoch),
-            maintenance: Maintenance::rebuild(&state.store, context.limits.rescoring, now_us),
+            maintenance: Maintenance::rebuild(state, context),
         };
         Primary { context, state, primary: &mut primary }.log().adopt_tail();
         primary
@@ -136,7 +142,10 @@ impl PrimaryState {
             context.now.mono_us.saturating_add(ms.saturating_mul(1_000).min(MAX_EXPIRY_SLEEP_US))
         });
         let operation = self.operations.next_deadline_us();
-        [expiry, operation, self.maintenance.rescoring.next_due_us()].into_iter().flatten().min()
+        [expiry, operation, self.maintenance.rescoring.next_due_us(), self.maintenance.sweeps.next_due_us()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
@@ -173,13 +182,14 @@ impl Primary<'_> {
                 }
                 None => {}
             },
-            Input::Job(batch) => self.job_scores().store(batch, effects),
+            Input::Job(batch) => self.job_results().store(batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
             Input::EvictAnswers if self.is_serving() => self.log().evict_idle(Room::Answers, effects),
             Input::Tick if self.is_serving() => {
                 self.requests().time_out(effects);
                 self.expiration().expire_due(effects);
+                idle_entities::sweep(&mut self.log(), effects);
             }
             Input::View(_) => self.cut_over(effects),
             Input::Lease { .. } => self.lease().renew(),
@@ -267,9 +277,9 @@ impl Primary<'_> {
         Rescoring { log: scoring.operations.log, view }
     }
 
-    fn job_scores(&mut self) -> JobScores<'_> {
+    fn job_results(&mut self) -> JobResults<'_> {
         let Requests { scoring, view } = self.requests();
-        JobScores { operations: scoring.operations, view }
+        JobResults { operations: scoring.operations, view }
     }
 
     pub(super) fn lease(&mut self) -> Lease<'_> {

@@ -11,7 +11,7 @@ use smallvec::{SmallVec, smallvec};
 use super::log_writer::{LogWriter, NewEntry};
 use crate::{
     partition::{
-        Answer, Answered, Change, Effect, Request,
+        Answer, Answered, Change, Effect, HistoryChange, Request,
         admission::Cost,
         int_map::IntMap,
         key_locks::{KeyLocks, OpId},
@@ -53,6 +53,8 @@ pub(super) enum Completion {
     Evicting(Change, Vec<Change>),
     /// The row changes, and the reply carries the new row with its scores.
     Scored(Change),
+    /// The same, and this event is folded into the history of the row's entity.
+    Event(Change, Record),
 }
 
 impl Completion {
@@ -142,6 +144,10 @@ impl Operations<'_> {
                 (answer_to(&change, false), evicted.into_iter().chain([change]).collect())
             }
             Completion::Scored(change) => (answer_to(&change, true), smallvec![change]),
+            Completion::Event(change, event) => {
+                let event = Change::History { map: op.request.map, change: HistoryChange::Event(event) };
+                (answer_to(&change, true), smallvec![change, event])
+            }
         };
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, .. } = op.request;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::RowRef,
-    types::{Error, Seq},
+    types::{Error, Seq, Timestamp},
 };
 use smallvec::{SmallVec, smallvec};
 
 use super::{
+    events::{Events, no_features},
     log_writer::LogWriter,
     operations::{Completion, Operations, WaitingOperation},
     scoring::Scoring,
@@ -36,7 +37,9 @@ pub(in crate::partition) struct Requests<'a> {
 /// The next step of an operation.
 enum Step {
     Complete(Completion),
-    Score(Write, Arc<MapView>),
+    /// The row gets its rolling features and its scores. It replaces this record.
+    Compute(Write, Arc<MapView>, Option<Record>),
+    ReadFeatures(Arc<MapView>, Option<Timestamp>),
 }
 
 impl<'a> Requests<'a> {
@@ -138,10 +141,24 @@ impl<'a> Requests<'a> {
 
     /// Runs an operation whose key is free, or locked under `held`: to its end, or until it waits for scores.
     pub(super) fn start(&mut self, op: Operation, held: Option<OpId>, effects: &mut Vec<Effect>) {
-        match self.resolve(&op) {
-            Step::Complete(completion) => self.operations().complete(op, held, completion, effects),
-            Step::Score(write, map) => self.scoring.begin(op, held, write, map, effects),
-        }
+        let completion = match self.resolve(&op) {
+            Step::Complete(completion) => completion,
+            Step::Compute(write, map, replaced) => {
+                let write = match Events::of(&mut self.operations().log, &map) {
+                    Some(mut events) => events.add_features(&op.request, write, replaced.as_ref(), effects),
+                    None => Ok(write),
+                };
+                match write {
+                    Ok(write) => return self.scoring.begin(op, held, write, map, effects),
+                    Err(error) => Completion::refusal(error),
+                }
+            }
+            Step::ReadFeatures(map, at) => {
+                let events = Events::of(&mut self.operations().log, &map).ok_or_else(|| no_features(&map));
+                Completion::Answer(events.and_then(|events| events.read(&op.request, at)).map_err(Box::new))
+            }
+        };
+        self.operations().complete(op, held, completion, effects);
     }
 
     /// Decides an operation over the latest version of its row.
@@ -162,9 +179,10 @@ impl<'a> Requests<'a> {
                 Err(error) => Step::Complete(Completion::refusal(error)),
             },
             Decision::Update(old, update) => match updated(&update, view, key, &old) {
-                Ok(Write { value, lifetime }) => self.write(op, view, current, &value, lifetime),
+                Ok(Write { value, lifetime, .. }) => self.write(op, view, current, &value, lifetime),
                 Err(error) => Step::Complete(Completion::refusal(error)),
             },
+            Decision::Features(at) => Step::ReadFeatures(view.clone(), at),
             Decision::Remove(old) => Step::Complete(Completion::Change(Change::Remove { map: *map, old })),
             Decision::SetTtl(old, ttl) => {
                 let new = Record::new(&Parts { expires_at: log.expires_at(ttl), ..old.parts() });
@@ -173,7 +191,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Writes the row, if there is room for it: at once, or together with its scores if the map has bindings.
+    /// Writes the row, if there is room for it: at once, or together with its features and scores.
     fn write(
         &self,
         op: &Operation,
@@ -182,13 +200,18 @@ impl<'a> Requests<'a> {
         value: &Bytes,
         lifetime: Lifetime,
     ) -> Step {
-        let full = self.log().full_node(current.as_ref(), value);
+        let is_dry_run = op.request.op.is_read();
+        let full = self.log().full_node(current.as_ref(), value).filter(|_| !is_dry_run);
         match full {
             Some(node) if view.map.when_full == WhenFull::Refuse => {
                 return Step::Complete(Completion::refusal(self.log().no_room(node)));
             }
-            None if !view.bindings.is_empty() => {
-                return Step::Score(Write { value: value.clone(), lifetime }, view.clone());
+            None if !view.bindings.is_empty() || view.rolling.is_some() || is_dry_run => {
+                return Step::Compute(
+                    Write { value: value.clone(), lifetime, event: None },
+                    view.clone(),
+                    current,
+                );
             }
             _ => {}
         }

@@ -87,14 +87,18 @@ impl Rescoring<'_> {
         let now_us = self.log.context.now.mono_us;
         let queue = &mut self.log.maintenance.rescoring;
         let Some(scores) = queue.scores_mut(row) else { return };
-        scores.resolve(ticket, result.ok());
+        let has_events = self.view.layouts.contains_key(&row.0);
+        match result {
+            Err(error) if has_events && !error.is_transient() => scores.refuse(ticket),
+            result => scores.resolve(ticket, result.ok()),
+        }
         if !scores.is_complete() {
             return;
         }
         let failed = scores.missing().next().is_some();
         let Some((row_version, scores)) = queue.take_scores(row, failed, now_us) else { return };
         if let Some(record) = self.unscored(row, row_version)
-            && scores.computed().next().is_some()
+            && !scores.lineage().is_empty()
         {
             self.add_scores(row, &record, &scores, effects);
         }
@@ -104,7 +108,7 @@ impl Rescoring<'_> {
     fn add_scores(&mut self, row: &RowKey, record: &Record, scores: &ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
         // A row that cannot take the scores stays marked as unscored, and is tried again.
-        let Ok(value) = scored_value(map, record.value(), scores) else { return };
+        let Ok(value) = scored_value(map, record.value(), scores, None) else { return };
         let added = scores.lineage();
         let kept = record.lineage().filter(|kept| added.iter().all(|added| added.binding != kept.binding));
         let mut lineage: SmallVec<_> = kept.collect();

@@ -1,11 +1,11 @@
 //! Synchronous scoring: a write waits for its scores, and row and scores commit in one entry.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
     row::{Scalar, with_scores},
-    types::Error,
+    types::{Error, Key, MapId, Seq},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -13,11 +13,12 @@ use super::operations::{Completion, Operations, WaitingOperation};
 use crate::{
     binding::{Compiled, Mode, OnDeadline, Scores},
     partition::{
-        Change, Effect, MapView, ScoreTask, Ticket,
+        Change, Effect, MapView, Outcome, ScoreTask, Ticket,
         key_locks::{MapKeyHash, OpId},
         operation::{Operation, UnscoredWrite, Write},
         score_requests::{Requester, ScoreSet},
     },
+    store::{Parts, Record},
 };
 
 /// Requests the scores of writes, and completes the writes when the scores are there or their time is up.
@@ -35,23 +36,21 @@ impl Scoring<'_> {
         map: Arc<MapView>,
         effects: &mut Vec<Effect>,
     ) {
-        let sync_bindings = || map.bindings.iter().filter(|binding| binding.mode == Mode::Sync);
+        let sync_bindings =
+            || map.bindings.iter().filter(|binding| binding.mode == Mode::Sync || op.request.op.is_read());
         let deadline = |binding: &Arc<Compiled>| op.admitted_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
         let mut unscored = UnscoredWrite { write, map: map.clone(), scores: ScoreSet::default() };
-        let Operations { log, table } = &mut self.operations;
-        if deadline_us.is_none_or(|deadline_us| deadline_us <= log.context.now.mono_us) {
+
+        if deadline_us.is_none_or(|deadline_us| deadline_us <= self.operations.log.context.now.mono_us) {
             // Nothing to wait for, or no time left.
             sync_bindings().for_each(|binding| unscored.scores.add_missing(binding.clone()));
             return self.complete(op, held, unscored, effects);
         }
-        let id = held.unwrap_or_else(|| table.new_id());
-        if held.is_none() && !Mutant::ScoresWithoutSlot.is_on() {
-            table.locks.acquire(id, smallvec![MapKeyHash::of(op.request.map, op.hash)]);
-        }
+        let id = self.hold(&op, held, &mut unscored.write);
         for binding in sync_bindings() {
-            let ticket = log.score_requests.issue(Requester::Operation(id));
+            let ticket = self.operations.log.score_requests.issue(Requester::Operation(id));
             unscored.scores.add_requested(binding.clone(), ticket);
             effects.push(Effect::Score(ScoreTask {
                 ticket,
@@ -73,10 +72,11 @@ impl Scoring<'_> {
         effects: &mut Vec<Effect>,
     ) {
         let waiting = self.operations.table.waiting.get_mut(&id);
-        let Some(UnscoredWrite { scores, .. }) = waiting.and_then(|waiting| waiting.scoring.as_mut()) else {
+        let Some(WaitingOperation { op, scoring: Some(UnscoredWrite { scores, map, .. }), .. }) = waiting
+        else {
             return;
         };
-        let is_optional = scores.binding(ticket).is_some_and(|binding| is_optional(binding));
+        let is_optional = scores.binding(ticket).is_some_and(|binding| is_optional(op, binding));
         let refusal = match result {
             Ok(computed) => {
                 scores.resolve(ticket, Some(computed));
@@ -84,6 +84,11 @@ impl Scoring<'_> {
             }
             Err(error) if is_optional && error.is_transient() => {
                 scores.resolve(ticket, None);
+                None
+            }
+            // Later events may have counted this one (rule 29), and its label has to be stored too.
+            Err(_) if is_optional && map.rolling.is_some() => {
+                scores.refuse(ticket);
                 None
             }
             Err(error) => Some(error),
@@ -100,46 +105,140 @@ impl Scoring<'_> {
         }
     }
 
-    /// Writes the row with the scores that have come, or refuses the write if a required one is missing.
+    /// Completes a write with the scores that have come. An event waits for the earlier ones of its entity, and takes the later
+    /// ones along that have waited for it (rule 30).
     pub(super) fn complete(
         &mut self,
         op: Operation,
         held: Option<OpId>,
-        UnscoredWrite { write, map, scores }: UnscoredWrite,
+        mut unscored: UnscoredWrite,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(late) = scores.missing().find(|binding| !is_optional(binding)) {
-            let error =
-                Error::deadline(format!("the score of the binding `{}` did not come in time", late.name))
-                    .hint(
-                        "retry, or give the binding a longer deadline or `on_deadline = \"store_unscored\"`",
-                    );
-            return self.operations.complete(op, held, Completion::refusal(error), effects);
+        let Some(event) = &unscored.write.event else { return self.store(op, held, unscored, effects) };
+        let (map, entity) = (op.request.map, event.entity.clone());
+        let first = self.queue(map, &entity).and_then(|queue| queue.front().copied());
+        if first.is_some() && first != held && !Mutant::EventsOvertake.is_on() {
+            unscored.scores.give_up();
+            let id = self.hold(&op, held, &mut unscored.write);
+            return self
+                .operations
+                .park(id, WaitingOperation { op, deadline_us: None, scoring: Some(unscored) });
+        }
+        self.store(op, held, unscored, effects);
+        while let Some(id) = self.next_scored(map, &entity)
+            && let Some(WaitingOperation { op, scoring: Some(unscored), .. }) = self.operations.unpark(id)
+        {
+            self.store(op, Some(id), unscored, effects);
+        }
+    }
+
+    /// Prepares a write to wait: it holds the lock of its key, and as an event its place among those of its entity.
+    fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
+        let table = &mut self.operations.table;
+        let id = held.unwrap_or_else(|| table.new_id());
+        if held.is_none() && !Mutant::ScoresWithoutSlot.is_on() {
+            table.locks.acquire(id, smallvec![MapKeyHash::of(op.request.map, op.hash)]);
+        }
+        if let Some(event) = write.event.as_mut().filter(|event| !event.is_queued)
+            && let Some(queue) = self.queue(op.request.map, &event.entity)
+        {
+            queue.push_back(id);
+            event.is_queued = true;
+        }
+        id
+    }
+
+    fn queue(&mut self, map: MapId, entity: &Key) -> Option<&mut VecDeque<OpId>> {
+        self.operations.log.head.entities.queue(map, entity.packed())
+    }
+
+    /// The first write in an entity's queue, if it waits for no score.
+    fn next_scored(&mut self, map: MapId, entity: &Key) -> Option<OpId> {
+        let id = *self.queue(map, entity)?.front()?;
+        self.operations.table.waiting.get(&id)?.scoring.as_ref()?.scores.is_complete().then_some(id)
+    }
+
+    fn store(
+        &mut self,
+        op: Operation,
+        held: Option<OpId>,
+        unscored: UnscoredWrite,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some(queue) =
+            unscored.write.event.as_ref().and_then(|event| self.queue(op.request.map, &event.entity))
+            && let Some(place) = queue.iter().position(|id| Some(*id) == held)
+        {
+            queue.remove(place);
+        }
+        let completion = self.completion(&op, unscored).unwrap_or_else(Completion::refusal);
+        self.operations.complete(op, held, completion, effects);
+    }
+
+    /// The row with the scores that have come, or a refusal if a required one is missing.
+    fn completion(
+        &self,
+        op: &Operation,
+        UnscoredWrite { write, map, mut scores }: UnscoredWrite,
+    ) -> Result<Completion, Error> {
+        if let Some(late) = scores.missing().find(|binding| !is_optional(op, binding)) {
+            return Err(Error::deadline(format!(
+                "the score of the binding `{}` did not come in time",
+                late.name
+            ))
+            .hint("retry, or give the binding a longer deadline or `on_deadline = \"store_unscored\"`"));
+        }
+        if Mutant::RefusesAdmittedEvents.is_on() && write.event.is_some() && scores.missing().next().is_some()
+        {
+            return Err(Error::deadline("the score did not come in time"));
+        }
+        let log = &self.operations.log;
+        let created = write.event.as_ref().map(|_| log.next_seq());
+        let value = match scored_value(&map, &write.value, &scores, created) {
+            Err(_) if created.is_some() => {
+                scores.refuse_computed();
+                scored_value(&map, &write.value, &scores, created).unwrap_or_else(|_| write.value.to_vec())
+            }
+            value => value?,
+        };
+        if op.request.op.is_read() {
+            let record = Record::new(&Parts {
+                lineage: scores.lineage(),
+                ..Parts::of(op.request.key.packed(), &value)
+            });
+            return Ok(Completion::Answer(Ok(Outcome { record: Some(record), ..Outcome::default() })));
         }
         let is_async = map.bindings.iter().any(|binding| binding.mode == Mode::Async);
         let unscored = (is_async || scores.missing().next().is_some()) && !Mutant::StoresUnmarked.is_on();
-        let completion = match scored_value(&map, &write.value, &scores) {
-            Ok(value) => {
-                let new = self.operations.new_record(&op, &value, write.lifetime, unscored, scores.lineage());
-                let old = self.operations.log.latest(op.request.map, op.hash, op.request.key.packed());
-                Completion::Scored(Change::Put { map: op.request.map, old, new })
-            }
-            Err(error) => Completion::refusal(error),
-        };
-        self.operations.complete(op, held, completion, effects);
+        let new = self.operations.new_record(op, &value, write.lifetime, unscored, scores.lineage());
+        let old = log.latest(op.request.map, op.hash, op.request.key.packed());
+        let change = Change::Put { map: op.request.map, old, new };
+        Ok(match write.event {
+            Some(admitted) => Completion::Event(change, admitted.event),
+            None => Completion::Scored(change),
+        })
     }
 }
 
-/// The row with the scores that have come.
-pub(super) fn scored_value(map: &MapView, row: &[u8], scores: &ScoreSet) -> Result<Vec<u8>, Error> {
+/// The row with the scores that have come, and for an event the seq that creates it.
+pub(super) fn scored_value(
+    map: &MapView,
+    row: &[u8],
+    scores: &ScoreSet,
+    created: Option<Seq>,
+) -> Result<Vec<u8>, Error> {
     let Some(schema) = map.map.schema() else { return Ok(row.to_vec()) };
     let scores = scores.computed().flat_map(|(_, scores)| scores);
-    let scores: SmallVec<[(usize, Scalar<'_>); 4]> =
+    let mut values: SmallVec<[(usize, Scalar<'_>); 4]> =
         scores.map(|score| (score.column, score.value.scalar())).collect();
-    with_scores(schema, row, &scores)
+    if let (Some(plan), Some(seq)) = (&map.rolling, created) {
+        values.push((plan.created, Scalar::I64(seq.0 as i64)));
+    }
+    with_scores(schema, row, &values)
 }
 
-/// Whether a row may be stored without the score of this binding.
-fn is_optional(binding: &Compiled) -> bool {
-    binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored
+/// Whether an operation may end without the score of this binding. A dry run is made for its scores.
+fn is_optional(op: &Operation, binding: &Compiled) -> bool {
+    (binding.mode == Mode::Async || binding.on_deadline == OnDeadline::StoreUnscored)
+        && !op.request.op.is_read()
 }

@@ -11,8 +11,8 @@ use crate::{
         ModelKind, ModelVersion, Node, NullPolicy, OutputSignature, Replica,
     },
     partition::{
-        Body, Change, Core, Effect, Entry, Frame, Input, JobBatch, Limits, MapView, Op, Origin, Outcome,
-        Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
+        Body, Change, Core, Effect, Entry, Frame, Input, JobBatch, JobWork, Limits, MapView, Op, Origin,
+        Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
     },
     store::Record,
 };
@@ -224,10 +224,12 @@ pub(crate) fn job_batch(
     };
     JobBatch {
         origin: Origin { connection: 0, tag: 100 },
-        job: JobId(job),
-        binding: binding.id,
         map: map.clone(),
-        rows: rows.into_iter().map(scored).collect(),
+        work: JobWork::Scores {
+            job: JobId(job),
+            binding: binding.id,
+            rows: rows.into_iter().map(scored).collect(),
+        },
     }
 }
 
@@ -311,6 +313,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
+        Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::Differ(difference) => format!("differ {difference:?}"),
     }
 }
@@ -381,6 +384,8 @@ fn change_line(change: &Change) -> String {
                 evicted.iter().map(|one| format!("{} below {}", one.id, one.below)).collect();
             return format!("evict {}", evicted.join(", "));
         }
+        Change::Define { map, definition } => return format!("define {map}, {} ready", definition.ready),
+        Change::History { .. } => return "history".to_owned(),
         Change::EndSession(session) => return format!("end session {session}"),
     };
     let (map, old, new) = change.row().unwrap();

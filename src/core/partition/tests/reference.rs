@@ -137,7 +137,11 @@ impl Reference {
                         self.apply(change, number);
                     }
                 }
-                Effect::Send { .. } | Effect::Propose { .. } | Effect::Forward { .. } | Effect::Differ(_) => {
+                Effect::Send { .. }
+                | Effect::Propose { .. }
+                | Effect::Forward { .. }
+                | Effect::Differ(_)
+                | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }
             }

@@ -154,6 +154,7 @@ impl Driver {
             Effect::Feed(partition, event) => self.events.push((partition, event)),
             Effect::Committed(..) => {}
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
+            Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);
                 tracing::error!(

@@ -32,12 +32,12 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
     let mut batch = Batch::default();
     let turn = StepBudget::new(TURN_STEPS);
     let mut batcher = Batcher::default();
-    let schema = work.map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
+    let schema = work.target.map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
     let mut rows = rows.into_iter();
     while !turn.is_exhausted()
         && let Some(row) = rows.next()
     {
-        if row.is_scored_by(work.job.id, work.binding.id) {
+        if row.is_scored_by(work.job, work.binding.id) {
             batch.tally.done += 1;
             continue;
         }
@@ -47,8 +47,14 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         match is_selected {
             Ok(true) => {
                 let key = Key::from_packed(row.key())?;
-                let added =
-                    batcher.add(&work.shared.models, &work.binding, schema, &key, row.value(), row.clone());
+                let added = batcher.add(
+                    &work.target.shared.models,
+                    &work.binding,
+                    schema,
+                    &key,
+                    row.value(),
+                    row.clone(),
+                );
                 batch.note(&row, added)?;
             }
             Ok(false) => batch.tally.passed += 1,
@@ -60,10 +66,12 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
     }
     batch.rest = rows.collect();
     let mut scored = Vec::new();
-    let since_us = work.shared.clock.mono_us();
-    for (row, scores) in batcher.take().flat_map(|gathered| work.shared.run_batch(gathered, since_us)) {
-        let made = scores
-            .and_then(|scores| ScoredRow::new(row.clone(), &work.map, &work.binding, work.job.id, &scores));
+    let since_us = work.target.shared.clock.mono_us();
+    for (row, scores) in batcher.take().flat_map(|gathered| work.target.shared.run_batch(gathered, since_us))
+    {
+        let made = scores.and_then(|scores| {
+            ScoredRow::new(row.clone(), &work.target.map, &work.binding, work.job, &scores)
+        });
         match made {
             Ok(made) => {
                 scored.push(made);

@@ -25,6 +25,21 @@ impl Grid {
             rows,
             at: self.time_of_day(),
         };
+        self.propose_job(command).await
+    }
+
+    /// Begins to compute these rolling features for the stored rows of a map, `rows` of them.
+    pub async fn start_backfill(&self, map: &str, features: Vec<String>, rows: u64) -> Result<JobId> {
+        self.propose_job(Command::StartBackfill {
+            map: map.to_owned(),
+            features,
+            rows,
+            at: self.time_of_day(),
+        })
+        .await
+    }
+
+    async fn propose_job(&self, command: Command) -> Result<JobId> {
         match self.propose(command).await? {
             Response::Job { id, .. } => Ok(id),
             other => Err(Error::internal(format!("the control group started something else: {other:?}"))),

@@ -5,13 +5,14 @@ use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 use super::{
+    backfill::backfill,
     batch::{self, Batch},
-    work::Work,
+    work::{Target, Work},
 };
 use crate::runtime::{Grid, connection::answered};
 use embergrid_base::types::{Backoff, Error, PartitionId, Result};
 use embergrid_core::{
-    catalog::{Job, JobPart, JobTally},
+    catalog::{Job, JobPart, JobTally, JobTask},
     store::{Cursor, Record},
 };
 
@@ -23,7 +24,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Batches of one partition between the pool and their commit: one is scored while the one before is acknowledged.
 const UNDER_WAY: usize = 2;
 /// Delays before rows are looked at again that were under a write.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 
 /// Looks through a partition until nothing is left to do in it.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
@@ -31,7 +32,17 @@ pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> R
         // Scores take bytes, too: they would be computed to be refused.
         return Err(Error::overloaded("a node that keeps the partition has reached its memory limit"));
     }
-    let work = Work::prepare(&grid, &job, partition)?;
+    let target = Target::new(&grid, job.map, partition)?;
+    match &job.task {
+        JobTask::Score { binding, condition, .. } => {
+            score(Work::prepare(target, job.id, *binding, condition.as_deref())?).await
+        }
+        JobTask::Backfill { features } => backfill(target, features).await,
+    }
+}
+
+async fn score(work: Work) -> Result<JobPart> {
+    let Target { shared, partition, map, reader } = work.target.clone();
     work.settle().await?;
     let mut pass = Pass {
         work,
@@ -42,8 +53,8 @@ pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> R
     };
     let mut place = Some(Cursor::default());
     while let Some(here) = place {
-        let (rows, next) = pass.work.reader.scan(job.map, here)?;
-        pass.work.reader.check(grid.mono_us())?;
+        let (rows, next) = reader.scan(map.map.id, here)?;
+        reader.check(shared.clock.mono_us())?;
         pass.look_at(rows).await?;
         place = next;
     }
@@ -91,7 +102,7 @@ impl Pass {
         let (sender, scored) = oneshot::channel();
         let work = self.work.clone();
         // A pass that was cut short takes nothing any more.
-        self.work.shared.pool.run_later(move || drop(sender.send(batch::score(&work, rows))));
+        self.work.target.shared.pool.run_later(move || drop(sender.send(batch::score(&work, rows))));
         self.under_way.push_back(scored);
     }
 
@@ -125,8 +136,8 @@ impl Pass {
     async fn look_again(&mut self, rows: Vec<Record>) -> Result<()> {
         let mut again = Vec::new();
         for before in rows {
-            let (map, shared) = (self.work.job.map, &self.work.shared);
-            let now = self.work.reader.read(map, before.key(), || shared.clock.mono_us())?;
+            let (map, shared) = (self.work.binding.map, &self.work.target.shared);
+            let now = self.work.target.reader.read(map, before.key(), || shared.clock.mono_us())?;
             match now {
                 None => self.tally.passed += 1,
                 Some(row) if self.is_scored(&before, &row) => self.tally.done += 1,
@@ -145,6 +156,6 @@ impl Pass {
                     .lineage()
                     .any(|from| from.binding == binding.id && from.model_version == binding.model.version)
         };
-        row.is_scored_by(self.work.job.id, binding.id) || is_newer()
+        row.is_scored_by(self.work.job, binding.id) || is_newer()
     }
 }

@@ -3,65 +3,76 @@
 use std::sync::Arc;
 
 use crate::runtime::{Grid, connection::answered, shared::Shared};
-use embergrid_base::types::{Error, PartitionId, Result};
+use embergrid_base::types::{BindingId, Error, JobId, MapId, PartitionId, Result};
 use embergrid_core::{
     binding::Compiled,
-    catalog::Job,
     filter::RowFilter,
-    partition::{JobBatch, MapView, Origin, Outcome, ScoredRow},
+    partition::{JobBatch, JobWork, MapView, Outcome, ScoredRow},
     store::Reader,
     worker::Input,
 };
-
 use tokio::sync::oneshot;
 
-/// One job in one partition, under one version of the catalog.
+/// One map in one partition, under one version of the catalog.
 #[derive(Clone)]
-pub(super) struct Work {
+pub(super) struct Target {
     pub(super) shared: Arc<Shared>,
-    pub(super) job: Arc<Job>,
     pub(super) partition: PartitionId,
     pub(super) map: Arc<MapView>,
-    pub(super) binding: Arc<Compiled>,
-    pub(super) filter: RowFilter,
     pub(super) reader: Reader,
 }
 
-impl Work {
+impl Target {
     /// By the catalog that this node's partitions have cut over to.
-    pub(super) fn prepare(grid: &Grid, job: &Arc<Job>, partition: PartitionId) -> Result<Self> {
-        let view = grid.view();
-        let behind = || Error::unavailable("this node is yet to learn of the binding");
-        let map = view.maps.get(&job.map).ok_or_else(behind)?;
-        let binding = map.bindings.iter().find(|bound| bound.id == job.binding).ok_or_else(behind)?;
-        let shared = &grid.inner.shared;
+    pub(super) fn new(grid: &Grid, map: MapId, partition: PartitionId) -> Result<Self> {
+        let behind = || Error::unavailable("this node is yet to learn of the map");
+        let map = grid.view().maps.get(&map).ok_or_else(behind)?.clone();
+        let shared = grid.inner.shared.clone();
         let reader = shared.read(partition, |reader| Ok::<_, Error>(reader.clone()))?;
-        Ok(Work {
-            shared: shared.clone(),
-            job: job.clone(),
-            partition,
-            map: map.clone(),
-            binding: binding.clone(),
-            filter: RowFilter::compile(&map.map, job.condition.as_deref())?,
-            reader,
-        })
+        Ok(Target { shared, partition, map, reader })
+    }
+
+    /// Hands results to the partition's core.
+    pub(super) fn submit(&self, work: JobWork) -> oneshot::Receiver<Result<Outcome>> {
+        let (origin, answer) = self.shared.connections.call();
+        self.shared.post(
+            self.partition,
+            Input::Job(self.partition, JobBatch { origin, map: self.map.clone(), work }),
+        );
+        answer
+    }
+}
+
+/// One scoring job in one partition.
+#[derive(Clone)]
+pub(super) struct Work {
+    pub(super) target: Target,
+    pub(super) job: JobId,
+    pub(super) binding: Arc<Compiled>,
+    pub(super) filter: RowFilter,
+}
+
+impl Work {
+    pub(super) fn prepare(
+        target: Target,
+        job: JobId,
+        binding: BindingId,
+        condition: Option<&str>,
+    ) -> Result<Self> {
+        let behind = || Error::unavailable("this node is yet to learn of the binding");
+        let binding =
+            target.map.bindings.iter().find(|bound| bound.id == binding).ok_or_else(behind)?.clone();
+        Ok(Work { filter: RowFilter::compile(&target.map.map, condition)?, target, job, binding })
     }
 
     /// Hands rows to the partition's core.
     pub(super) fn submit(&self, rows: Vec<ScoredRow>) -> oneshot::Receiver<Result<Outcome>> {
-        let (origin, answer) = self.shared.connections.call();
-        let batch = self.batch(origin, rows);
-        self.shared.post(self.partition, Input::Job(self.partition, batch));
-        answer
+        self.target.submit(JobWork::Scores { job: self.job, binding: self.binding.id, rows })
     }
 
     /// Waits until everything is committed that was prepared in the partition before this call: what is written from
     /// then on is scored under the binding, or one that came later.
     pub(super) async fn settle(&self) -> Result<()> {
         answered(self.submit(Vec::new())).await.map(drop)
-    }
-
-    fn batch(&self, origin: Origin, rows: Vec<ScoredRow>) -> JobBatch {
-        JobBatch { origin, job: self.job.id, binding: self.binding.id, map: self.map.clone(), rows }
     }
 }

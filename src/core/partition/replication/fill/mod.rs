@@ -24,7 +24,7 @@ pub(super) use send::Sender;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    partition::{Cutover, Entry, SessionCopy},
+    partition::{Cutover, Definitions, Entry, SessionCopy},
     store::Record,
 };
 use embergrid_base::types::{MapId, Position, SessionId, Timestamp};
@@ -44,15 +44,17 @@ pub enum Part {
         time: Timestamp,
         /// The catalog as of it, with all maps.
         catalog: Arc<Cutover>,
+        /// The definitions of histories as of it.
+        definitions: Definitions,
     },
-    /// Rows of one map.
+    /// Rows of one map, or its histories.
     Rows {
         /// The map.
         map: MapId,
         /// The rows.
         rows: Vec<Record>,
     },
-    /// Ended sessions.
+    /// Ended sessions. This part follows the last rows.
     Ended(Vec<SessionId>),
     /// Open sessions, with the answers that are kept for retries.
     Sessions(Vec<SessionCopy>),

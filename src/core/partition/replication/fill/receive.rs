@@ -31,8 +31,8 @@ impl Receiver {
         state: &mut ReplicaState,
         limits: &Limits,
     ) -> Option<Self> {
-        let Part::Begin { at, time, catalog } = part else { return None };
-        state.reset(at, time, &catalog, limits);
+        let Part::Begin { at, time, catalog, definitions } = part else { return None };
+        state.reset(at, time, &catalog, definitions, limits);
         Some(Receiver { fill, next: 1, removed: BTreeSet::new(), is_complete: false })
     }
 
@@ -55,6 +55,9 @@ impl Receiver {
     ) -> Option<Verdict> {
         if number != self.next {
             return (number < self.next).then_some(Verdict::Taken);
+        }
+        if let Part::Ended(_) = part {
+            state.histories.end_copy(&mut state.store);
         }
         match part {
             Part::Begin { .. } => return None,

@@ -140,8 +140,14 @@ impl Sender {
         loop {
             match &mut self.stage {
                 Stage::Begin => {
-                    let catalog = Arc::new(state.catalog());
-                    return Some(Part::Begin { at: state.committed(), time: state.time, catalog });
+                    let (catalog, definitions) =
+                        (Arc::new(state.catalog()), state.histories.definitions.clone());
+                    return Some(Part::Begin {
+                        at: state.committed(),
+                        time: state.time,
+                        catalog,
+                        definitions,
+                    });
                 }
                 Stage::Rows(rows) => match rows.next(state) {
                     Some(part) => return Some(part),
@@ -210,7 +216,7 @@ impl Sender {
 
 impl Rows {
     fn new(state: &ReplicaState) -> Self {
-        let mut maps: Vec<MapId> = state.store.maps().collect();
+        let mut maps: Vec<MapId> = state.store.tables().collect();
         maps.reverse();
         Rows { maps, shard: 0, rows: Vec::new().into_iter() }
     }

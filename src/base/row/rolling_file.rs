@@ -1,0 +1,210 @@
+//! The `[rolling]` section of a schema file: aggregates over the earlier events of a row's entity.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use toml::Spanned;
+
+use super::{Kind, Schema};
+use crate::types::{Error, Result, shown_name};
+
+/// The most rolling features of a map.
+pub const MAX_FEATURES: usize = 128;
+/// The longest window, and the greatest lateness, in days.
+pub const MAX_DAYS: i64 = 731;
+
+const DAY_MS: i64 = 86_400_000;
+const UNITS: [(&str, i64); 6] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS), ("w", 7 * DAY_MS)];
+
+/// The rolling features of a map. Their entity is the affinity of its keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rolling {
+    /// The column that holds the event time.
+    pub time: String,
+    /// How much older than its entity's newest event an event may be and still get features, in milliseconds.
+    pub lateness_ms: i64,
+    /// The treatment of events from the future.
+    pub future: FutureEvents,
+    /// The features, one for each window, in the order in which they were added to the map.
+    pub features: Vec<Feature>,
+}
+
+/// One aggregate over one window: a column that the grid fills.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Feature {
+    /// The name of its column.
+    pub name: String,
+    /// The aggregate function.
+    pub aggregate: Aggregate,
+    /// The SQL expression that is aggregated; none to count events.
+    pub of: Option<String>,
+    /// The SQL condition that selects events; all if none.
+    pub condition: Option<String>,
+    /// The length of the window, in milliseconds.
+    pub window_ms: i64,
+}
+
+/// An aggregate function. Each skips nulls, as in SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Aggregate {
+    /// The number of events, or of their values.
+    Count,
+    /// The sum; 0 without values.
+    Sum,
+    /// The arithmetic mean.
+    Mean,
+    /// The least value.
+    Min,
+    /// The greatest value.
+    Max,
+    /// The sample standard deviation; null with fewer than two values.
+    Stddev,
+    /// The number of different values.
+    Distinct,
+    /// The value of the earliest event.
+    First,
+    /// The value of the latest event.
+    Last,
+    /// Whether no event has the value that this one has.
+    Unseen,
+}
+
+impl fmt::Display for Aggregate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// The treatment of an event that is more than a minute ahead of the cluster's clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FutureEvents {
+    /// It is refused.
+    #[default]
+    Refuse,
+    /// Its time is replaced by the present one, in the stored row too.
+    Now,
+}
+
+/// The section as it is written.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Section {
+    entity: Spanned<String>,
+    time: Spanned<String>,
+    lateness: Option<Spanned<String>>,
+    #[serde(default)]
+    future: FutureEvents,
+    features: Vec<Spanned<FeatureEntry>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FeatureEntry {
+    name: String,
+    agg: Aggregate,
+    of: Option<String>,
+    #[serde(rename = "where")]
+    condition: Option<String>,
+    over: Windows,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "`over` is a window such as \"24h\", or a list of windows")]
+enum Windows {
+    One(String),
+    /// Each adds its length to the feature's name.
+    Several(Vec<String>),
+}
+
+impl Section {
+    /// Checks all but the expressions against the map's columns. `at` names the line of an offset in the file.
+    pub(super) fn check(&self, schema: &Schema, at: impl Fn(usize) -> String) -> Result<Rolling> {
+        let line_of = |text: &Spanned<String>| at(text.span().start);
+        check_entity(schema, self.entity.get_ref()).map_err(|error| error.within(line_of(&self.entity)))?;
+        check_time(schema, self.time.get_ref()).map_err(|error| error.within(line_of(&self.time)))?;
+        let lateness_ms = match &self.lateness {
+            Some(text) => milliseconds(text.get_ref()).map_err(|error| error.within(line_of(text)))?,
+            None => DAY_MS / 24,
+        };
+        let mut features = Vec::new();
+        for entry in &self.features {
+            entry.get_ref().expand(schema, &mut features).map_err(|error| {
+                let feature = shown_name(&entry.get_ref().name);
+                error.within(format_args!("{}: feature `{feature}`", at(entry.span().start)))
+            })?;
+        }
+        Ok(Rolling { time: self.time.get_ref().clone(), lateness_ms, future: self.future, features })
+    }
+}
+
+impl FeatureEntry {
+    /// Adds one feature for each window.
+    fn expand(&self, schema: &Schema, features: &mut Vec<Feature>) -> Result<()> {
+        if self.of.is_none() && self.agg != Aggregate::Count {
+            return Err(Error::invalid(format!("`{}` needs a value to aggregate", self.agg))
+                .hint("name a column or an expression, for example `of = \"amount\"`"));
+        }
+        let windows = match &self.over {
+            Windows::One(window) => std::slice::from_ref(window),
+            Windows::Several(windows) if windows.is_empty() => {
+                return Err(
+                    Error::invalid("`over` lists no window").hint("write for example `over = \"24h\"`")
+                );
+            }
+            Windows::Several(windows) => windows,
+        };
+        if features.len() + windows.len() > MAX_FEATURES {
+            return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} rolling features")));
+        }
+        for window in windows {
+            let window_ms = milliseconds(window)?;
+            if window_ms == 0 {
+                return Err(Error::invalid("a window of 0 holds no event").hint("write for example \"10m\""));
+            }
+            let name = match self.over {
+                Windows::One(_) => self.name.clone(),
+                Windows::Several(_) => format!("{}_{window}", self.name),
+            };
+            super::schema_file::check_column(&super::Column::new(&name, Kind::I64))?;
+            if schema.column(&name).is_some() || features.iter().any(|other| other.name == name) {
+                return Err(Error::invalid(format!("there are two columns `{name}`"))
+                    .hint("a rolling feature is a column of its own: do not list it under `columns`"));
+            }
+            let (of, condition) = (self.of.clone(), self.condition.clone());
+            features.push(Feature { name, aggregate: self.agg, of, condition, window_ms });
+        }
+        Ok(())
+    }
+}
+
+fn check_entity(schema: &Schema, entity: &str) -> Result<()> {
+    if schema.affinity() == Some(schema.require(entity)?) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the entity `{entity}` is not the affinity of the key")).hint(format!(
+        "write `key = {{ .., affinity = \"{entity}\" }}`, which keeps the events of an entity in one partition"
+    )))
+}
+
+fn check_time(schema: &Schema, time: &str) -> Result<()> {
+    let column = &schema.columns()[schema.require(time)?];
+    if column.kind == Kind::Timestamp && !column.nullable {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the column `{time}` cannot hold the time of events"))
+        .hint("that takes a column of the type `timestamp` which is not nullable"))
+}
+
+/// Reads a length of time such as `24h`.
+fn milliseconds(text: &str) -> Result<i64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_ms = UNITS.iter().find(|(name, _)| *name == unit || text == "0").map(|(_, ms)| *ms);
+    let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));
+    ms.filter(|ms| *ms <= MAX_DAYS * DAY_MS).ok_or_else(|| {
+        Error::invalid(format!("`{}` is not a length of time of at most {MAX_DAYS} days", shown_name(text)))
+            .hint("write a whole number and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")
+    })
+}

@@ -1,0 +1,45 @@
+//! Rolling features and dry runs: what the grid would compute, without storing anything.
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::{IntoKey, Map, Row};
+use crate::wire::v1::{self, PutMode, op::Verb};
+use embergrid_base::types::{Key, KeyRef, Result, Timestamp};
+
+impl Map {
+    /// The rolling features of an entity as of now: what its next event would get.
+    ///
+    /// The row has the features and their time; its other columns are null, and so is `unseen`, which needs an event. An
+    /// entity without events has counts of 0.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no rolling features.
+    pub async fn get_features(&self, entity: impl ToString) -> Result<Row> {
+        self.get_features_at(entity, None).await
+    }
+
+    /// As [`get_features`](Self::get_features), for windows that end at this time; now if there is none. All features are null
+    /// if it is more than the map's lateness before the entity's newest event.
+    pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
+        let key = Key::new(KeyRef::Bytes(&[]), Some(entity.to_string().as_bytes()))?;
+        self.call_for_row(key, Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) })).await
+    }
+
+    /// The row with the rolling features and the scores that a put would give it. Nothing is stored or counted.
+    ///
+    /// # Errors
+    /// Those of a put, and the reason if a model cannot take the row.
+    pub async fn predict<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Row> {
+        self.predict_raw(key, self.pack(value)?).await
+    }
+
+    /// As [`predict`](Self::predict), for a packed row.
+    pub async fn predict_raw(&self, key: impl IntoKey, value: Bytes) -> Result<Row> {
+        self.call_for_row(
+            key,
+            Verb::Put(v1::PutOp { value, mode: PutMode::DryRun.into(), ..Default::default() }),
+        )
+        .await
+    }
+}

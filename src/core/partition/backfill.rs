@@ -1,0 +1,155 @@
+//! Backfill: computes features that were added to a map from the rows that it has (protocol rule 36).
+//!
+//! A job replays the rows of a partition twice, outside of the partition's thread, each time after a [`BackfillStep::Barrier`]:
+//!
+//! 1. [`Replay::histories`] rebuilds the new series of each entity. The primary adds the events that it has admitted since the
+//!    barrier. After [`BackfillStep::Activate`], new rows get the features.
+//! 2. [`Replay::rows`] computes the features of the rows that were written before that.
+//!
+//! Every step is idempotent, so a job that is cut short begins anew.
+
+use std::{iter::Peekable, sync::Arc, vec};
+
+use embergrid_base::{
+    row::{RowRef, Scalar, with_scores},
+    types::{Error, Key, Result, RowVersion, Timestamp},
+};
+
+use super::histories::entity_of;
+use crate::{
+    catalog::JobTally,
+    expr::{Source, StepBudget, TURN_STEPS},
+    rolling::{Event, Features, History, Plan},
+    store::{Parts, Record},
+};
+
+/// Rows that are replayed for one step at most, and the bytes at which it is full.
+const STEP_ROWS: usize = 256;
+const STEP_BYTES: usize = 256 << 10;
+
+/// What a backfill asks of the primary.
+#[derive(Clone, Debug)]
+pub enum BackfillStep {
+    /// The reply comes when all earlier entries are committed. Its version is the seq of the last of them, and it says `applied`
+    /// if all series are ready.
+    Barrier,
+    /// Rebuilt histories.
+    Histories {
+        /// The version in the reply to the barrier.
+        as_of: RowVersion,
+        /// Each under the key of its entity.
+        histories: Vec<Record>,
+    },
+    /// All histories are rebuilt.
+    Activate,
+    /// Rows with features that the stored ones lack. Unless the reply says `applied`, some were being written: ask again.
+    Rows(Vec<Record>),
+}
+
+/// The seq of a row's first write. For a row from before the map had rolling features, that of its last write.
+pub(super) fn created(plan: &Plan, row: &Record) -> i64 {
+    let stated = RowRef::trusted(&plan.schema, row.value()).ok().and_then(|row| row.i64(plan.created));
+    stated.unwrap_or(row.row_version().0 as i64)
+}
+
+/// The row with those of the features that are null in it; none if it has them all.
+pub(super) fn with_missing(
+    plan: &Plan,
+    record: &Record,
+    mut features: Features<'_>,
+) -> Result<Option<Record>> {
+    let row = RowRef::trusted(&plan.schema, record.value())?;
+    features.push((plan.created, Scalar::I64(created(plan, record))));
+    features.retain(|(column, value)| row.is_null(*column) && !value.is_null());
+    if features.is_empty() {
+        return Ok(None);
+    }
+    let value = with_scores(&plan.schema, record.value(), &features)?;
+    Ok(Some(Record::new(&Parts { value: &value, ..record.parts() })))
+}
+
+/// Replays the rows of a partition, entity by entity, in the order in which they were admitted.
+#[derive(Debug)]
+pub struct Replay {
+    plan: Arc<Plan>,
+    as_of: RowVersion,
+    now: Timestamp,
+    /// With their entities and the seqs of their first writes.
+    rows: Peekable<vec::IntoIter<(Key, i64, Record)>>,
+    /// The history of the next row's entity so far.
+    history: Vec<u8>,
+    /// The rows that were replayed.
+    pub tally: JobTally,
+    /// Why the first row was left out that a write would have been refused for.
+    pub refusal: Option<Error>,
+}
+
+impl Replay {
+    /// Takes all rows of the map in a partition, read after the barrier that answered with `as_of`.
+    pub fn new(plan: Arc<Plan>, rows: Vec<Record>, as_of: RowVersion, now: Timestamp) -> Self {
+        let keyed = |row: Record| {
+            Some((entity_of(&Key::from_packed(row.key()).ok()?).ok()?, created(&plan, &row), row))
+        };
+        let mut rows: Vec<_> = rows.into_iter().filter_map(keyed).collect();
+        rows.retain(|(_, created, _)| *created <= as_of.0 as i64);
+        rows.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+        let rows = rows.into_iter().peekable();
+        Replay { plan, as_of, now, rows, history: Vec::new(), tally: JobTally::default(), refusal: None }
+    }
+
+    /// The next histories; none after the last row.
+    pub fn histories(&mut self) -> Option<BackfillStep> {
+        self.advance(&[]).map(|(histories, _)| BackfillStep::Histories { as_of: self.as_of, histories })
+    }
+
+    /// The next rows that lack features in these columns; none after the last row.
+    pub fn rows(&mut self, columns: &[usize]) -> Option<BackfillStep> {
+        self.advance(columns).map(|(_, rows)| BackfillStep::Rows(rows))
+    }
+
+    /// Replays the rows of one step. Returns the histories that are complete, and the rows that have got features.
+    fn advance(&mut self, columns: &[usize]) -> Option<(Vec<Record>, Vec<Record>)> {
+        self.rows.peek()?;
+        let (mut histories, mut filled, mut bytes, mut spent) = (Vec::new(), Vec::new(), 0, 0);
+        for _ in 0..STEP_ROWS {
+            let Some((entity, _, row)) = self.rows.next_if(|_| bytes < STEP_BYTES && spent < TURN_STEPS)
+            else {
+                break;
+            };
+            let steps = StepBudget::for_row();
+            match self.replay(&row, columns, &steps) {
+                Ok(row) => {
+                    self.tally.done += 1;
+                    filled.extend(row);
+                }
+                Err(error) => {
+                    self.tally.refused += 1;
+                    self.refusal.get_or_insert(error);
+                }
+            }
+            (bytes, spent) = (bytes + row.size(), spent + steps.spent());
+            if self.rows.peek().is_none_or(|(next, ..)| *next != entity) {
+                bytes += self.history.len();
+                histories.push(Record::new(&Parts::of(entity.packed(), &std::mem::take(&mut self.history))));
+            }
+        }
+        Some((histories, filled))
+    }
+
+    fn replay(&mut self, record: &Record, columns: &[usize], steps: &StepBudget) -> Result<Option<Record>> {
+        let (plan, key) = (&*self.plan, Key::from_packed(record.key())?);
+        let row = RowRef::trusted(&plan.schema, record.value())?;
+        let source = Source::row(row, key.payload(), steps);
+        let in_row = |error: Error| error.within(format_args!("row {key}"));
+        let time = plan.event_time(plan.stated_time(row), self.now).map_err(in_row)?;
+        let event = plan.event(&source, time).map_err(in_row)?;
+        let after = History(&self.history).fold(&plan.layout, Event(&event));
+        let before = std::mem::replace(&mut self.history, after);
+        if columns.iter().all(|column| !row.is_null(*column)) {
+            return Ok(None);
+        }
+        let mut features = plan.features(History(&before), usize::MAX, time, Some(&source));
+        features.retain(|(column, _)| columns.contains(column));
+        with_missing(plan, record, features).map_err(in_row)
+    }
+}

@@ -1,0 +1,117 @@
+//! The entities with changes that are not committed yet: their histories as they will be, and the order of their events
+//! (protocol rules 29 and 30).
+
+use std::{collections::VecDeque, sync::Arc};
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Key, MapId},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    partition::{Definition, HistoryChange, histories::history_in, key_locks::OpId},
+    store::{Parts, Record, Writer},
+};
+
+/// An event whose features are fixed, and which later events count.
+#[derive(Debug)]
+pub(in crate::partition) struct AdmittedEvent {
+    pub(super) entity: Key,
+    pub(super) event: Record,
+    /// The definition that its features were read under.
+    pub(super) definition: Arc<Definition>,
+    /// Whether its write is in the entity's queue. One that need not wait never is.
+    pub(super) is_queued: bool,
+}
+
+/// The entities with uncommitted changes.
+#[derive(Default)]
+pub(in crate::partition) struct PendingEntities {
+    entities: hashbrown::HashTable<PendingEntity>,
+}
+
+struct PendingEntity {
+    map: MapId,
+    /// The history before `last`. Most entities have one change at a time, and that is folded only when it commits.
+    history: Option<Record>,
+    last: HistoryChange,
+    /// The definition that `last` is applied under; none once `history` includes it.
+    unapplied: Option<Arc<Definition>>,
+    uncommitted: usize,
+    /// The writes whose events are not in the log yet, in the order of admission.
+    queue: VecDeque<OpId>,
+}
+
+impl PendingEntity {
+    fn is(&self, map: MapId, entity: &[u8]) -> bool {
+        self.map == map && self.last.record().key() == entity
+    }
+
+    fn latest(&mut self) -> Option<Record> {
+        if let Some(definition) = self.unapplied.take() {
+            let history = self.last.apply(&definition, history_in(self.history.as_ref()));
+            self.history = Some(Record::new(&Parts::of(self.last.record().key(), &history)));
+        }
+        self.history.clone()
+    }
+}
+
+/// The committed history of an entity.
+pub(super) fn committed(store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
+    store.find(map.histories(), store.hash(entity), entity)
+}
+
+impl PendingEntities {
+    fn find(&mut self, map: MapId, entity: &[u8]) -> Option<&mut PendingEntity> {
+        self.entities.find_mut(xxh3_64(entity), |pending| pending.is(map, entity))
+    }
+
+    /// The history of an entity with all that was admitted.
+    pub(super) fn latest(&mut self, store: &Writer, map: MapId, entity: &[u8]) -> Option<Record> {
+        match self.find(map, entity) {
+            Some(pending) if !Mutant::CountsCommittedEvents.is_on() => pending.latest(),
+            _ => committed(store, map, entity),
+        }
+    }
+
+    /// Admits a change of the [latest](Self::latest) history.
+    pub(super) fn admit(
+        &mut self,
+        map: MapId,
+        history: Option<Record>,
+        last: HistoryChange,
+        definition: Arc<Definition>,
+    ) {
+        let unapplied = Some(definition);
+        if let Some(pending) = self.find(map, last.record().key()) {
+            (pending.history, pending.last, pending.unapplied) = (history, last, unapplied);
+            pending.uncommitted += 1;
+            return;
+        }
+        let hash = |pending: &PendingEntity| xxh3_64(pending.last.record().key());
+        let pending = PendingEntity { map, history, last, unapplied, uncommitted: 1, queue: VecDeque::new() };
+        self.entities.insert_unique(hash(&pending), pending, hash);
+    }
+
+    /// The writes of an entity that wait for their scores or their turn; none if all of its changes are committed.
+    pub(super) fn queue(&mut self, map: MapId, entity: &[u8]) -> Option<&mut VecDeque<OpId>> {
+        self.find(map, entity).map(|pending| &mut pending.queue)
+    }
+
+    /// A change was committed. One that an earlier primary has admitted is not known here.
+    pub(super) fn commit(&mut self, map: MapId, entity: &[u8]) {
+        if let Ok(mut pending) = self.entities.find_entry(xxh3_64(entity), |pending| pending.is(map, entity))
+        {
+            pending.get_mut().uncommitted -= 1;
+            if pending.get().uncommitted == 0 {
+                pending.remove();
+            }
+        }
+    }
+
+    /// Forgets the entities of dropped maps.
+    pub(super) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
+        self.entities.retain(|pending| is_kept(pending.map));
+    }
+}

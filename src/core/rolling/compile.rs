@@ -1,0 +1,149 @@
+//! Compiles the `[rolling]` section of a map: the types of its columns, and the series that they share.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    row::{
+        CREATED, Column, Kind, Schema,
+        rolling_file::{Aggregate, Feature, Rolling},
+    },
+    types::{Error, KeyKind, Result, SchemaId},
+};
+
+use super::{
+    Layout, Plan,
+    layout::{Series, SeriesKind},
+    plan::{FeaturePlan, SeriesPlan},
+};
+use crate::expr::{Expr, Predicate, Scope};
+
+/// The schema of a file with the columns that the grid fills: one for each feature, and [`CREATED`].
+///
+/// # Errors
+/// `invalid` if an expression is wrong, reads a column that clients do not write, or has a type that its aggregate does not take.
+pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -> Result<Schema> {
+    let (written, scores) = schema.columns().split_at(schema.data_columns());
+    let mut columns = written.to_vec();
+    for feature in &rolling.features {
+        let kind =
+            expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature.aggregate, of.as_ref()));
+        let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
+        columns.push(Column::rolling(&feature.name, kind));
+    }
+    columns.push(Column::rolling(CREATED, Kind::I64));
+    columns.extend_from_slice(scores);
+    Schema::new(schema.id(), columns)
+}
+
+fn expressions(
+    feature: &Feature,
+    schema: &Schema,
+    key: Option<KeyKind>,
+) -> Result<(Option<Expr>, Option<Predicate>)> {
+    let scope = Scope::feature(schema, key);
+    let of = feature.of.as_deref().map(|text| Expr::parse(text, &scope)).transpose()?;
+    let condition = feature.condition.as_deref().map(|text| Predicate::parse(text, &scope)).transpose()?;
+    let read = of.iter().flat_map(Expr::columns).chain(condition.iter().flat_map(Predicate::columns));
+    if let Some(score) = read.map(|at| &schema.columns()[at]).find(|column| column.is_score) {
+        return Err(Error::invalid(format!("the column `{}` is a score", score.name))
+            .hint("an event is counted before it is scored: read columns that clients write"));
+    }
+    Ok((of, condition))
+}
+
+fn column_kind(aggregate: Aggregate, of: Option<&Expr>) -> Result<Kind> {
+    let Some(of) = of else { return Ok(Kind::I64) };
+    let kind = of.kind().ok_or_else(|| Error::invalid(format!("`{}` is always null", of.text())))?;
+    let misfit = || Error::invalid(format!("`{aggregate}` does not take `{}`, which is {kind}", of.text()));
+    match (aggregate, kind) {
+        (_, Kind::Vector(_)) => Err(misfit()),
+        (Aggregate::Count | Aggregate::Distinct, _) => Ok(Kind::I64),
+        (Aggregate::Unseen, _) => Ok(Kind::Bool),
+        (Aggregate::First | Aggregate::Last, _) | (Aggregate::Min | Aggregate::Max, Kind::Timestamp) => {
+            Ok(kind)
+        }
+        (_, Kind::Bool | Kind::I64 | Kind::F64) => Ok(Kind::F64),
+        _ => {
+            Err(misfit()
+                .hint("it takes numbers; count, distinct, first, last and unseen take other values too"))
+        }
+    }
+}
+
+fn series_kind(feature: &Feature) -> SeriesKind {
+    match feature.aggregate {
+        Aggregate::Count if feature.of.is_none() => SeriesKind::Times,
+        Aggregate::Distinct | Aggregate::Unseen => SeriesKind::Set,
+        Aggregate::First => SeriesKind::First,
+        Aggregate::Last => SeriesKind::Last,
+        _ => SeriesKind::Numbers,
+    }
+}
+
+/// A feature with its column.
+struct Located<'a> {
+    feature: &'a Feature,
+    column: usize,
+    since: SchemaId,
+}
+
+impl Located<'_> {
+    /// Whether the series of this feature serves another one too. A feature that is added later gets a series of its own,
+    /// which is backfilled while the others stay as they are.
+    fn serves(&self, other: &Located<'_>) -> bool {
+        let has_values = match (series_kind(self.feature), series_kind(other.feature)) {
+            (SeriesKind::Numbers, SeriesKind::Times) => true,
+            (own, wanted) => own == wanted && self.feature.of == other.feature.of,
+        };
+        has_values && self.since == other.since && self.feature.condition == other.feature.condition
+    }
+}
+
+/// The features by series, in an order to which later schemas only append.
+fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a>>>> {
+    let locate = |feature: &'a Feature| {
+        let column = schema.require(&feature.name)?;
+        Ok(Located { feature, column, since: schema.columns()[column].since() })
+    };
+    let mut features = rolling.features.iter().map(locate).collect::<Result<Vec<_>>>()?;
+    features.sort_by_key(|located| (located.since, located.feature.of.is_none()));
+    let mut groups: Vec<Vec<Located<'a>>> = Vec::new();
+    for located in features {
+        match groups.iter_mut().find(|group| group[0].serves(&located)) {
+            Some(group) => group.push(located),
+            None => groups.push(vec![located]),
+        }
+    }
+    Ok(groups)
+}
+
+impl Plan {
+    /// Compiles the features of a map whose schema has their columns: see [`with_features`].
+    pub fn compile(schema: &Arc<Schema>, key: Option<KeyKind>, rolling: &Rolling) -> Result<Plan> {
+        let (mut layout, mut series) = (Vec::new(), Vec::new());
+        for mut group in group(schema, rolling)? {
+            let (kind, (of, condition)) =
+                (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
+            group.sort_by_key(|located| located.feature.window_ms);
+            let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
+            windows_ms.dedup();
+            layout.push(Series { kind, windows_ms, lateness_ms: rolling.lateness_ms });
+            let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
+                column,
+                kind: schema.columns()[column].kind,
+                aggregate: feature.of.is_some().then_some(feature.aggregate),
+                window_ms: feature.window_ms,
+            });
+            series.push(SeriesPlan { kind, of, condition, features: features.collect() });
+        }
+        Ok(Plan {
+            schema: schema.clone(),
+            layout: Arc::new(Layout { series: layout }),
+            series,
+            time: schema.require(&rolling.time)?,
+            created: schema.require(CREATED)?,
+            lateness_ms: rolling.lateness_ms,
+            future: rolling.future,
+        })
+    }
+}

@@ -1,0 +1,34 @@
+//! A packed event: what the series of a history take from a row.
+//!
+//! ```text
+//! time (8)          milliseconds since the Unix epoch
+//! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample
+//! ```
+
+/// The longest sample, in bytes.
+pub(super) const MAX_SAMPLE_BYTES: usize = u8::MAX as usize - 1;
+
+/// A packed event.
+#[derive(Clone, Copy, Debug)]
+pub struct Event<'a>(pub &'a [u8]);
+
+impl<'a> Event<'a> {
+    pub(super) fn time(self) -> i64 {
+        self.0.first_chunk().map_or(0, |time| i64::from_le_bytes(*time))
+    }
+
+    /// The sample of each series, without end: a series that was added after the event skips it.
+    pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
+        let mut rest = self.0.get(size_of::<i64>()..).unwrap_or_default();
+        std::iter::repeat_with(move || {
+            let length = rest.split_off_first()?.checked_sub(1)?;
+            rest.split_off(..usize::from(length))
+        })
+    }
+}
+
+/// Appends the sample of the next series, which has at most [`MAX_SAMPLE_BYTES`].
+pub(super) fn push_sample(event: &mut Vec<u8>, sample: Option<&[u8]>) {
+    event.push(sample.map_or(0, |sample| sample.len() as u8 + 1));
+    event.extend_from_slice(sample.unwrap_or_default());
+}

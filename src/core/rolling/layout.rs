@@ -1,0 +1,65 @@
+//! The layout of histories: what a replica has to know to fold events.
+
+use serde::{Deserialize, Serialize};
+
+/// Tiles of one window: its old edge moves in steps of at most this part of it.
+const WINDOW_STEPS: i64 = 48;
+/// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
+const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
+/// How far an event may be ahead of partition time, in milliseconds.
+pub(super) const MAX_AHEAD_MS: i64 = 60_000;
+
+/// The series of a map's histories. A later layout of the map only appends series.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    pub(super) series: Vec<Series>,
+}
+
+/// One series of a history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Series {
+    pub(super) kind: SeriesKind,
+    /// The windows of its features, shortest first.
+    pub(super) windows_ms: Vec<i64>,
+    pub(super) lateness_ms: i64,
+}
+
+/// What a series keeps of an event, beside its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SeriesKind {
+    /// Nothing.
+    Times,
+    /// An `f64`; NaN for null.
+    Numbers,
+    /// The hash of a value.
+    Set,
+    /// A value, for as long as it can be the first of a window.
+    First,
+    /// A value, for as long as it can be the last of a window.
+    Last,
+}
+
+impl Layout {
+    /// The number of series.
+    pub fn series(&self) -> usize {
+        self.series.len()
+    }
+
+    /// For how many milliseconds a history is kept after its last change: until no event on time can read anything of it.
+    pub fn retention_ms(&self) -> i64 {
+        self.series.iter().map(Series::reach_ms).max().unwrap_or(0).saturating_add(MAX_AHEAD_MS)
+    }
+}
+
+impl Series {
+    /// The age from which no window holds an event, counted from the entity's newest one.
+    pub(super) fn reach_ms(&self) -> i64 {
+        self.windows_ms.last().map_or(0, |longest| longest.saturating_add(self.lateness_ms))
+    }
+
+    /// The longest span of events of this age that may be treated as one. It grows with the age.
+    pub(super) fn tile_ms(&self, age_ms: i64) -> i64 {
+        let shortest = self.windows_ms.iter().find(|window| age_ms - self.lateness_ms < **window);
+        shortest.map_or(0, |window| window / WINDOW_STEPS).max(age_ms / AGE_STEPS)
+    }
+}

@@ -1,0 +1,34 @@
+//! PURE: rolling features: aggregates over the earlier events of an entity (protocol rules 27 to 36).
+//!
+//! A [`Plan`] is the compiled `[rolling]` section of a map. It turns a row into an *event*, and reads the row's features
+//! from the *history* of its entity. A [`Layout`] is the part of a plan that every replica needs: it folds an event into a
+//! history, and evaluates no expression.
+//!
+//! A history has one *series* for each value that is aggregated; features over the same value share it. Each kind of
+//! series keeps as little as its aggregates need:
+//!
+//! | series | aggregates | keeps |
+//! |---|---|---|
+//! | `numbers` | count, sum, mean, min, max, stddev | the newest events, and tiles of older ones |
+//! | `set` | distinct, unseen | the last occurrences of each value's hash; a sample of a large set |
+//! | `values` | first, last | the values that a window can begin or end with |
+//!
+//! Events and histories are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
+
+mod compile;
+mod event;
+mod history;
+mod layout;
+mod numbers;
+mod plan;
+mod set;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod values;
+
+pub use compile::with_features;
+pub use event::Event;
+pub use history::History;
+pub use layout::Layout;
+pub use plan::{Features, Plan, Untimely};

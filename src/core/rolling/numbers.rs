@@ -1,0 +1,221 @@
+//! Series for count, sum, mean, min, max and stddev: the newest events one by one, older ones in tiles.
+//!
+//! A tile summarises events that are close in time, and is in a window if its last event is. So the window's new edge
+//! slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the clock: neighbours merge while
+//! they span no more than [`Series::tile_ms`].
+//!
+//! ```text
+//! length of the events (LEB128)
+//! events   time, and the number (8) unless only times are kept
+//! tiles    last time, first time, and a summary (48)
+//! ```
+
+use std::cmp::Reverse;
+
+use super::{
+    layout::{Series, SeriesKind},
+    timeline::{Sample, Timeline, is_exact, push_section, take_section},
+};
+
+/// Events are moved into tiles so many at a time.
+const TILED_TOGETHER: usize = 32;
+
+/// Partial aggregates of some events. Counts are exact up to 2^53.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    pub(super) events: f64,
+    /// The events whose number is not null.
+    pub(super) count: f64,
+    pub(super) sum: f64,
+    /// The sum of squared differences from the mean.
+    squares: f64,
+    pub(super) min: f64,
+    pub(super) max: f64,
+}
+
+impl Summary {
+    const EMPTY: Summary = Summary {
+        events: 0.0,
+        count: 0.0,
+        sum: 0.0,
+        squares: 0.0,
+        min: f64::INFINITY,
+        max: f64::NEG_INFINITY,
+    };
+
+    /// Of one packed event.
+    #[inline]
+    fn of(event: &[u8]) -> Summary {
+        match event.last_chunk().map(|number| f64::from_le_bytes(*number)).filter(|number| !number.is_nan()) {
+            Some(x) => Summary { events: 1.0, count: 1.0, sum: x, squares: 0.0, min: x, max: x },
+            None => Summary { events: 1.0, ..Summary::EMPTY },
+        }
+    }
+
+    /// The pairwise update of Chan, Golub and LeVeque (1979), which is stable where a sum of squares cancels.
+    #[inline]
+    fn merge(&mut self, other: Summary) {
+        self.events += other.events;
+        if other.count == 0.0 {
+            return;
+        }
+        let (m, n) = (self.count, other.count);
+        let spread = self.sum * n - other.sum * m;
+        self.squares += other.squares + if m > 0.0 { spread * spread / (m * n * (m + n)) } else { 0.0 };
+        self.count += n;
+        self.sum += other.sum;
+        // `f64::min` may give either of 0.0 and -0.0, and replicas must agree.
+        self.min = if other.min < self.min { other.min } else { self.min };
+        self.max = if other.max > self.max { other.max } else { self.max };
+    }
+
+    pub(super) fn mean(&self) -> Option<f64> {
+        (self.count > 0.0).then(|| self.sum / self.count)
+    }
+
+    /// The sample standard deviation.
+    pub(super) fn stddev(&self) -> Option<f64> {
+        let squares = if self.min == self.max { 0.0 } else { self.squares };
+        (self.count > 1.0).then(|| (squares / (self.count - 1.0)).sqrt())
+    }
+
+    /// Of one packed tile.
+    #[inline]
+    fn unpack(tile: &[u8]) -> Summary {
+        let Some(fields) = tile.as_rchunks().1.last_chunk() else { return Summary::EMPTY };
+        let [events, count, sum, squares, min, max] = fields.map(f64::from_le_bytes);
+        Summary { events, count, sum, squares, min, max }
+    }
+
+    fn pack(&self, out: &mut Vec<u8>) {
+        for field in [self.events, self.count, self.sum, self.squares, self.min, self.max] {
+            // Processors differ in the sign of the NaN that infinities make.
+            out.extend_from_slice(&if field.is_nan() { f64::NAN } else { field }.to_le_bytes());
+        }
+    }
+}
+
+struct Tile {
+    last: i64,
+    first: i64,
+    summary: Summary,
+}
+
+/// The two parts of a series, and the lengths of their items.
+struct Numbers<'a> {
+    timeline: Timeline<'a>,
+    events: &'a [u8],
+    event_bytes: usize,
+    tiles: &'a [u8],
+    tile_bytes: usize,
+}
+
+impl<'a> Numbers<'a> {
+    fn new(timeline: Timeline<'a>) -> Self {
+        let mut tiles = timeline.bytes;
+        let events = take_section(&mut tiles);
+        let number_bytes = if timeline.series.kind == SeriesKind::Numbers { size_of::<f64>() } else { 0 };
+        let time_bytes = timeline.time_bytes();
+        let tile_bytes = 2 * time_bytes + size_of::<Summary>();
+        Numbers { timeline, events, event_bytes: time_bytes + number_bytes, tiles, tile_bytes }
+    }
+
+    /// Takes off the oldest events, if enough of them are due for tiles.
+    fn take_due(&mut self, newest: i64) -> Option<&'a [u8]> {
+        let kept = (self.events.len() / self.event_bytes).checked_sub(TILED_TOGETHER)?;
+        let age_ms = newest - self.timeline.time(&self.events[kept * self.event_bytes..]);
+        if is_exact(self.timeline.series, kept, age_ms) {
+            return None;
+        }
+        self.events.split_off(kept * self.event_bytes..)
+    }
+
+    /// Appends the tiles with these events in them.
+    fn push_tiles(&self, events: &[u8], newest: i64, out: &mut Vec<u8>) {
+        let line = self.timeline;
+        let of_event =
+            |event| Tile { last: line.time(event), first: line.time(event), summary: Summary::of(event) };
+        let unpack = |tile: &[u8]| Tile {
+            last: line.time(tile),
+            first: line.time(&tile[line.time_bytes()..]),
+            summary: Summary::unpack(tile),
+        };
+        let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(of_event).collect();
+        tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(unpack));
+        tiles.sort_by_key(|tile| Reverse(tile.last));
+        tiles.dedup_by(|older, newer| newer.absorb(older, line.series, newest));
+        for tile in tiles {
+            line.push_time(tile.last, out);
+            line.push_time(tile.first, out);
+            tile.summary.pack(out);
+        }
+    }
+}
+
+impl Tile {
+    /// Merges the next older tile into this one, unless they span too long a time.
+    fn absorb(&mut self, older: &Tile, series: &Series, newest: i64) -> bool {
+        let first = self.first.min(older.first);
+        let fits = self.last - first <= series.tile_ms(newest - self.last);
+        if fits {
+            self.first = first;
+            self.summary.merge(older.summary);
+        }
+        fits
+    }
+}
+
+/// Appends the series as of the time `newest`, with the sample in it.
+pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
+    let mut numbers = Numbers::new(timeline);
+    numbers.events = timeline.in_reach(numbers.events, numbers.event_bytes, newest);
+    numbers.tiles = timeline.in_reach(numbers.tiles, numbers.tile_bytes, newest);
+    let due = numbers.take_due(newest);
+    push_section(out, |out| {
+        let Some(sample) = sample else { return out.extend_from_slice(numbers.events) };
+        let (later, earlier) = timeline.split(numbers.events, numbers.event_bytes, sample.time);
+        out.extend_from_slice(later);
+        timeline.push_time(sample.time, out);
+        out.extend_from_slice(sample.value);
+        out.extend_from_slice(earlier);
+    });
+    match due {
+        Some(events) => numbers.push_tiles(events, newest, out),
+        None => out.extend_from_slice(numbers.tiles),
+    }
+}
+
+/// Summarises ever longer windows that end at the same time, in one pass.
+pub(super) struct Scan<'a> {
+    rest: Numbers<'a>,
+    summary: Summary,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(timeline: Timeline<'a>, until: i64) -> Self {
+        let mut rest = Numbers::new(timeline);
+        rest.events = timeline.split(rest.events, rest.event_bytes, until).1;
+        rest.tiles = timeline.split(rest.tiles, rest.tile_bytes, until).1;
+        Scan { rest, summary: Summary::EMPTY }
+    }
+
+    /// The summary of the events after this time, which is not later than that of the call before.
+    pub(super) fn back_to(&mut self, after: i64) -> Summary {
+        let Numbers { timeline, events, event_bytes, tiles, tile_bytes } = &mut self.rest;
+        let mut summary = self.summary;
+        while let Some((event, rest)) = events.split_at_checked(*event_bytes)
+            && timeline.time(event) > after
+        {
+            summary.merge(Summary::of(event));
+            *events = rest;
+        }
+        while let Some((tile, rest)) = tiles.split_at_checked(*tile_bytes)
+            && timeline.time(tile) > after
+        {
+            summary.merge(Summary::unpack(tile));
+            *tiles = rest;
+        }
+        self.summary = summary;
+        summary
+    }
+}

@@ -1,0 +1,232 @@
+//! The compiled rolling features of a map: from a row to its event, and from a history to the row's features.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    row::{
+        Kind, RowRef, Scalar, Schema,
+        rolling_file::{Aggregate, FutureEvents},
+    },
+    types::{Error, Result, Timestamp},
+};
+use smallvec::SmallVec;
+
+use super::{
+    History, Layout,
+    event::{MAX_SAMPLE_BYTES, push_sample},
+    layout::{MAX_AHEAD_MS, SeriesKind},
+    numbers::Scan,
+    set,
+    timeline::{Timeline, Window},
+    values,
+};
+use crate::expr::{Expr, Predicate, Source, Value};
+
+/// The earliest event time, the year 1: sums and differences of times and windows cannot overflow.
+const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
+
+/// Columns of a row, by index, and their values.
+pub type Features<'a> = SmallVec<[(usize, Scalar<'a>); 32]>;
+
+/// The rolling features of a map, compiled for one schema.
+#[derive(Debug)]
+pub struct Plan {
+    /// The schema that reads the rows.
+    pub schema: Arc<Schema>,
+    /// The layout of the histories.
+    pub layout: Arc<Layout>,
+    /// The column of the event time.
+    pub time: usize,
+    /// The column that holds the seq of the row's first write.
+    pub created: usize,
+    pub(super) series: Vec<SeriesPlan>,
+    pub(super) lateness_ms: i64,
+    pub(super) future: FutureEvents,
+}
+
+#[derive(Debug)]
+pub(super) struct SeriesPlan {
+    pub(super) kind: SeriesKind,
+    pub(super) of: Option<Expr>,
+    pub(super) condition: Option<Predicate>,
+    /// Shortest window first; never empty.
+    pub(super) features: Vec<FeaturePlan>,
+}
+
+#[derive(Debug)]
+pub(super) struct FeaturePlan {
+    pub(super) column: usize,
+    pub(super) kind: Kind,
+    /// None counts the events, whatever their values.
+    pub(super) aggregate: Option<Aggregate>,
+    pub(super) window_ms: i64,
+}
+
+/// How an event is out of order (protocol rule 31).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Untimely {
+    /// Older than its entity's newest event, within the lateness: it gets the features of its own time.
+    Late,
+    /// Older by more than the lateness: it gets no features.
+    TooLate,
+    /// More than a minute ahead of partition time.
+    Future,
+}
+
+impl Untimely {
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Untimely::Late => "late",
+            Untimely::TooLate => "too_late",
+            Untimely::Future => "future",
+        }
+    }
+}
+
+impl Plan {
+    /// The time that a row states.
+    pub fn stated_time(&self, row: RowRef<'_>) -> Timestamp {
+        Timestamp(row.i64(self.time).unwrap_or(i64::MIN))
+    }
+
+    /// How an event of this time is out of order at partition time `now`; none if it is in order.
+    pub fn untimely(&self, history: History<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
+        if time.0.saturating_sub(now.0) > MAX_AHEAD_MS {
+            return Some(Untimely::Future);
+        }
+        let late_ms = history.newest()?.saturating_sub(time.0);
+        (late_ms > 0).then_some(if late_ms > self.lateness_ms { Untimely::TooLate } else { Untimely::Late })
+    }
+
+    /// The time at which an event counts, given the one that it states and partition time.
+    ///
+    /// # Errors
+    /// `invalid` for a time before the year 1, and for one in the future unless the map takes it as now.
+    pub fn event_time(&self, stated: Timestamp, now: Timestamp) -> Result<Timestamp> {
+        let column = &self.schema.columns()[self.time].name;
+        match (self.untimely(History::default(), stated, now), self.future) {
+            (Some(_), FutureEvents::Now) => Ok(now),
+            (Some(_), FutureEvents::Refuse) => Err(Error::invalid(format!(
+                "`{column}` is {stated}, in the future: the cluster's clock says {now}"
+            ))
+            .hint("check the writer's clock and time zone, or write `future = \"now\"` under [rolling]")),
+            (None, _) if stated < EARLIEST => {
+                Err(Error::invalid(format!("`{column}` is {stated}, before the year 1")))
+            }
+            (None, _) => Ok(stated),
+        }
+    }
+
+    /// The time that features "as of now" are read at: an event that is a little ahead of the clock is included.
+    pub fn present(history: History<'_>, now: Timestamp) -> Timestamp {
+        history.newest().map_or(now, |newest| now.max(Timestamp(newest)))
+    }
+
+    /// Packs the [`Event`](super::Event) of a row, at its [event time](Plan::event_time).
+    ///
+    /// # Errors
+    /// `invalid` if an expression fails on the row, or a value for `first` or `last` is too long.
+    pub fn event(&self, row: &Source<'_>, time: Timestamp) -> Result<Vec<u8>> {
+        let mut event = Vec::with_capacity(8 + 10 * self.series.len());
+        event.extend_from_slice(&time.0.to_le_bytes());
+        for series in &self.series {
+            series.sample(row, &mut event).map_err(|error| {
+                let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
+                let column = of_values.unwrap_or(&series.features[0]).column;
+                error.within(format_args!("rolling feature `{}`", self.schema.columns()[column].name))
+            })?;
+        }
+        Ok(event)
+    }
+
+    /// The features that are not null at an [event time](Plan::event_time), of the first `ready` series. `unseen` needs a row.
+    pub fn features<'a>(
+        &'a self,
+        history: History<'a>,
+        ready: usize,
+        Timestamp(until): Timestamp,
+        row: Option<&Source<'_>>,
+    ) -> Features<'a> {
+        let mut features = Features::new();
+        if history.newest().is_none_or(|newest| newest - until <= self.lateness_ms) {
+            for (series, timeline) in self.series.iter().zip(history.timelines(&self.layout)).take(ready) {
+                series.read(timeline, until, row, &mut features);
+            }
+        }
+        features
+    }
+
+    /// The columns of all features.
+    pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
+        self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column)
+    }
+}
+
+impl SeriesPlan {
+    /// Appends what this series takes from a row.
+    fn sample(&self, row: &Source<'_>, event: &mut Vec<u8>) -> Result<()> {
+        let is_selected = self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row))?;
+        let Some(of) = self.of.as_ref().filter(|_| is_selected) else {
+            push_sample(event, is_selected.then_some(&[]));
+            return Ok(());
+        };
+        let value = of.eval(row)?;
+        values::pack(&value, |packed| {
+            match (self.kind, packed) {
+                (SeriesKind::Numbers, _) => push_sample(event, Some(&number(&value).to_le_bytes())),
+                (SeriesKind::Set, Some(packed)) => push_sample(event, Some(&set::sample(packed))),
+                (_, Some(packed)) if packed.len() > MAX_SAMPLE_BYTES => {
+                    return Err(Error::invalid(format!("`{}` has {} bytes", of.text(), packed.len()))
+                        .hint(format!("`first` and `last` keep values of up to {MAX_SAMPLE_BYTES} bytes")));
+                }
+                _ => push_sample(event, packed),
+            }
+            Ok(())
+        })
+    }
+
+    fn read<'a>(&self, timeline: Timeline<'a>, until: i64, row: Option<&Source<'_>>, out: &mut Features<'a>) {
+        let mut scan = None;
+        for feature in &self.features {
+            let window = Window { after: until - feature.window_ms, until };
+            let mut summary = || scan.get_or_insert_with(|| Scan::new(timeline, until)).back_to(window.after);
+            let extreme = |count: f64, number: f64| match feature.kind {
+                _ if count == 0.0 => None,
+                Kind::Timestamp => Some(Scalar::Timestamp(Timestamp(number as i64))),
+                _ => Some(Scalar::F64(number)),
+            };
+            let mut samples = values::within(timeline, window).map(|sample| sample.value);
+            let value = match feature.aggregate {
+                None => Some(Scalar::I64(summary().events as i64)),
+                Some(Aggregate::Count) => Some(Scalar::I64(summary().count as i64)),
+                Some(Aggregate::Sum) => Some(Scalar::F64(summary().sum)),
+                Some(Aggregate::Mean) => summary().mean().map(Scalar::F64),
+                Some(Aggregate::Stddev) => summary().stddev().map(Scalar::F64),
+                Some(Aggregate::Min) => extreme(summary().count, summary().min),
+                Some(Aggregate::Max) => extreme(summary().count, summary().max),
+                Some(Aggregate::Distinct) => set::distinct(timeline, window).map(Scalar::I64),
+                Some(Aggregate::Unseen) => {
+                    row.and_then(|row| self.is_unseen(timeline, window, row)).map(Scalar::Bool)
+                }
+                Some(Aggregate::First) => {
+                    samples.last().and_then(|value| values::unpack(value, feature.kind))
+                }
+                Some(Aggregate::Last) => samples.next().and_then(|value| values::unpack(value, feature.kind)),
+            };
+            if let Some(value) = value {
+                out.push((feature.column, value));
+            }
+        }
+    }
+
+    fn is_unseen(&self, timeline: Timeline<'_>, window: Window, row: &Source<'_>) -> Option<bool> {
+        let value = self.of.as_ref()?.eval(row).ok()?;
+        values::pack(&value, |packed| set::is_unseen(timeline, window, &set::sample(packed?)))
+    }
+}
+
+/// A value in a series of numbers. Texts are only counted.
+fn number(value: &Value<'_>) -> f64 {
+    if *value == Value::Null { f64::NAN } else { value.scalar().as_f64().unwrap_or(0.0) }
+}

@@ -1,0 +1,195 @@
+//! Histories against a plain list of all events.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use embergrid_base::{
+    row::{Builder, RowRef, Scalar, schema_file},
+    types::{KeyRef, Result, Timestamp},
+};
+use proptest::prelude::*;
+
+use super::{Event, History, Plan, with_features};
+use crate::expr::{Source, StepBudget};
+
+const HOUR: i64 = 3_600_000;
+const AGGREGATES: [&str; 10] =
+    ["count", "sum", "mean", "min", "max", "stddev", "distinct", "first", "last", "unseen"];
+
+const HEAD: &str = r#"format = 1
+map = "m"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [{ name = "card", type = "str" }, { name = "time", type = "timestamp" }, { name = "x", type = "f64", nullable = true }]
+scores = [{ name = "risk", type = "f32" }]
+[rolling]
+entity = "card"
+time = "time"
+lateness = "1h"
+"#;
+
+fn compile(text: &str) -> Result<Plan> {
+    let file = schema_file::parse("m.toml", text)?;
+    let rolling = file.rolling.unwrap();
+    Plan::compile(&Arc::new(with_features(&file.schema.unwrap(), None, &rolling)?), None, &rolling)
+}
+
+/// One entity, with these aggregates of `x` over these windows in hours.
+struct Entity {
+    plan: Plan,
+    history: Vec<u8>,
+    /// By time, then in the order of admission.
+    events: Vec<(i64, f64)>,
+}
+
+impl Entity {
+    fn new(aggregates: &[&str], hours: &[i64]) -> Self {
+        let over: Vec<_> = hours.iter().map(|hours| format!("{hours}h")).collect();
+        let features: String = aggregates
+            .iter()
+            .map(|agg| format!("{{ name = '{agg}', agg = '{agg}', of = 'x', over = {over:?} }},"))
+            .collect();
+        Entity {
+            plan: compile(&format!("{HEAD}features = [{features}]")).unwrap(),
+            history: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+
+    fn with_row<T>(&self, x: Option<f64>, with: impl FnOnce(&Source<'_>) -> T) -> T {
+        let mut row = Builder::new(&self.plan.schema);
+        row.set(2, x.map_or(Scalar::Null, Scalar::F64)).unwrap();
+        let row = row.finish_partial().unwrap();
+        with(&Source::row(
+            RowRef::new(&self.plan.schema, &row).unwrap(),
+            KeyRef::I64(0),
+            &StepBudget::for_row(),
+        ))
+    }
+
+    fn add(&mut self, time: i64, x: Option<f64>) {
+        let event = self.with_row(x, |row| self.plan.event(row, Timestamp(time)).unwrap());
+        self.history = History(&self.history).fold(&self.plan.layout, Event(&event));
+        if let Some(x) = x {
+            self.events.insert(self.events.partition_point(|event| event.0 <= time), (time, x));
+        }
+    }
+
+    /// The features of an event, by aggregate and window.
+    fn read(&self, time: i64, x: Option<f64>) -> impl Fn(&str, i64) -> Option<f64> {
+        let features = self.with_row(x, |row| {
+            self.plan.features(History(&self.history), usize::MAX, Timestamp(time), Some(row))
+        });
+        move |aggregate, hours| {
+            let column = self.plan.schema.column(&format!("{aggregate}_{hours}h")).unwrap();
+            features.iter().find(|feature| feature.0 == column)?.1.as_f64()
+        }
+    }
+
+    fn expected(&self, aggregate: &str, after: i64, until: i64, x: Option<f64>) -> Option<f64> {
+        let within = self.events.iter().filter(|(time, _)| after < *time && *time <= until);
+        let values: Vec<f64> = within.map(|event| event.1).collect();
+        let (n, sum) = (values.len() as f64, values.iter().sum::<f64>());
+        match aggregate {
+            "count" => Some(n),
+            "sum" => Some(sum),
+            "mean" => (n > 0.0).then(|| sum / n),
+            "min" => values.into_iter().reduce(f64::min),
+            "max" => values.into_iter().reduce(f64::max),
+            "stddev" => (n > 1.0)
+                .then(|| (values.iter().map(|x| (x - sum / n).powi(2)).sum::<f64>() / (n - 1.0)).sqrt()),
+            "distinct" => Some(values.iter().map(|x| x.to_bits()).collect::<BTreeSet<_>>().len() as f64),
+            "first" => values.first().copied(),
+            "last" => values.last().copied(),
+            _ => x.map(|x| f64::from(!values.contains(&x))),
+        }
+    }
+}
+
+fn is_close(a: Option<f64>, b: Option<f64>) -> bool {
+    a == b || a.zip(b).is_some_and(|(a, b)| (a - b).abs() <= 1e-6)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// Times are quarters of an hour, so that many are equal or lie on an edge. Large values would ruin a sum of squares.
+    #[test]
+    fn windows_of_few_events_are_exact(
+        events in prop::collection::vec((prop_oneof![9 => -6..6i64, 1 => -9_000..9_000i64], prop::option::weighted(0.9, 0..6)), 1..64),
+        longest in prop::sample::select(vec![5, 2_160]),
+    ) {
+        let (mut entity, mut newest) = (Entity::new(&AGGREGATES, &[1, longest]), None);
+        for (step, x) in events {
+            let (time, x) = (newest.unwrap_or(0) + step * HOUR / 4, x.map(|x| 1e8 + f64::from(x)));
+            let (read, has_features) = (entity.read(time, x), newest.is_none_or(|newest| newest - time <= HOUR));
+            for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, longest)]) {
+                let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
+                prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
+            }
+            drop(read);
+            entity.add(time, x);
+            newest = newest.max(Some(time));
+        }
+    }
+}
+
+#[test]
+fn the_old_edge_of_a_busy_window_moves_by_a_48th_at_most() {
+    let mut entity = Entity::new(&AGGREGATES, &[2, 24]);
+    for i in 0..4_000i64 {
+        let late = if i % 7 == 0 { i * 7_919 % HOUR } else { 0 };
+        let (time, x) = (i * 30_011 - late, Some((i * i % 101) as f64));
+        for hours in [2, 24].into_iter().filter(|_| i % 97 == 0) {
+            let (read, edge) = (entity.read(time, x), time - hours * HOUR);
+            for aggregate in AGGREGATES {
+                let slack =
+                    if matches!(aggregate, "distinct" | "unseen" | "last") { 0 } else { hours * HOUR / 48 };
+                let near =
+                    entity.events.iter().map(|event| event.0 - 1).filter(|at| (at - edge).abs() <= slack);
+                let mut allowed =
+                    [edge].into_iter().chain(near).map(|edge| entity.expected(aggregate, edge, time, x));
+                assert!(
+                    allowed.any(|expected| is_close(read(aggregate, hours), expected)),
+                    "{aggregate} over {hours}h of event {i}"
+                );
+            }
+        }
+        entity.add(time, x);
+    }
+    assert!(entity.history.len() < 16_000, "{} bytes", entity.history.len());
+}
+
+#[test]
+fn a_large_set_is_estimated_and_never_calls_a_value_unseen_that_it_has_seen() {
+    let mut entity = Entity::new(&["distinct", "unseen"], &[1, 24]);
+    (0..4_000).for_each(|i| entity.add(i * 10_000, Some(i as f64)));
+    let read = |x: i32| entity.read(40_000_000, Some(x.into()));
+    assert_eq!(read(0)("distinct", 1), Some(359.0));
+    assert!((3_600.0..4_400.0).contains(&read(0)("distinct", 24).unwrap()));
+    assert!((0..4_000).step_by(40).all(|x| read(x)("unseen", 24) != Some(1.0)));
+    assert_eq!(read(0)("unseen", 1), Some(1.0));
+    assert!(entity.history.len() < 16_000, "{} bytes", entity.history.len());
+}
+
+#[test]
+fn definitions_that_cannot_work_are_refused() {
+    let file = format!("{HEAD}features = [{{ name = 'f', agg = 'sum', of = 'x', over = '1d' }}]");
+    for (from, to, message) in [
+        (", affinity = \"card\"", "", "m.toml:7: the entity `card` is not the affinity"),
+        ("affinity = \"card\"", "affinity = \"x\"", "m.toml:3: the column `x` cannot be the affinity"),
+        ("time = \"time\"", "time = \"x\"", "m.toml:8: the column `x` cannot hold the time"),
+        ("'sum'", "'median'", "m.toml:10: there is no choice `median`"),
+        ("'1d'", "'0s'", "m.toml:10: feature `f`: a window of 0"),
+        ("'1d'", "'10y'", "at most 731 days"),
+        ("'1d'", "'3650d'", "at most 731 days"),
+        ("'1d'", "[]", "lists no window"),
+        ("'1d'", "24", "`over` is a window"),
+        ("'f'", "'x'", "there are two columns `x`"),
+        ("'f'", "'__created'", "cannot name a column"),
+        ("of = 'x',", "", "`sum` needs a value"),
+        ("of = 'x'", "of = 'card'", "`sum` does not take `card`"),
+        ("of = 'x'", "of = 'x', where = 'risk > 0.5'", "rolling feature `f`: the column `risk` is a score"),
+    ] {
+        let error = compile(&file.replace(from, to)).unwrap_err().to_string();
+        assert!(error.contains(message), "{to}: {error}");
+    }
+}

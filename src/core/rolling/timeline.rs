@@ -1,0 +1,112 @@
+//! What all kinds of series share: items in the order of their event times, newest first.
+//!
+//! Of equal times, the one that was admitted later comes first. An item begins with the low 4 or 5 bytes of its time; the
+//! others follow from the entity's newest time, so that items are copied as they are when that time moves on.
+
+use super::layout::Series;
+
+/// So many of the newest events are kept one by one.
+pub(super) const EXACT_EVENTS: usize = 64;
+/// Up to so many are, while a late event can still fall between them.
+pub(super) const EXACT_RECENT_EVENTS: usize = 256;
+
+/// The bytes of one series of one history.
+#[derive(Clone, Copy)]
+pub(super) struct Timeline<'a> {
+    pub(super) series: &'a Series,
+    pub(super) bytes: &'a [u8],
+    /// The entity's newest time when the bytes were written.
+    pub(super) newest: i64,
+    is_wide: bool,
+}
+
+/// An event as one series takes it.
+#[derive(Clone, Copy)]
+pub(super) struct Sample<'a> {
+    pub(super) time: i64,
+    pub(super) value: &'a [u8],
+}
+
+/// The event times in `(after, until]`.
+#[derive(Clone, Copy)]
+pub(super) struct Window {
+    pub(super) after: i64,
+    pub(super) until: i64,
+}
+
+impl<'a> Timeline<'a> {
+    pub(super) fn new(series: &'a Series, bytes: &'a [u8], newest: i64) -> Self {
+        // With a bit to spare for a tile that begins before the reach.
+        Timeline { series, bytes, newest, is_wide: series.reach_ms() > i64::from(i32::MAX) }
+    }
+
+    /// The length of a packed time.
+    pub(super) fn time_bytes(&self) -> usize {
+        4 + usize::from(self.is_wide)
+    }
+
+    /// The time that an item begins with.
+    #[inline]
+    pub(super) fn time(&self, item: &[u8]) -> i64 {
+        let (low, mask) = match *item {
+            [a, b, c, d, e, ..] if self.is_wide => {
+                (i64::from_le_bytes([a, b, c, d, e, 0, 0, 0]), (1 << 40) - 1)
+            }
+            [a, b, c, d, ..] => (u32::from_le_bytes([a, b, c, d]).into(), (1 << 32) - 1),
+            _ => (0, 0),
+        };
+        self.newest.wrapping_sub(self.newest.wrapping_sub(low) & mask)
+    }
+
+    #[inline]
+    pub(super) fn push_time(&self, time: i64, out: &mut Vec<u8>) {
+        out.extend_from_slice(&(time as u32).to_le_bytes());
+        if self.is_wide {
+            out.push((time >> 32) as u8);
+        }
+    }
+
+    /// Splits items of `stride` bytes into those after `time` and the others.
+    pub(super) fn split(&self, items: &'a [u8], stride: usize, time: i64) -> (&'a [u8], &'a [u8]) {
+        let later = items.chunks_exact(stride).take_while(|item| self.time(item) > time).count();
+        items.split_at(later * stride)
+    }
+
+    /// The items of `stride` bytes that are in reach once the entity's newest time is `newest`.
+    pub(super) fn in_reach(&self, items: &'a [u8], stride: usize, newest: i64) -> &'a [u8] {
+        let floor = newest - self.series.reach_ms();
+        let last = items.chunks_exact(stride).rposition(|item| self.time(item) > floor);
+        &items[..last.map_or(0, |last| (last + 1) * stride)]
+    }
+}
+
+/// Whether the `rank`-th newest event of a series, counted from 0, is kept as it is.
+pub(super) fn is_exact(series: &Series, rank: usize, age_ms: i64) -> bool {
+    rank < EXACT_EVENTS || (rank < EXACT_RECENT_EVENTS && age_ms < series.lateness_ms)
+}
+
+/// Appends what `write` appends, behind its length as a LEB128 number.
+pub(super) fn push_section(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let mut at = out.len();
+    out.push(0);
+    write(out);
+    let mut length = out.len() - at - 1;
+    while length >= 0x80 {
+        out.insert(at, length as u8 | 0x80);
+        (at, length) = (at + 1, length >> 7);
+    }
+    out[at] = length as u8;
+}
+
+/// Takes the first section off `bytes`; an empty one if there is none.
+pub(super) fn take_section<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
+    let mut length = 0;
+    for shift in [0, 7, 14, 21] {
+        let byte = bytes.split_off_first().copied().unwrap_or(0);
+        length |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+    }
+    bytes.split_off(..length).unwrap_or_default()
+}
