@@ -27,7 +27,7 @@ async fn store(map: &Map, times: i64) -> Vec<Key> {
     rows.into_iter().map(|(key, _)| key).collect()
 }
 
-async fn over(client: &Client, job: u32) -> JobDescription {
+pub(crate) async fn over(client: &Client, job: u32) -> JobDescription {
     soon(async {
         loop {
             // Whoever is asked may just have been killed.

@@ -24,6 +24,7 @@ mod nodes;
 mod outage;
 mod proxy;
 mod raw;
+mod rolling;
 mod rows;
 mod scoring;
 mod sessions;

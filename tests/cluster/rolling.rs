@@ -1,0 +1,102 @@
+//! Rolling features through the SDK, on three nodes.
+
+use embergrid_client::{Class, Map, Row, Timestamp};
+use serde_json::{Value, json};
+
+use crate::{
+    jobs_failover::over,
+    nodes::{Cluster, soon},
+};
+
+const CARDS: i64 = 20;
+
+fn schema(added: &str) -> String {
+    format!(
+        r#"format = 1
+map = "payments"
+key = {{ name = "id", type = "i64", affinity = "card" }}
+columns = [{{ name = "card", type = "i64" }}, {{ name = "time", type = "timestamp" }}, {{ name = "amount", type = "f64" }}]
+[rolling]
+entity = "card"
+time = "time"
+features = [{added} {{ name = "n", agg = "count", over = "7d" }}]"#
+    )
+}
+
+fn payment(card: i64, time: Timestamp) -> Value {
+    json!({ "card": card, "time": time.to_string(), "amount": 2.0 })
+}
+
+fn number(row: &Row, column: &str) -> Option<i64> {
+    let row = row.columns().unwrap();
+    row.i64(row.schema().column(column).unwrap())
+}
+
+/// Five payments of each card in each round, all at the same time.
+async fn pay(map: &Map, rounds: std::ops::Range<i64>, time: Timestamp) {
+    for round in rounds {
+        let ids = 5 * CARDS * round..5 * CARDS * (round + 1);
+        let puts = soon(map.put_all(ids.map(|id| (id, payment(id % CARDS, time))))).await.unwrap();
+        puts.into_iter().for_each(|put| drop(put.unwrap()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
+    let mut cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    pay(&map, 0..5, now).await;
+
+    let added = schema(r#"{ name = "spent", agg = "sum", of = "amount", over = "1d" },"#);
+    tokio::join!(pay(&map, 5..20, now), async {
+        client.create_map("payments", Some(&added)).await.unwrap();
+        cluster.kill(2);
+    });
+    let job = over(&client, client.jobs().await.unwrap()[0].job).await;
+    assert_eq!((&*job.state, &*job.features.join(","), job.refused), ("done", "spent", 0));
+    pay(&map, 20..21, now).await;
+
+    let mut rows = soon(map.query("", None).await.unwrap().all()).await.unwrap();
+    rows.sort_by_key(|(_, row)| (number(row, "card"), number(row, "__created")));
+    assert_eq!(rows.len() as i64, 105 * CARDS);
+    for (before, (key, row)) in (0..105).cycle().zip(&rows) {
+        assert_eq!((number(row, "n"), number(row, "spent")), (Some(before), Some(2 * before)), "{key}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn features_are_read_and_rows_are_tried_without_counting() {
+    let cluster = Cluster::found(1).await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    pay(&map, 0..1, now).await;
+
+    assert_eq!(number(&map.predict(1_000, &payment(7, now)).await.unwrap(), "n"), Some(5));
+    assert_eq!(number(&map.get_features(7).await.unwrap(), "n"), Some(5));
+    assert_eq!(number(&map.get_features(999).await.unwrap(), "n"), Some(0));
+    assert_eq!(number(&map.get_features_at(7, Some(Timestamp(now.0 - 1))).await.unwrap(), "n"), Some(0));
+    assert!(!map.contains_key((7, 1_000)).await.unwrap());
+    assert_eq!(number(&map.execute_on_key((7, 27), "SET amount = 9").await.unwrap(), "n"), Some(1));
+    assert_eq!(map.query("id = 27", None).await.unwrap().all().await.unwrap().len(), 1);
+
+    for (refusal, message) in [
+        (map.get_raw(27).await.map(drop), "lacks its affinity"),
+        (map.remove(27).await.map(drop), "lacks its affinity"),
+        (map.put((8, 27), &payment(7, now)).await.map(drop), "the row's `card` is `7`"),
+        (map.execute_on_key((7, 27), "SET card = 8").await.map(drop), "a part of the key"),
+        (map.execute_on_key((7, 27), "SET n = 8").await.map(drop), "computed by the grid"),
+        (map.put(1_001, &payment(7, Timestamp(now.0 + 86_400_000))).await.map(drop), "in the future"),
+    ] {
+        let error = refusal.unwrap_err();
+        assert!(error.class == Class::Invalid && error.message.contains(message), "{error}");
+    }
+    let metrics = cluster.grid(0).metrics().render();
+    assert!(
+        metrics.contains(r#"embergrid_rolling_untimely_events_total{map="payments",kind="future"} 1"#),
+        "{metrics}"
+    );
+}
