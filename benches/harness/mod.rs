@@ -8,7 +8,6 @@ mod load;
 #[cfg(feature = "rivals")]
 pub(crate) mod onnx_runtime;
 mod payments;
-#[cfg(feature = "rivals")]
 pub(crate) mod pipelining;
 pub(crate) mod python;
 mod redis;

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+#[cfg(feature = "rivals")]
 use redis::aio::MultiplexedConnection;
 use tokio::task::LocalSet;
 
@@ -22,6 +23,7 @@ pub(crate) struct Outcome {
 
 /// Runs `call` from every caller until the load is done, all on one socket. A call gets the connection and the number of
 /// its first operation.
+#[cfg(feature = "rivals")]
 pub(crate) fn run(
     port: u16,
     load: Load,
@@ -44,9 +46,11 @@ pub(crate) fn on_one_thread<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// A socket of its own.
+#[cfg(feature = "rivals")]
 pub(crate) async fn connect(port: u16) -> MultiplexedConnection {
     let client = redis::Client::open(("127.0.0.1", port)).expect("an address");
-    client.get_multiplexed_async_connection().await.expect("redis-server answers")
+    let patient = redis::AsyncConnectionConfig::new().set_response_timeout(None);
+    client.get_multiplexed_async_connection_with_config(&patient).await.expect("redis-server answers")
 }
 
 /// Runs the load. `caller` makes what the caller of that number calls over and over, with the number of the call's first
