@@ -113,6 +113,7 @@ class AsyncGrid:
             map=name,
             model=model if "@" in model else version.pinned,
             deadline_ms=None if deadline is None else duration("deadline", deadline) // MILLISECOND,
+            on_deadline="store_unscored" if present and present["has_rolling"] else None,
             features={key: "__key"} if key in version.features else None,
             outputs={column: each.element for column, each in scores.items()},
         )
@@ -131,6 +132,11 @@ class AsyncGrid:
             return await self._session.run((await self._session.open(name)).refresh())
         except NotFoundError:
             return None
+
+    async def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> AsyncMap:
+        """See `Grid.create_map`."""
+        await self._session.run((await self._session.client()).create_map(name, _toml.document(map=name, **schema)))
+        return await self.map(name, timezone=timezone)
 
     async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
         """See `Grid.map`."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
+from numbers import Integral
 from typing import Any
 
 from . import _native
@@ -11,7 +13,7 @@ from ._frames import Frame, listed, wrap
 from ._results import Put, Rows
 from ._session import Session
 from ._subscription import AsyncSubscription
-from ._values import Key, Row, Seconds, Zone, duration, to_tzinfo
+from ._values import Key, Row, Seconds, Zone, duration, normalize, to_tzinfo
 from .errors import InvalidError, PutAllError, _of_class
 
 
@@ -88,6 +90,17 @@ class AsyncMap:
     async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> Row:
         """See `Map.execute`."""
         return await self._session.run((await self._open()).execute((key, affinity), update))
+
+    async def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None) -> Row:
+        """See `Map.predict`."""
+        return await self._session.run((await self._open()).predict((key, None), dict(row), timezone or self._timezone))
+
+    async def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
+        """See `Map.get_features`."""
+        if not isinstance(entity, str | Integral):
+            raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
+        at_ms = None if at is None else normalize(at, self._timezone)[1]
+        return await self._session.run((await self._open()).get_features(str(entity), at_ms))
 
     async def size(self) -> int:
         """See `Map.size`."""

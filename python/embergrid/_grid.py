@@ -175,6 +175,21 @@ class Grid:
             )
         )
 
+    def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> Map:
+        """Creates a map, or adds what it lacks. The arguments are the entries of a schema file.
+
+        Example::
+
+            grid.create_map(
+                "logins",
+                key={"name": "id", "type": "i64", "affinity": "user"},
+                columns=[{"name": "user", "type": "str"}, {"name": "time", "type": "timestamp"}],
+                scores=[{"name": "risk", "type": "f32"}],
+                rolling={"entity": "user", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1h"}]},
+            )
+        """
+        return Map(complete(self._grid.create_map(name, timezone=timezone, **schema)))
+
     def map(self, name: str, *, timezone: Zone = None) -> Map:
         """Opens a map, or raises `NotFoundError`. `timezone` is the zone of written times that have none."""
         return Map(complete(self._grid.map(name, timezone=timezone)))

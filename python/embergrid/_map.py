@@ -1,6 +1,7 @@
 """The blocking interface to a map."""
 
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any
 
 from ._async_map import AsyncMap
@@ -84,6 +85,19 @@ class Map:
             payments.execute(17, "SET amount = amount + 5")["fraud"]
         """
         return complete(self._rows.execute(key, update, affinity=affinity))
+
+    def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None) -> Row:
+        """The row with the rolling features and the scores that `put` would give it. Nothing is stored or counted."""
+        return complete(self._rows.predict(key, row, timezone=timezone))
+
+    def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
+        """The rolling features of an entity, for windows that end now or `at` that time.
+
+        Example::
+
+            payments.get_features("c-17")["count_1h"]
+        """
+        return complete(self._rows.get_features(entity, at=at))
 
     def size(self) -> int:
         """The number of rows."""

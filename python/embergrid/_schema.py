@@ -46,9 +46,12 @@ def plan(
         columns.setdefault(column, {"name": column, "type": score.kind, "is_score": True})
     if len(columns) == known:
         return None
+    if present and present["has_rolling"]:
+        hint = "it has rolling features: add them to its schema, and call `create_map` again"
+        raise InvalidError(f"the map `{name}` lacks {listed(list(columns)[known:])}", hint)
     return _toml.document(
         map=name,
-        key={"name": key, "type": key_type},
+        key={"name": key, "type": key_type, "affinity": present["affinity"] if present else None},
         columns=[column | {"is_score": None} for column in columns.values() if not column["is_score"]],
         scores=[{"name": column["name"], "type": column["type"]} for column in columns.values() if column["is_score"]],
     )

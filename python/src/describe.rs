@@ -9,6 +9,8 @@ use pyo3::prelude::*;
 pub(crate) struct MapInfo {
     key: Option<String>,
     key_type: String,
+    affinity: Option<String>,
+    has_rolling: bool,
     columns: Vec<ColumnInfo>,
     /// The score columns of each binding.
     bindings: HashMap<String, Vec<String>>,
@@ -27,7 +29,8 @@ struct ColumnInfo {
 
 impl MapInfo {
     pub(crate) fn new(map: &Description) -> Result<Self> {
-        let columns = map.require_schema()?.columns().iter().map(|column| ColumnInfo {
+        let schema = map.require_schema()?;
+        let columns = schema.columns().iter().map(|column| ColumnInfo {
             name: column.name.clone(),
             kind: column.kind.to_string(),
             nullable: column.nullable,
@@ -38,6 +41,8 @@ impl MapInfo {
         Ok(MapInfo {
             key: map.key_name.clone(),
             key_type: key_kind(map).to_string(),
+            affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
+            has_rolling: schema.columns().iter().any(|column| column.is_rolling),
             columns: columns.collect(),
             bindings: map
                 .bindings

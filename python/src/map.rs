@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use embergrid_base::row::Builder;
-use embergrid_client::{Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe};
+use embergrid_client::{
+    Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, Timestamp,
+};
 use pyo3::{
     IntoPyObjectExt,
     prelude::*,
@@ -50,6 +52,17 @@ impl Map {
                 None => map.set_raw(key.0, row).await?,
             }))
         }))
+    }
+
+    fn predict(&self, key: PyKey, row: &Bound<'_, PyDict>, timezone: &Bound<'_, PyAny>) -> PyResult<Call> {
+        let map = self.0.clone();
+        let row = pack(&map.description(), &key.0, row, timezone)?;
+        Ok(Call::new(async move { map.predict_raw(key.0, row).await.map(PyRow) }))
+    }
+
+    fn get_features(&self, entity: String, at_ms: Option<i64>) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { map.get_features_at(entity, at_ms.map(Timestamp)).await.map(PyFeatures) })
     }
 
     fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>) -> Call {
@@ -124,7 +137,7 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
         .hint("leave the column out"))
 }
 
-/// The key, the columns and, if any key has one, `__affinity`.
+/// The key, the columns and, if any key has one that is no column, `__affinity`.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let schema = map.require_schema()?;
     let keys = || rows.iter().map(|(key, _)| key);
@@ -134,7 +147,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     for (at, column) in schema.columns().iter().enumerate() {
         table.push(OutputColumn::new(&column.name, column.kind, rows.iter().map(|row| row.value(at))));
     }
-    if keys().any(|key| key.affinity().is_some()) {
+    if schema.affinity().is_none() && keys().any(|key| key.affinity().is_some()) {
         let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }
@@ -152,5 +165,18 @@ impl<'py> IntoPyObject<'py> for PyPut {
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values))?;
         (self.0.version.0, scores).into_bound_py_any(py)
+    }
+}
+
+/// In Python a dict of the row's rolling features.
+struct PyFeatures(Row);
+
+impl<'py> IntoPyObject<'py> for PyFeatures {
+    type Target = PyAny;
+    type Output = Bound<'py, PyAny>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        value::to_dict(py, self.0.columns().map_err(exception)?.features())
     }
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::{IntoKey, Map, Row};
 use crate::wire::v1::{self, PutMode, op::Verb};
-use embergrid_base::types::{Key, KeyRef, Result, Timestamp};
+use embergrid_base::types::{Key, Result, Timestamp};
 
 impl Map {
     /// The rolling features of an entity as of now: what its next event would get.
@@ -22,7 +22,7 @@ impl Map {
     /// As [`get_features`](Self::get_features), for windows that end at this time; now if there is none. All features are null
     /// if it is more than the map's lateness before the entity's newest event.
     pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
-        let key = Key::new(KeyRef::Bytes(&[]), Some(entity.to_string().as_bytes()))?;
+        let key = Key::of_entity(entity.to_string().as_bytes())?;
         self.call_for_row(key, Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) })).await
     }
 

@@ -8,7 +8,7 @@ use super::{
     pipeline::{read_row, write_row},
     query::OpenQueries,
 };
-use embergrid_base::types::{Error, Key, Result};
+use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_core::{
     partition::{MapView, Outcome},
@@ -92,6 +92,18 @@ impl Service {
     ) -> Result<Outcome> {
         let outcome = self.write(caller, (map, key), Verb::SetTtl(v1::TtlOp { ttl_ms }), 0).await?;
         if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
+    }
+
+    /// The rolling features of an entity at a time, or now, as a row.
+    pub(super) async fn features(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        entity: &str,
+        at: Option<Timestamp>,
+    ) -> Result<Outcome> {
+        let verb = Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) });
+        self.write(caller, (map, &Key::of_entity(entity.as_bytes())?), verb, 0).await
     }
 
     async fn write(

@@ -183,6 +183,11 @@ fn without_nan(text: &[u8]) -> Option<Vec<u8>> {
     (replaced.len() > text.len()).then_some(replaced)
 }
 
+/// The rolling features of a row as a JSON object.
+pub fn features_to_json(row: RowRef<'_>) -> Value {
+    row.features().map(|(name, value)| (name, scalar_to_json(value))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -32,7 +32,9 @@ pub use affinity::{require_affinity, with_affinity};
 pub use builder::Builder;
 pub use column::Column;
 pub use de::from_row;
-pub use json::{from_json, parse_json, scalar_to_json, special as special_float, to_json, with_bare_nan};
+pub use json::{
+    features_to_json, from_json, parse_json, scalar_to_json, special as special_float, to_json, with_bare_nan,
+};
 pub use json_reader::read_json;
 pub use kind::Kind;
 pub use packed::RowRef;

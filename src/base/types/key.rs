@@ -109,6 +109,11 @@ impl Key {
         Ok(Key(packed))
     }
 
+    /// The key that leads to the partition of an entity's rows: an affinity without a payload.
+    pub fn of_entity(affinity: &[u8]) -> Result<Self, KeyError> {
+        Key::new(KeyRef::Bytes(&[]), Some(affinity))
+    }
+
     /// Takes over packed bytes from outside, after checking them.
     pub fn from_packed(packed: &[u8]) -> Result<Self, KeyError> {
         parse(packed)?;

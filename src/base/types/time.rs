@@ -1,6 +1,6 @@
 //! Time as the pure rooms see it: an argument.
 
-use std::fmt;
+use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,14 @@ impl Timestamp {
     /// Reads RFC 3339, to the millisecond.
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         text.parse::<jiff::Timestamp>().ok().map(|at| Timestamp(at.as_millisecond()))
+    }
+}
+
+impl FromStr for Timestamp {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Timestamp::from_rfc3339(text).ok_or("write a time with its zone, such as 2026-01-31T12:00:00Z")
     }
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::{context::Context, failure::Result};
-use embergrid_base::{row::scalar_to_json, types::Timestamp};
+use embergrid_base::{row::features_to_json, types::Timestamp};
 
 /// Read the rolling features of an entity: what its next event would get.
 #[derive(Debug, Args)]
@@ -16,7 +16,7 @@ pub(super) struct Features {
     #[arg(allow_hyphen_values = true)]
     entity: String,
     /// Where the windows end (RFC 3339); now by default.
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME")]
     at: Option<Timestamp>,
 }
 
@@ -24,15 +24,10 @@ impl Features {
     pub(super) async fn run(self, context: &Context) -> Result {
         let row = context.map(&self.map).await?.get_features_at(&self.entity, self.at).await?;
         let row = row.columns()?;
-        let features: serde_json::Map<_, _> =
-            row.features().map(|(name, value)| (name.to_owned(), scalar_to_json(value))).collect();
+        let features = features_to_json(row);
         let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();
         Ok(context
             .output
             .answer(&json!({ "entity": self.entity, "features": features }), lines.join("\n"))?)
     }
-}
-
-fn time(text: &str) -> std::result::Result<Timestamp, &'static str> {
-    Timestamp::from_rfc3339(text).ok_or("write a time with its zone, such as 2026-01-31T12:00:00Z")
 }

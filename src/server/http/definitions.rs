@@ -95,16 +95,18 @@ fn file(body: &[u8], names: &[(&str, &str)]) -> Result<String> {
 }
 
 fn map(catalog: &Catalog, map: &Map) -> Value {
-    let columns = |are_scores: bool| -> Value {
+    let columns = |is_listed: fn(&Column) -> bool| -> Value {
         let all = map.schema().into_iter().flat_map(|schema| schema.columns());
-        all.filter(|column| column.is_score == are_scores).map(column).collect()
+        all.filter(|column| is_listed(column)).map(column).collect()
     };
     json!({
         "map": map.name,
         "kind": if map.schema().is_some() { "feature" } else { "plain" },
         "key": { "name": map.key_name, "type": map.key_kind },
-        "columns": columns(false),
-        "scores": columns(true),
+        "affinity": map.schema().and_then(|schema| Some(&schema.columns()[schema.affinity()?].name)),
+        "columns": columns(|column| !column.is_computed()),
+        "rolling": columns(|column| column.is_rolling),
+        "scores": columns(|column| column.is_score),
         "bindings": catalog.bindings_of(map.id).map(|found| binding(found)).collect::<Value>(),
     })
 }

@@ -16,9 +16,15 @@ use super::{
     route::Need,
 };
 use crate::server::service::no_row;
-use embergrid_base::types::{Class, Error, Key, Result, RowVersion};
+use embergrid_base::{
+    row::{RowRef, features_to_json},
+    types::{Class, Error, Key, Result, RowVersion},
+};
 use embergrid_client::wire::v1::{self, PutMode};
-use embergrid_core::partition::{MapView, Outcome};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
 
 /// The result of a put.
 #[derive(Serialize)]
@@ -83,8 +89,29 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
     let outcome = call.service.execute(&call.caller, &map, &key, update, deadline_ms(&call)?).await?;
-    let record = outcome.record.ok_or_else(|| Error::internal("the update gave no row"))?;
+    respond(&keyed(&key, Row(&map, &computed(outcome)?).stored()))
+}
+
+pub(super) async fn predict(call: Call) -> Result<Response> {
+    let (map, key) = locate(&call)?;
+    let value = decode::value(&map.map, &call.body().await?)?;
+    let put = v1::PutOp { value, mode: PutMode::DryRun.into(), ..Default::default() };
+    let record = computed(call.service.put(&call.caller, &map, &key, put, 0).await?)?;
     respond(&keyed(&key, Row(&map, &record).stored()))
+}
+
+pub(super) async fn features(call: Call) -> Result<Response> {
+    let (map, entity) = (call.map()?, call.segment("entity"));
+    let record = computed(call.service.features(&call.caller, &map, entity, call.parse("at")?).await?)?;
+    let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has features"))?;
+    respond(
+        &json!({ "entity": entity, "features": features_to_json(RowRef::trusted(schema, record.value())?) }),
+    )
+}
+
+/// The row that the primary has computed.
+fn computed(outcome: Outcome) -> Result<Record> {
+    outcome.record.ok_or_else(|| Error::internal("the answer lacks the row"))
 }
 
 pub(super) async fn set_ttl(call: Call) -> Result<Response> {

@@ -47,6 +47,15 @@ fn one_row() -> Vec<Route> {
             .query(&["affinity"])
             .takes("Ttl")
             .gives(200, "Versioned"),
+        Route::new("POST dry run", "/v1/maps/{map}/rows/{key}/predict", Read, rows::predict)
+            .says("The row with the rolling features and the scores that it would get. Nothing is stored.")
+            .query(&["affinity"])
+            .takes("Row")
+            .gives(200, "Stored"),
+        Route::new("GET features", "/v1/maps/{map}/features/{entity}", Read, rows::features)
+            .says("The rolling features of an entity: what its next event would get.")
+            .query(&["at"])
+            .gives(200, "Features"),
     ]
 }
 

@@ -168,7 +168,7 @@ impl AnswerSink for SingleAnswer<'_> {
 
 impl<'a> SingleAnswer<'a> {
     pub(super) fn new(map: &'a MapView, key: &'a Key, verb: &Verb) -> Self {
-        SingleAnswer { map, key, is_read: matches!(verb, Verb::Get(_)), result: None }
+        SingleAnswer { map, key, is_read: verb.is_read(), result: None }
     }
 
     fn decode(&self, answer: reply::Answer) -> std::result::Result<Done, Failure> {
@@ -178,7 +178,7 @@ impl<'a> SingleAnswer<'a> {
             reply::Answer::Stored(stored) if self.is_read => encoding::record(self.map, self.key, &stored)
                 .map(|record| Done::Read(Some(record)))
                 .map_err(Failure::Final),
-            reply::Answer::Written(written) if !self.is_read => {
+            reply::Answer::Written(written) => {
                 encoding::outcome(self.map, self.key, written).map(Done::Written).map_err(Failure::Final)
             }
             _ => Err(Failure::Final(unexpected())),

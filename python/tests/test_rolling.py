@@ -1,0 +1,62 @@
+"""A model is trained on rolling features and served with them; Python, HTTP and the command read the same values."""
+
+import json
+import os
+import subprocess
+
+import pandas as pd
+import pytest
+import requests
+from sklearn.linear_model import LogisticRegression
+
+import embergrid
+
+NOW = pd.Timestamp.now("UTC").floor("s")
+
+
+@pytest.fixture
+def logins(grid, name):
+    """Ten logins of each of two users, and the model that was trained on them."""
+    logins = grid.create_map(
+        name,
+        key={"name": "id", "type": "i64", "affinity": "who"},
+        columns=[{"name": "who", "type": "str"}, {"name": "time", "type": "timestamp"}],
+        scores=[{"name": "risk", "type": "f64"}],
+        rolling={"entity": "who", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
+    )
+    logins.put_all(pd.DataFrame({"id": range(20), "who": ["ada", "bob"] * 10, "time": NOW}))
+    rows = logins.query().to_pandas().sort_values("id")
+    assert list(rows["n"]) == [key // 2 for key in range(20)]
+    model = LogisticRegression().fit(rows[["n"]], rows["n"] > 6)
+    grid.deploy(name, model, sample=rows[["n"]])
+    grid.score_on_write(name, key="id", model=name, sample=rows, score="risk", deadline=60)
+    return logins, pytest.approx(model.predict_proba(pd.DataFrame({"n": [10]}))[0, 1], abs=1e-5)
+
+
+@pytest.mark.filterwarnings("ignore:20 stored rows lack the score")
+def test_every_client_reads_features_and_tries_a_row(logins, address, name):
+    def command(*arguments):
+        binary = [os.environ["EMBERGRID_BINARY"], "--json", "--addr", address]
+        return json.loads(subprocess.check_output([*binary, "map", *arguments]))
+
+    logins, risk = logins
+    url, row = f"http://{address}/v1/maps/{name}", {"who": "ada", "time": NOW.isoformat()}
+    for tried in [
+        logins.predict(20, {"who": "ada", "time": NOW}),
+        requests.post(f"{url}/rows/20/predict", json=row).json()["row"],
+        command("put", name, "20", json.dumps(row), "--dry-run")["row"],
+    ]:
+        assert (tried["n"], tried["risk"]) == (10, risk)
+    assert logins.put(20, {"who": "ada", "time": NOW}).scores["risk"] == risk
+    assert requests.post(f"{url}/rows/21", json=row).ok
+    assert requests.post(f"{url}/rows", json=[{"id": 22, **row}]).status_code == 200
+
+    assert logins.get_features("ada") == {"n": 13}
+    assert requests.get(f"{url}/features/ada").json()["features"] == {"n": 13}
+    assert command("features", name, "ada")["features"] == {"n": 13}
+    before = NOW - pd.Timedelta(seconds=1)
+    assert logins.get_features("ada", at=before) == {"n": 0}
+    assert requests.get(f"{url}/features/ada", params={"at": before.isoformat()}).json()["features"] == {"n": 0}
+    assert logins.get(22, affinity="ada")["n"] == 12
+    with pytest.raises(embergrid.InvalidError, match="lacks its affinity"):
+        logins.get(22)
