@@ -54,6 +54,14 @@ proptest! {
     }
 
     #[test]
+    fn a_row_with_all_columns_replaced_is_the_other_row(one in values(&schema()), other in values(&schema())) {
+        let schema = schema();
+        let other = pack(&schema, &other);
+        let columns: Vec<_> = RowRef::new(&schema, &other).unwrap().values().enumerate().collect();
+        prop_assert_eq!(&with_scores(&schema, &pack(&schema, &one), &columns).unwrap(), &other);
+    }
+
+    #[test]
     fn json_keeps_every_value(values in values(&schema())) {
         let schema = schema();
         let mut values = values;

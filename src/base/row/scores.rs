@@ -1,17 +1,16 @@
-//! Putting scores into a row.
+//! Putting scores and rolling features into a row.
 
 use super::{
-    Builder, RowRef, Scalar, Schema, Writer,
+    Builder, MAX_ROW_BYTES, RowRef, Scalar, Schema, Writer,
     builder::{mark, store},
     convert,
-    layout::Span,
+    layout::{Layout, Span},
 };
 use crate::types::Result;
 
 /// A copy of `row` with these columns replaced; the rest, and the schema id if it can, stay as they are.
 ///
-/// Scores of fixed width cost one copy of the row and a store each. A `str` or `bytes` score, or a row older than
-/// `schema`, is packed anew under `schema`.
+/// That costs one copy of the row and a store for each value. A row older than `schema` is packed anew under `schema`.
 pub fn with_scores(schema: &Schema, row: &[u8], scores: &[(usize, Scalar<'_>)]) -> Result<Vec<u8>> {
     let row = RowRef::trusted(schema, row)?;
     match patched(schema, row, scores)? {
@@ -28,13 +27,36 @@ fn patched(schema: &Schema, row: RowRef<'_>, scores: &[(usize, Scalar<'_>)]) -> 
     let mut bytes = row.bytes().to_vec();
     for (i, value) in scores {
         let (Some(column), Some(slot)) = (schema.columns().get(*i), schema.slot(*i)) else { return Ok(None) };
-        let Span::Fixed { at, len } = slot.span() else { return Ok(None) };
+
         let value = convert::fit(column, *value)?;
-        let start = layout.fixed_at + at;
-        store(&mut bytes[start..start + len], value);
+        match slot.span() {
+            Span::Fixed { at, len } => store(&mut bytes[layout.fixed_at + at..][..len], value),
+            Span::Variable { index } if splice(&mut bytes, layout, index, value).is_some() => {}
+            Span::Variable { .. } => return Ok(None),
+        }
         mark(&mut bytes, slot.rank(), value.is_null());
     }
     Ok(Some(bytes))
+}
+
+/// Replaces an element of the variable section. None if the row is malformed or gets too long.
+fn splice(row: &mut Vec<u8>, layout: &Layout, index: usize, value: Scalar<'_>) -> Option<()> {
+    let new = match value {
+        Scalar::Str(text) => text.as_bytes(),
+        Scalar::Bytes(bytes) => bytes,
+        _ => &[],
+    };
+    let (head, variable) = row.split_at_mut(layout.variable_at);
+    let (before, ends) = head[layout.offsets_at..].as_chunks_mut().0.split_at_mut(index);
+    let offset = |end: &[u8; 4]| u32::from_le_bytes(*end) as usize;
+    let start = before.last().map_or(0, offset);
+    let old = variable.get(start..offset(ends.first()?))?.len();
+    for end in ends {
+        *end = ((offset(end) + new.len()).checked_sub(old)? as u32).to_le_bytes();
+    }
+    let at = layout.variable_at + start;
+    row.splice(at..at + old, new.iter().copied());
+    (row.len() <= MAX_ROW_BYTES).then_some(())
 }
 
 fn repacked(schema: &Schema, row: RowRef<'_>, scores: &[(usize, Scalar<'_>)]) -> Result<Vec<u8>> {
