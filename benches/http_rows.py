@@ -58,7 +58,7 @@ def read_rows(binary, name, folder):
     file = ROOT / "models/breast-cancer/data.csv"
     if name == "payments":
         file = folder / "payments.csv"
-        run(binary, "demo", "--rows", ROWS, "--seed", 7, "--write-payments", file)
+        run(binary, "demo", "--precomputed", "--rows", ROWS, "--seed", 7, "--write-payments", file)
     header, *lines = csv.reader(file.read_text().splitlines())
     rows = [dict(zip(header[1:], map(cell, line[1:]), strict=True)) for line in lines]
     return list(itertools.islice(itertools.cycle(rows), ROWS))
@@ -103,9 +103,10 @@ def print_medians(rounds):
 def measure(options, node, folder):
     binary, name, model = options.binary, options.map, MODELS[options.map]
     address = json.loads(node.stdout.readline())["addr"]
-    run(binary, "map", "create", name, "--schema", f"cluster/{name}.schema.toml", "--addr", address)
+    stem = "payments-precomputed" if name == "payments" else name
+    run(binary, "map", "create", name, "--schema", f"cluster/{stem}.schema.toml", "--addr", address)
     run(binary, "model", "deploy", model, f"models/{model}/1", "--alias", "champion", "--addr", address)
-    run(binary, "binding", "apply", f"cluster/{name}.binding.toml", "--addr", address)
+    run(binary, "binding", "apply", f"cluster/{stem}.binding.toml", "--addr", address)
     rows = read_rows(binary, name, folder)
     (folder / "put.lua").write_text(WRK_SCRIPT)
     (folder / "rows").write_text("".join(f"{key} {json.dumps(row)}\n" for key, row in enumerate(rows)))

@@ -13,7 +13,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use embergrid::cli::payments::{COLUMNS, Simulator};
+use embergrid::cli::payments::{Inputs, Simulator};
 use embergrid_engine::{Format, Model, Options, TensorView};
 use harness::{Arguments, Cell, Report, Side, medians};
 
@@ -143,13 +143,9 @@ fn recorded(file: &Path, names: &[&str]) -> Vec<f32> {
 }
 
 fn simulated(names: &[&str]) -> Vec<f32> {
-    let columns: Vec<_> = names
-        .iter()
-        .map(|name| COLUMNS.iter().find(|column| column.name == *name).expect("the column").value)
-        .collect();
-    let value = |value: embergrid_base::row::Scalar<'_>| value.as_f32().expect("a number");
-    Simulator::new(2)
-        .take(ROWS)
-        .flat_map(|payment| columns.iter().map(|column| value(column(&payment))).collect::<Vec<_>>())
-        .collect()
+    let value = |inputs: &Inputs<'_>, name: &str| {
+        inputs.iter().find(|input| input.0 == name).and_then(|input| input.1.as_f32()).expect("a number")
+    };
+    let payments = Simulator::new(2).precomputed().take(ROWS);
+    payments.flat_map(|(_, inputs)| names.iter().map(move |name| value(&inputs, name))).collect()
 }

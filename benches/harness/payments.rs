@@ -1,4 +1,4 @@
-//! The bundled model of card payments, and rows for it.
+//! The bundled model of card payments, and rows that bring all of its 30 inputs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,7 +24,7 @@ impl Payments {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = folder.path().join("payments.csv");
         run(Command::new(env!("CARGO_BIN_EXE_embergrid"))
-            .args(["demo", "--rows", &rows.to_string(), "--seed", "7"])
+            .args(["demo", "--precomputed", "--rows", &rows.to_string(), "--seed", "7"])
             .args(["--write-payments".as_ref(), file.as_os_str()]));
         let manifest = Path::new("models/payments/1/manifest.toml");
         let text = std::fs::read_to_string(manifest).expect("the bundled model");
@@ -43,13 +43,13 @@ impl Payments {
 
     /// Creates the map and deploys the model; nothing is bound yet.
     pub(crate) fn deploy(node: &Server) {
-        node.command(&["map", "create", "payments", "--schema", "cluster/payments.schema.toml"]);
+        node.command(&["map", "create", "payments", "--schema", "cluster/payments-precomputed.schema.toml"]);
         node.command(&["model", "deploy", "payments", "models/payments/1", "--alias", "champion"]);
     }
 
     /// From now on a write is scored.
     pub(crate) fn bind(node: &Server) {
-        node.command(&["binding", "apply", "cluster/payments.binding.toml"]);
+        node.command(&["binding", "apply", "cluster/payments-precomputed.binding.toml"]);
     }
 
     /// The rows as JSON objects, without their keys.

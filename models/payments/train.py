@@ -1,14 +1,20 @@
 """Trains models/payments/1: how likely is a card payment fraud?
 
-The payments are simulated (src/cli/payments): the model knows that simulation and nothing of the world. First
-    cargo run --release -- demo --write-payments payments.csv --rows 500000 --seed 1
-then, from anywhere,
-    python models/payments/train.py payments.csv
+The payments are simulated (src/cli/payments): the model knows that simulation and nothing of the world. It learns from
+the rolling features that the grid itself computed. With a node running:
+    embergrid demo --write-payments payments.csv --rows 500000 --seed 1
+    embergrid map create payments --schema cluster/payments.schema.toml
+    embergrid map load payments payments.csv
+    embergrid map export payments exported.jsonl
+    python models/payments/train.py exported.jsonl
 """
 
-import csv
+import datetime
+import json
 import pathlib
+import sqlite3
 import sys
+import tomllib
 
 import numpy
 from onnxmltools import convert_xgboost
@@ -20,23 +26,31 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
 import golden  # noqa: E402
 
-NOT_FEATURES = {"id", "card", "time", "country", "is_fraud"}
-FLAGS = {"true": 1.0, "false": 0.0}
+TIMES = ("issued", "time", "last_time")
 
 
-def number(text: str) -> float:
-    return FLAGS[text] if text in FLAGS else float(text)
+def read(path: str):
+    """The rows of an export, with times as milliseconds."""
+    with open(path) as file:
+        for row in map(json.loads, file):
+            times = {name: datetime.datetime.fromisoformat(row[name]) for name in TIMES if row[name]}
+            yield row | {name: round(time.timestamp() * 1000) for name, time in times.items()}
 
 
-with open(sys.argv[1], newline="") as file:
-    reader = csv.DictReader(file)
-    features = [name for name in reader.fieldnames if name not in NOT_FEATURES]
-    rows, targets = [], []
-    for row in reader:
-        rows.append([number(row[name]) for name in features])
-        targets.append(number(row["is_fraud"]))
-rows = numpy.array(rows, dtype=numpy.float32)
-targets = numpy.array(targets, dtype=numpy.int64)
+def select(path: str, expressions: list[str]) -> numpy.ndarray:
+    """SQL expressions over an export: float32 [rows in order of time, expressions], with NaN for null."""
+    columns = [name for name in next(read(path)) if not name.startswith("__")]
+    database = sqlite3.connect(":memory:")
+    database.execute(f"CREATE TABLE payments ({', '.join(columns)})")
+    database.executemany(f"INSERT INTO payments VALUES (:{', :'.join(columns)})", read(path))
+    selected = database.execute(f"SELECT {', '.join(expressions)} FROM payments ORDER BY id")
+    return numpy.fromiter(selected, dtype=(numpy.float32, len(expressions)))
+
+
+features = tomllib.loads((HERE / "1" / "manifest.toml").read_text())["inputs"][0]["features"]
+bound = tomllib.loads((HERE.parents[1] / "cluster" / "payments.binding.toml").read_text())["features"]
+table = select(sys.argv[1], [bound.get(name, name) for name in features] + ["is_fraud"])
+rows, targets = table[:, :-1], table[:, -1].astype(numpy.int64)
 
 # The last quarter in time is held out.
 cut = len(rows) * 3 // 4

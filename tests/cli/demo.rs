@@ -1,8 +1,6 @@
 //! The demo proves itself.
 
-use std::{path::Path, process::Command};
-
-use serde_json::json;
+use std::{collections::BTreeMap, path::Path, process::Command};
 
 use crate::process::{Node, run};
 
@@ -23,12 +21,12 @@ fn prove(arguments: &[&str]) -> serde_json::Value {
     let number = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{name} of {report}"));
     assert!(number("sent") > 0);
     assert_eq!(number("acknowledged"), number("sent"));
-    assert_eq!(number("scored"), number("sent"));
-    assert_eq!((number("lost"), number("wrong_scores")), (0, 0));
+    assert!(number("scored") > 0);
+    assert_eq!((number("lost"), number("wrong_scores"), number("wrong_features")), (0, 0, 0));
     let (throughput, rate) = (report["scored_per_s"].as_f64().unwrap(), report["rate"].as_f64().unwrap());
     assert!(0.0 < rate && rate <= throughput, "{report}");
     assert!(number("p50_us") <= number("p99_us"));
-    assert_eq!(report.as_object().unwrap().len(), 11);
+    assert_eq!(report.as_object().unwrap().len(), 12);
     report
 }
 
@@ -47,12 +45,21 @@ fn simulated_payments_are_written_alike_for_a_seed() {
     assert_ne!(first, write("c.csv", "8"));
 }
 
-/// Pasted into a shell, as a newcomer would.
 #[test]
-fn simulated_payments_are_loaded_by_the_commands_that_are_printed() {
+fn simulated_payments_get_the_same_scores_with_rolling_and_with_precomputed_features() {
+    let (rolling, precomputed) = (load(&[]), load(&["--precomputed"]));
+    assert_eq!((rolling.len(), precomputed.len()), (1000, 1000));
+    for (id, score) in rolling {
+        assert!((score - precomputed[&id]).abs() < 1e-6, "payment {id}");
+    }
+}
+
+/// Writes payments and pastes the commands that are printed into a shell, as a newcomer would. Returns the scores by key.
+fn load(flags: &[&str]) -> BTreeMap<i64, f64> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("some payments.csv");
-    let written = run(&["demo", "--write-payments", file.to_str().unwrap(), "--rows", "1000"]);
+    let written =
+        run(&[&["demo", "--write-payments", file.to_str().unwrap(), "--rows", "1000"], flags].concat());
     let commands: Vec<&str> = written.stdout.lines().filter(|line| line.starts_with("  ")).collect();
     assert!(!commands.is_empty(), "{written:?}");
 
@@ -64,6 +71,6 @@ fn simulated_payments_are_loaded_by_the_commands_that_are_printed() {
         .output()
         .unwrap();
     assert!(pasted.status.success(), "{pasted:?}");
-    assert_eq!(node.run(&["map", "size", "payments"]).json(), json!({ "size": 1000 }));
-    assert_eq!(node.run(&["map", "query", "payments", "--where", "fraud is null"]).lines().len(), 0);
+    let rows = node.run(&["map", "query", "payments", "--where", "fraud is not null"]).lines();
+    rows.iter().map(|line| (line["key"].as_i64().unwrap(), line["row"]["fraud"].as_f64().unwrap())).collect()
 }

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{bundle::SCORE, live::Live, marks::Marks, stream::MOST_PAYMENTS};
+use super::{bundle::SCORE, check, live::Live, marks::Marks, stream::MOST_PAYMENTS};
 use crate::cli::{clock::now, figures::whole};
 use embergrid_base::{
     row::Scalar,
@@ -85,7 +85,7 @@ impl Alerts {
 
 fn describe(row: &Row) -> String {
     let Ok(columns) = row.columns() else { return String::new() };
-    let value = |name: &str| columns.schema().column(name).map_or(Scalar::Null, |at| columns.value(at));
+    let value = |name: &str| check::value(columns, name);
     let text = |name: &str| if let Scalar::Str(text) = value(name) { text.to_owned() } else { String::new() };
     let number = |name: &str| match value(name) {
         Scalar::F32(number) => number.into(),

@@ -1,6 +1,6 @@
-//! The proof: a fresh client reads back every acknowledged payment, and the model scores it again, offline.
+//! The proof: a fresh client reads back every acknowledged payment, and its features and its score are computed again, offline.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use super::{
     alerts::{Alerts, THRESHOLD},
@@ -8,26 +8,33 @@ use super::{
     marks::Marks,
     stream::MOST_PAYMENTS,
 };
-use crate::cli::payments::{COLUMNS, Payment, Simulator};
+use crate::cli::{
+    clock::now,
+    payments::{History, Inputs, Payment, Simulator},
+};
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema},
+    row::{RowRef, Scalar},
     types::{Error, Result},
 };
 use embergrid_client::{Map, Row};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Data, Format, Model, Options, Tensor};
 
-/// Payments read back and scored together.
+/// Whole cards are read back and scored together, until they have so many payments.
 const BATCH: usize = 1024;
 /// A score may differ from its recomputation by the last digits: sums are made in another order.
 const TOLERANCE: f32 = 1e-6;
+/// How long the scores of rows that were stored without one are waited for.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a new client found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
     /// Rows that are missing, or not as they were written.
     pub(super) lost: u64,
-    /// Rows whose score is not the model's.
+    /// Rows with a rolling feature that does not follow from the card's payments before it.
+    pub(super) wrong_features: u64,
+    /// Rows whose score is not the model's for their features.
     pub(super) wrong_scores: u64,
     /// Payments that a subscription brought as alerts.
     pub(super) alerts: u64,
@@ -40,15 +47,43 @@ pub(super) struct Proof {
 }
 
 impl Proof {
+    /// Compares the payments of whole cards with their rows, and marks those that are `alerts`.
+    fn compare(
+        &mut self,
+        sent: &[Payment],
+        rows: &[Option<Row>],
+        scorer: &Scorer,
+        alerts: &Marks,
+    ) -> Result<()> {
+        let mut stored = Vec::new();
+        for (payment, row) in sent.iter().zip(rows) {
+            stored.extend(row.as_ref().map(Row::columns).transpose()?.map(|row| Stored { payment, row }));
+        }
+        self.lost += (sent.len() - stored.iter().filter(|one| one.is_as_sent()).count()) as u64;
+        let cards = stored.chunk_by_mut(|a, b| a.payment.card == b.payment.card);
+        self.wrong_features += cards.map(wrong_features).sum::<u64>();
+        let inputs: Vec<_> =
+            stored.iter().map(|one| one.payment.inputs(|name| value(one.row, name))).collect();
+        for (Stored { payment, row }, expected) in stored.iter().zip(scorer.score(&inputs)?) {
+            let score = value(*row, bundle::SCORE).as_f32();
+            let is_right = score.is_some_and(|score| (score - expected).abs() <= TOLERANCE);
+            self.wrong_scores += u64::from(!is_right);
+            if score.is_some_and(|score| f64::from(score) > THRESHOLD) {
+                alerts.mark(payment.id);
+            }
+        }
+        Ok(())
+    }
+
     /// Fails unless all is as it should be.
     pub(super) fn verdict(&self) -> Result<()> {
-        let Proof { lost, wrong_scores, alerts, missed, false_alarms, repeated } = self;
-        if lost + wrong_scores + missed + false_alarms + repeated == 0 {
+        let Proof { lost, wrong_features, wrong_scores, alerts, missed, false_alarms, repeated } = self;
+        if lost + wrong_features + wrong_scores + missed + false_alarms + repeated == 0 {
             return Ok(());
         }
         Err(Error::internal(format!(
-            "the check failed: {lost} payments lost, {wrong_scores} wrong scores; {alerts} alerts came, {missed} are \
-             missing, {repeated} came twice, {false_alarms} are of payments with a low score"
+            "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} wrong scores; \
+             {alerts} alerts came, {missed} are missing, {repeated} came twice, {false_alarms} are of payments with a low score"
         )))
     }
 }
@@ -57,7 +92,18 @@ impl Proof {
 pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MOST_PAYMENTS + 1);
-    read_back(map, seed, acknowledged, &expected, &mut proof).await?;
+    let scorer = Scorer::load()?;
+    let (mut cards, mut batch) = (by_card(seed, acknowledged), Vec::new());
+    while let Some((_, payments)) = cards.pop_first() {
+        batch.extend(payments);
+        if batch.len() >= BATCH || cards.is_empty() {
+            // One wrong score fails the check: no more are waited for.
+            let patience = if proof.wrong_scores == 0 { PATIENCE } else { Duration::ZERO };
+            let rows = read_back(map, &batch, patience).await?;
+            proof.compare(&batch, &rows, &scorer, &expected)?;
+            batch.clear();
+        }
+    }
     alerts.settle(expected.count()).await;
     proof.alerts = alerts.seen.count();
     proof.repeated = alerts.repeated.load(Relaxed);
@@ -71,56 +117,62 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     Ok(proof)
 }
 
-/// Compares the payments that were acknowledged with the rows that the map has, and marks those that are alerts.
-async fn read_back(
-    map: &Map,
-    seed: u64,
-    acknowledged: &Marks,
-    expected: &Marks,
-    proof: &mut Proof,
-) -> Result<()> {
-    let schema = map.description().require_schema()?.clone();
-    let scorer = Scorer::load()?;
-    let mut left = acknowledged.count();
-    let mut payments = Simulator::new(seed).filter(|payment| acknowledged.has(payment.id));
-    while left > 0 {
-        let batch: Vec<Payment> = payments.by_ref().take(BATCH.min(left as usize)).collect();
-        let rows = map.get_all_raw(batch.iter().map(|payment| payment.id)).await?;
-        let scores = scorer.score(&batch)?;
-        for ((payment, row), score) in batch.iter().zip(rows).zip(scores) {
-            let Some(row) = row? else {
-                proof.lost += 1;
-                continue;
-            };
-            proof.lost += u64::from(!is_same(&row, payment, &schema)?);
-            let stored = stored_score(&row)?;
-            let is_right = stored.is_some_and(|stored| (stored - score).abs() <= TOLERANCE);
-            proof.wrong_scores += u64::from(!is_right);
-            if stored.is_some_and(|stored| f64::from(stored) > THRESHOLD) {
-                expected.mark(payment.id);
-            }
-        }
-        left -= batch.len() as u64;
+/// The acknowledged payments, simulated again.
+fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
+    let mut cards: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let payments = Simulator::new(seed).filter(|payment| acknowledged.has(payment.id));
+    for payment in payments.take(acknowledged.count() as usize) {
+        cards.entry(payment.card.clone()).or_default().push(payment);
     }
-    Ok(())
+    cards
 }
 
-/// Whether every column that a client writes is as it was written.
-fn is_same(row: &Row, payment: &Payment, schema: &Schema) -> Result<bool> {
-    let packed = payment.pack(schema)?;
-    let (written, stored) = (RowRef::new(schema, &packed)?, row.columns()?);
-    Ok((0..schema.data_columns()).all(|column| written.value(column) == stored.value(column)))
+/// The rows of payments, once they all have scores or the patience is used up.
+async fn read_back(map: &Map, payments: &[Payment], patience: Duration) -> Result<Vec<Option<Row>>> {
+    let (keys, start) = (payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?, now());
+    let is_unscored = |row: &Row| row.columns().is_ok_and(|row| value(row, bundle::SCORE) == Scalar::Null);
+    loop {
+        let rows = map.get_all_raw(&keys).await?.into_iter().collect::<Result<Vec<_>>>()?;
+        if !rows.iter().flatten().any(is_unscored) || start.elapsed() >= patience {
+            return Ok(rows);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
-fn stored_score(row: &Row) -> Result<Option<f32>> {
-    let columns = row.columns()?;
-    Ok(columns.schema().column(bundle::SCORE).and_then(|column| columns.f32(column)))
+/// A payment and its row.
+struct Stored<'a> {
+    payment: &'a Payment,
+    row: RowRef<'a>,
 }
 
-/// The model, fed by nothing that the node uses: the manifest's features from the payments themselves.
+impl Stored<'_> {
+    fn is_as_sent(&self) -> bool {
+        self.payment.columns().iter().all(|(name, sent)| value(self.row, name) == *sent)
+    }
+}
+
+/// The number of one card's rows with a wrong feature. Retries reorder payments: the rows say in which order they were admitted.
+fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
+    card.sort_by_cached_key(|one| {
+        one.row.schema().column("__created").and_then(|column| one.row.i64(column))
+    });
+    let (mut history, mut wrong) = (History::default(), 0);
+    for &mut Stored { payment, row } in card {
+        wrong += u64::from(!history.allows(payment, |name| value(row, name)));
+        history.add(payment.clone());
+    }
+    wrong
+}
+
+/// A column by its name; null if there is none.
+pub(super) fn value<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
+    row.schema().column(name).map_or(Scalar::Null, |column| row.value(column))
+}
+
+/// The model, without the binding that feeds it in a node.
 struct Scorer {
     model: Model,
-    features: Vec<fn(&Payment) -> Scalar<'_>>,
     /// The place of the output among the model's, and of the element within it.
     output: (usize, usize),
 }
@@ -128,35 +180,25 @@ struct Scorer {
 impl Scorer {
     fn load() -> Result<Self> {
         let model = Model::load(bundle::model(), Format::Onnx, &Options::default()).map_err(Error::from)?;
-        let manifest = bundle::manifest()?;
-        let features = manifest.inputs.iter().flat_map(|input| &input.features);
-        let features = features.map(|name| feature(name)).collect::<Result<_>>()?;
-        let output = output(&model, &manifest)?;
-        Ok(Scorer { model, features, output })
+        let output = output(&model, &bundle::manifest()?)?;
+        Ok(Scorer { model, output })
     }
 
-    fn score(&self, payments: &[Payment]) -> Result<Vec<f32>> {
-        let data: Vec<f32> = payments
-            .iter()
-            .flat_map(|payment| self.features.iter().map(|feature| number(feature(payment))))
-            .collect();
-        let input = Tensor::f32([payments.len(), self.features.len()], data);
+    fn score(&self, payments: &[Inputs<'_>]) -> Result<Vec<f32>> {
+        let Some(first) = payments.first() else { return Ok(Vec::new()) };
+        let data: Vec<f32> =
+            payments.iter().flatten().map(|(_, input)| input.as_f32().unwrap_or(f32::NAN)).collect();
+        let input = Tensor::f32([payments.len(), first.len()], data);
         let outputs = self.model.run(&[input.view()]).map_err(Error::from)?;
         let (output, element) = self.output;
         match outputs.get(output).map(|tensor| &tensor.data) {
             Some(Data::F32(data)) => {
-                let elements = data.len() / payments.len().max(1);
+                let elements = data.len() / payments.len();
                 Ok(data.chunks(elements.max(1)).filter_map(|row| row.get(element).copied()).collect())
             }
             _ => Err(Error::internal("the payments model gives no f32 probabilities")),
         }
     }
-}
-
-fn feature(name: &str) -> Result<fn(&Payment) -> Scalar<'_>> {
-    let column = COLUMNS.iter().find(|column| column.name == name);
-    let column = column.ok_or_else(|| Error::internal(format!("a payment has no column `{name}`")))?;
-    Ok(column.value)
 }
 
 fn output(model: &Model, manifest: &Manifest) -> Result<(usize, usize)> {
@@ -165,16 +207,4 @@ fn output(model: &Model, manifest: &Manifest) -> Result<(usize, usize)> {
     let labels = manifest.outputs.iter().find(|output| output.name == name).map(|output| &output.labels);
     let element = labels.and_then(|labels| labels.iter().position(|label| label == element));
     found.zip(element).ok_or_else(|| Error::internal(format!("the payments model has no output `{name}`")))
-}
-
-/// As numpy's `astype(float32)`.
-fn number(value: Scalar<'_>) -> f32 {
-    match value {
-        Scalar::Bool(flag) => f32::from(flag),
-        Scalar::I32(number) => number as f32,
-        Scalar::I64(number) => number as f32,
-        Scalar::F32(number) => number,
-        Scalar::F64(number) => number as f32,
-        _ => f32::NAN,
-    }
 }

@@ -13,6 +13,8 @@ mod script;
 mod stream;
 
 use std::{
+    fs::File,
+    io::BufWriter,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -20,7 +22,7 @@ use std::{
 use clap::Args;
 use serde_json::json;
 
-use super::{context::Context, failure::Result, figures::count, interrupt::Interrupt, payments::write_csv};
+use super::{context::Context, failure::Result, figures::count, interrupt::Interrupt, payments::Simulator};
 use alerts::Alerts;
 use embergrid_base::types::Error;
 use embergrid_client::Client;
@@ -38,7 +40,7 @@ const MOST_NODES: i64 = 9;
 ///
 /// Payments are first written as fast as the nodes take them, which gives the throughput; then at half that rate, which
 /// gives the latency. While that load goes on, the busiest node is killed and the others take over. In the end a new client
-/// reads back every acknowledged payment, and the model scores it again, offline.
+/// reads back every acknowledged payment, and its rolling features and its score are computed again, offline.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid demo --seconds 10")]
 pub(super) struct Demo {
@@ -54,6 +56,9 @@ pub(super) struct Demo {
     /// How many payments are written.
     #[arg(long, value_name = "N", default_value_t = 100_000, requires = "write_payments")]
     rows: u64,
+    /// Write the 30 inputs of the model, for a map without rolling features, instead of what a terminal knows.
+    #[arg(long, requires = "write_payments")]
+    precomputed: bool,
     /// What the simulation is drawn from: the same seed gives the same payments.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
@@ -69,13 +74,15 @@ impl Demo {
 
     fn write(&self, context: &Context, file: &Path) -> Result {
         let shown = file.display();
-        write_csv(file, self.rows, self.seed)
+        let write = if self.precomputed { Simulator::write_precomputed_csv } else { Simulator::write_csv };
+        File::create(file)
+            .and_then(|file| write(Simulator::new(self.seed), self.rows as usize, BufWriter::new(file)))
             .map_err(|error| Error::invalid(format!("{shown}: cannot be written: {error}")))?;
         let object = json!({ "file": file, "rows": self.rows, "seed": self.seed });
         let text = format!(
             "{} simulated payments written to {shown}\n\nNext, with a node running (`embergrid node`):\n{}",
             count(self.rows),
-            next::load(file)
+            next::load(file, if self.precomputed { "payments-precomputed" } else { "payments" })
         );
         Ok(context.output.answer(&object, text)?)
     }
@@ -101,7 +108,7 @@ impl Demo {
             never = live.follow(&stream) => never,
         };
         live.finish();
-        live.say("check", "a new client reads every payment back, and the model scores it again");
+        live.say("check", "a new client reads all back; features and scores are computed again");
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
         let proof = check::prove(&fresh, self.seed, &stream.acknowledged, &alerts).await?;
         let report = Report::new(&measured, &proof);

@@ -14,17 +14,17 @@ pub(super) fn steps() -> String {
          Then, in the folder of the repository:\n\n\
          {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
          The tour in README.md explains these commands.",
-        load(Path::new(file))
+        load(Path::new(file), "payments")
     )
 }
 
-/// The commands that load a file of payments into a running node, a line each.
-pub(super) fn load(file: &Path) -> String {
+/// The commands that load a file of payments into a running node, a line each. `stem` names its schema and binding.
+pub(super) fn load(file: &Path, stem: &str) -> String {
     let file = quoted(&file.to_string_lossy());
     format!(
-        "  embergrid map create payments --schema cluster/payments.schema.toml\n  \
+        "  embergrid map create payments --schema cluster/{stem}.schema.toml\n  \
            embergrid model deploy payments models/payments/1 --alias champion\n  \
-           embergrid binding apply cluster/payments.binding.toml\n  \
+           embergrid binding apply cluster/{stem}.binding.toml\n  \
            embergrid map load payments {file} --key id\n  \
            embergrid map query payments --where 'fraud > 0.9' --limit 3"
     )

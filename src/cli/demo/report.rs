@@ -12,10 +12,12 @@ use crate::cli::figures::{count, latency, whole};
 pub(super) struct Report {
     pub(super) sent: u64,
     pub(super) acknowledged: u64,
+    /// Acknowledged with their scores; the others missed the deadline and were scored afterwards.
     pub(super) scored: u64,
     pub(super) alerts: u64,
     pub(super) lost: u64,
     pub(super) wrong_scores: u64,
+    pub(super) wrong_features: u64,
     /// At full speed.
     pub(super) scored_per_s: f64,
     /// The steady load at which latency was measured, in payments a second.
@@ -38,6 +40,7 @@ impl Report {
             alerts: proof.alerts,
             lost: proof.lost,
             wrong_scores: proof.wrong_scores,
+            wrong_features: proof.wrong_features,
             scored_per_s: full_speed.scored_per_s().round(),
             rate: rate.round(),
             p50_us: steady.latency.value_at_quantile(0.5),
@@ -55,9 +58,14 @@ impl fmt::Display for Report {
             Some(ms) => (latency(ms * 1e3), "from a node's death until its partitions took writes"),
             None => ("none".to_owned(), "no node was killed: no other could take over from it"),
         };
+        let written = match self.acknowledged - self.scored {
+            0 => "written, each scored before it was acknowledged".to_owned(),
+            late => format!("written; {} were scored after their deadline", count(late)),
+        };
         let lines = [
-            ("payments", count(self.acknowledged), "written, each scored before it was acknowledged"),
+            ("payments", count(self.acknowledged), written.as_str()),
             ("lost", count(self.lost), "missing or changed when a new client read them back"),
+            ("wrong features", count(self.wrong_features), "differ from the card's history, counted offline"),
             ("wrong scores", count(self.wrong_scores), "differ from the same model, run offline"),
             ("alerts", count(self.alerts), &alerts),
             ("throughput", whole(self.scored_per_s), "payments/s at full speed"),
@@ -66,7 +74,7 @@ impl fmt::Display for Report {
             ("failover", failover, from),
         ];
         let line =
-            |(name, figure, meaning): &(&str, String, &str)| format!("{name:12}  {figure:>9}  {meaning}");
+            |(name, figure, meaning): &(&str, String, &str)| format!("{name:14}{figure:>9}  {meaning}");
         f.write_str(&lines.iter().map(line).collect::<Vec<_>>().join("\n"))
     }
 }
@@ -84,6 +92,7 @@ mod tests {
             alerts: 12_345,
             lost: 0,
             wrong_scores: 0,
+            wrong_features: 0,
             scored_per_s: 1_234_567.0,
             rate: 617_283.0,
             p50_us: 412,

@@ -65,6 +65,7 @@ pub(super) struct Stream {
 /// A payment that is to be put.
 struct Payment {
     id: i64,
+    key: Key,
     row: Bytes,
     due: Instant,
 }
@@ -107,7 +108,7 @@ impl Stream {
     }
 
     async fn put(&self, payment: Payment) -> Answer {
-        let entry = [(Key::from(payment.id), payment.row)];
+        let entry = [(payment.key, payment.row)];
         let put = RetryingWriter::new(self.map.clone(), 1).put(&entry).await;
         let put = put.and_then(|mut answers| answers.remove(0));
         if put.is_ok() {
@@ -130,10 +131,10 @@ fn simulate(
     for (number, payment) in
         (0..).zip(payments.take_while(|payment| payment.id.unsigned_abs() <= MOST_PAYMENTS))
     {
-        let (id, row) = (payment.id, Bytes::from(payment.pack(schema)?));
+        let (id, key, row) = (payment.id, payment.key()?, Bytes::from(payment.pack(schema)?));
         let due = arrivals.due(start, number);
         std::thread::sleep(due.saturating_duration_since(now()));
-        if sender.blocking_send(Payment { id, row, due }).is_err() || is_over.load(Relaxed) {
+        if sender.blocking_send(Payment { id, key, row, due }).is_err() || is_over.load(Relaxed) {
             break;
         }
     }

@@ -1,13 +1,10 @@
 //! A card and the habits of its owner: where they live, when they are awake, what they buy and how much they spend.
 
 use super::draw::Draw;
-use super::history::History;
 use super::world::{CATEGORIES, COUNTRIES, Merchant, Place, World, kind};
+use super::{DAY_MS, HOUR_MS};
 
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
-
-/// A card, what its owner is like, and what it was used for.
+/// A card, and what its owner is like.
 #[derive(Clone, Debug)]
 pub(super) struct Card {
     pub(super) country: usize,
@@ -22,7 +19,7 @@ pub(super) struct Card {
     taste: [f64; CATEGORIES.len()],
     favourites: Vec<Merchant>,
     trip: Option<Trip>,
-    pub(super) history: History,
+    pub(super) issued: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +29,7 @@ struct Trip {
     until: i64,
 }
 
-/// A payment about to be made: all that isn't history.
+/// A payment about to be made.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Purchase {
     pub(super) merchant: Merchant,
@@ -42,7 +39,8 @@ pub(super) struct Purchase {
     pub(super) place: Place,
     /// The country of that place.
     pub(super) country: usize,
-    pub(super) new_device: bool,
+    /// The device that pays online, unless it is the owner's usual one. Its number is the time at which it turned up.
+    pub(super) other_device: Option<i64>,
     pub(super) fraud: bool,
 }
 
@@ -73,7 +71,7 @@ impl Card {
             taste,
             favourites,
             trip: None,
-            history: History::new(since - (draw.between(0.0, 1000.0) * DAY_MS as f64) as i64),
+            issued: since - draw.below(1000) as i64 * DAY_MS,
         }
     }
 
@@ -113,7 +111,7 @@ impl Card {
             present,
             place: if present { world.place(merchant) } else { around.near(15.0, draw) },
             country,
-            new_device: !present && draw.chance(0.02),
+            other_device: (!present && draw.chance(0.02)).then_some(now),
             fraud: false,
         }
     }

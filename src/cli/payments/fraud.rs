@@ -14,7 +14,8 @@ pub(super) struct Attack {
     /// Where the thief, or the thief's device, is.
     place: Place,
     country: usize,
-    known_device: bool,
+    /// None if the thief has the owner's.
+    device: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,7 +33,7 @@ enum Scheme {
 const SCHEMES: [Scheme; 4] = [Scheme::Stolen, Scheme::Testing, Scheme::Takeover, Scheme::Clone];
 
 impl Attack {
-    pub(super) fn on(card: &Card, draw: &mut Draw) -> Attack {
+    pub(super) fn on(card: &Card, now: i64, draw: &mut Draw) -> Attack {
         let scheme = draw.one_of(&SCHEMES);
         let (fewest, most) = match scheme {
             Scheme::Stolen => (3, 12),
@@ -52,7 +53,7 @@ impl Attack {
             left: (fewest + draw.below(most - fewest + 1)) as u32,
             place: place.near(60.0, draw),
             country,
-            known_device: draw.chance(0.25),
+            device: (!draw.chance(0.25)).then_some(now),
         }
     }
 
@@ -89,7 +90,7 @@ impl Attack {
             present,
             place: if present { world.place(merchant) } else { self.place },
             country: self.country,
-            new_device: !present && !self.known_device,
+            other_device: self.device,
             fraud: true,
         }
     }

@@ -1,168 +1,162 @@
-//! What a card did before: the source of its history features, which exclude the payment at hand.
+//! The rolling features of `cluster/payments.schema.toml`, computed plainly from a list of all of a card's payments.
+//!
+//! It follows `src/docs/rolling.md` and shares no code with the grid, whose values the demo checks against it.
 
-use std::collections::VecDeque;
+use embergrid_base::{row::Scalar, types::Timestamp};
 
-use super::world::{Merchant, Place};
+use super::{DAY_MS, HOUR_MS, Payment};
 
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
+/// A payment that is older by more than this than the card's newest one gets no features.
+const LATENESS_MS: i64 = HOUR_MS;
+/// The grid's windows are exact over so many of the newest payments.
+const EXACT_EVENTS: usize = 64;
+/// Beyond them, the old edge may be off by this part of the window.
+const EDGE_STEPS: i64 = 48;
+/// Relative: sums are made in another order.
+const ROUNDING: f64 = 1e-9;
 
-/// At most this many payments of the last seven days are looked at.
-const RECENT: usize = 256;
-
-/// Merchants that a card remembers, the latest first.
-const REMEMBERED: usize = 48;
-
-/// A payment below this is small, in cents.
-const SMALL: i64 = 300;
-
-/// One payment, as history sees it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Past {
-    pub(super) time: i64,
-    pub(super) cents: i64,
-    pub(super) merchant: Merchant,
-    pub(super) place: Place,
-    pub(super) country: usize,
-    pub(super) hour: usize,
+/// How the grid may move the old edge of a window beyond [`EXACT_EVENTS`].
+#[derive(Clone, Copy)]
+enum Edge {
+    Exact,
+    Earlier,
+    Later,
 }
 
-/// What a card did before.
-#[derive(Clone, Debug)]
-pub(super) struct History {
-    since: i64,
-    recent: VecDeque<Past>,
-    merchants: VecDeque<Merchant>,
-    categories: u32,
-    hours: [u32; 24],
-    count: u32,
-    sum: f64,
-    squares: f64,
-}
+/// From the payments in a window, oldest first, and the payment at hand.
+type Aggregate = fn(&[Payment], &Payment) -> Scalar<'static>;
 
-/// Sums over the payments within a span of time before now.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Window {
-    pub(super) count: i32,
-    pub(super) cents: i64,
-    pub(super) small: i32,
-    pub(super) largest: i64,
-    merchants: u32,
-    countries: u32,
-}
+/// Each feature's column, window in milliseconds, edge and aggregate.
+const FEATURES: [(&str, i64, Edge, Aggregate); 21] = [
+    ("count_1h", HOUR_MS, Edge::Earlier, |past, _| count(past.iter())),
+    ("count_24h", DAY_MS, Edge::Earlier, |past, _| count(past.iter())),
+    ("count_7d", 7 * DAY_MS, Edge::Earlier, |past, _| count(past.iter())),
+    ("sum_1h", HOUR_MS, Edge::Earlier, |past, _| Scalar::F64(sum(past))),
+    ("sum_24h", DAY_MS, Edge::Earlier, |past, _| Scalar::F64(sum(past))),
+    ("sum_7d", 7 * DAY_MS, Edge::Earlier, |past, _| Scalar::F64(sum(past))),
+    ("max_7d", 7 * DAY_MS, Edge::Earlier, |past, _| float(amounts(past).reduce(f64::max))),
+    ("mean_14d", 14 * DAY_MS, Edge::Earlier, |past, _| float(mean(past))),
+    ("stddev_14d", 14 * DAY_MS, Edge::Earlier, |past, _| float(stddev(past))),
+    ("small_1h", HOUR_MS, Edge::Earlier, |past, _| count(amounts(past).filter(|amount| *amount < 3.0))),
+    ("devices_7d", 7 * DAY_MS, Edge::Exact, |past, _| distinct(past, |one| one.device)),
+    ("merchants_24h", DAY_MS, Edge::Exact, |past, _| distinct(past, |one| Some(one.merchant))),
+    ("countries_7d", 7 * DAY_MS, Edge::Exact, |past, _| distinct(past, |one| Some(one.country))),
+    ("new_merchant", 14 * DAY_MS, Edge::Exact, |past, now| unseen(past, now, |one| Some(one.merchant))),
+    ("new_category", 90 * DAY_MS, Edge::Exact, |past, now| {
+        unseen(past, now, |one| Some(one.merchant_category))
+    }),
+    ("new_device", 90 * DAY_MS, Edge::Exact, |past, now| unseen(past, now, |one| one.device)),
+    ("first_device", 14 * DAY_MS, Edge::Later, |past, _| {
+        past.iter().find_map(|one| one.device).map_or(Scalar::Null, Scalar::I64)
+    }),
+    ("last_time", 30 * DAY_MS, Edge::Exact, |past, _| {
+        last(past, |one| Scalar::Timestamp(Timestamp(one.time)))
+    }),
+    ("last_country", 30 * DAY_MS, Edge::Exact, |past, _| last(past, |one| Scalar::Str(one.country))),
+    ("last_x", 30 * DAY_MS, Edge::Exact, |past, _| last(past, |one| Scalar::I64(one.place[0].into()))),
+    ("last_y", 30 * DAY_MS, Edge::Exact, |past, _| last(past, |one| Scalar::I64(one.place[1].into()))),
+];
 
-impl Window {
-    fn add(&mut self, past: &Past) {
-        self.count += 1;
-        self.cents += past.cents;
-        self.small += i32::from(past.cents < SMALL);
-        self.largest = self.largest.max(past.cents);
-        self.merchants |= 1 << past.merchant.mark();
-        self.countries |= 1 << past.country;
-    }
-
-    /// Distinct merchants, nearly: those that share one of 32 marks count once.
-    pub(super) fn merchants(&self) -> i32 {
-        self.merchants.count_ones() as i32
-    }
-
-    pub(super) fn countries(&self) -> i32 {
-        self.countries.count_ones() as i32
-    }
-}
-
-/// The windows of one hour, one day and seven days.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Windows {
-    pub(super) hour: Window,
-    pub(super) day: Window,
-    pub(super) week: Window,
-}
+/// The payments of one card by time, and those of equal times in the order in which they were added.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct History(Vec<Payment>);
 
 impl History {
-    pub(super) fn new(since: i64) -> History {
-        History {
-            since,
-            recent: VecDeque::new(),
-            merchants: VecDeque::new(),
-            categories: 0,
-            hours: [0; 24],
-            count: 0,
-            sum: 0.0,
-            squares: 0.0,
+    pub(in crate::cli) fn add(&mut self, payment: Payment) {
+        self.0.insert(self.up_to(payment.time), payment);
+    }
+
+    /// The exact features of the next payment, by column.
+    pub(super) fn features(&self, payment: &Payment) -> impl Fn(&str) -> Scalar<'static> + use<> {
+        let values = FEATURES.map(|(name, window_ms, _, aggregate)| {
+            (name, self.aggregate(aggregate, self.up_to(payment.time - window_ms), payment))
+        });
+        move |column| {
+            values.iter().find(|(name, _)| *name == column).map_or(Scalar::Null, |(_, value)| *value)
         }
     }
 
-    pub(super) fn windows(&self, now: i64) -> Windows {
-        let mut windows = Windows::default();
-        for past in self.recent.iter().rev() {
-            let age = now - past.time;
-            if age > 7 * DAY_MS {
-                break;
-            }
-            windows.week.add(past);
-            if age <= DAY_MS {
-                windows.day.add(past);
-            }
-            if age <= HOUR_MS {
-                windows.hour.add(past);
-            }
+    /// Whether the grid may have given the next payment the features that are `stored` in its columns.
+    pub(in crate::cli) fn allows<'a>(&self, payment: &Payment, stored: impl Fn(&str) -> Scalar<'a>) -> bool {
+        FEATURES.iter().all(|&(name, window_ms, edge, aggregate)| {
+            let (edge_ms, step_ms) = (payment.time - window_ms, window_ms / EDGE_STEPS);
+            let exact = self.up_to(edge_ms);
+            let coarse = match edge {
+                _ if self.0.len() - exact <= EXACT_EVENTS => 0..0,
+                Edge::Exact => 0..0,
+                Edge::Earlier => self.up_to(edge_ms - step_ms)..exact,
+                Edge::Later => exact..self.up_to(edge_ms + step_ms),
+            };
+            let mut starts = [exact].into_iter().chain(coarse);
+            starts.any(|start| is_same(stored(name), self.aggregate(aggregate, start, payment)))
+        })
+    }
+
+    /// Over the payments from the index `start` up to this one's time.
+    fn aggregate(&self, aggregate: Aggregate, start: usize, payment: &Payment) -> Scalar<'static> {
+        match self.0.last().map(|newest| newest.time - payment.time) {
+            Some(late_ms) if late_ms > LATENESS_MS => Scalar::Null,
+            Some(1..) => aggregate(&self.0[start..self.up_to(payment.time)], payment),
+            _ => aggregate(&self.0[start..], payment),
         }
-        windows
     }
 
-    pub(super) fn last(&self) -> Option<&Past> {
-        self.recent.back()
+    /// The number of payments at or before a time.
+    fn up_to(&self, time: i64) -> usize {
+        self.0.partition_point(|payment| payment.time <= time)
     }
+}
 
-    pub(super) fn days(&self, now: i64) -> f64 {
-        (now - self.since) as f64 / DAY_MS as f64
-    }
-
-    pub(super) fn knows(&self, merchant: Merchant) -> bool {
-        self.merchants.contains(&merchant)
-    }
-
-    pub(super) fn knows_category(&self, merchant: Merchant) -> bool {
-        self.categories >> merchant.category() & 1 == 1
-    }
-
-    /// The share of all payments that were made within an hour of this hour of the day; before the first, 1/8.
-    pub(super) fn usual_hour(&self, hour: usize) -> f64 {
-        let near = [hour + 23, hour, hour + 1].map(|hour| self.hours[hour % 24]);
-        (f64::from(near.iter().sum::<u32>()) + 1.0) / (f64::from(self.count) + 8.0)
-    }
-
-    /// The mean amount in cents; before the first, `instead`.
-    pub(super) fn mean(&self, instead: f64) -> f64 {
-        if self.count == 0 { instead } else { self.sum / f64::from(self.count) }
-    }
-
-    /// How many standard deviations an amount is above the mean; 0 before the third payment.
-    pub(super) fn deviations(&self, cents: i64) -> f64 {
-        if self.count < 3 {
-            return 0.0;
+fn is_same(stored: Scalar<'_>, expected: Scalar<'_>) -> bool {
+    match (stored, expected) {
+        (Scalar::F64(stored), Scalar::F64(expected)) => {
+            (stored - expected).abs() <= ROUNDING * expected.max(1.0)
         }
-        let mean = self.sum / f64::from(self.count);
-        let variance = (self.squares / f64::from(self.count) - mean * mean).max(0.0);
-        (cents as f64 - mean) / (variance.sqrt() + 100.0)
+        _ => stored == expected,
     }
+}
 
-    pub(super) fn add(&mut self, past: Past) {
-        while self.recent.len() >= RECENT
-            || self.recent.front().is_some_and(|first| past.time - first.time > 7 * DAY_MS)
-                && self.recent.len() > 1
-        {
-            self.recent.pop_front();
-        }
-        self.recent.push_back(past);
-        self.merchants.retain(|merchant| *merchant != past.merchant);
-        self.merchants.truncate(REMEMBERED - 1);
-        self.merchants.push_front(past.merchant);
-        self.categories |= 1 << past.merchant.category();
-        self.hours[past.hour] += 1;
-        self.count += 1;
-        self.sum += past.cents as f64;
-        self.squares += past.cents as f64 * past.cents as f64;
+fn count(items: impl Iterator) -> Scalar<'static> {
+    Scalar::I64(items.count() as i64)
+}
+
+fn float(value: Option<f64>) -> Scalar<'static> {
+    value.map_or(Scalar::Null, Scalar::F64)
+}
+
+fn amounts(past: &[Payment]) -> impl Iterator<Item = f64> {
+    past.iter().map(|payment| payment.amount)
+}
+
+/// `Iterator::sum` of nothing would be -0.
+fn sum(past: &[Payment]) -> f64 {
+    amounts(past).fold(0.0, |sum, amount| sum + amount)
+}
+
+fn mean(past: &[Payment]) -> Option<f64> {
+    (!past.is_empty()).then(|| sum(past) / past.len() as f64)
+}
+
+fn stddev(past: &[Payment]) -> Option<f64> {
+    let mean = mean(past).filter(|_| past.len() > 1)?;
+    let squares: f64 = amounts(past).map(|amount| (amount - mean) * (amount - mean)).sum();
+    Some((squares / (past.len() - 1) as f64).sqrt())
+}
+
+fn distinct<T: Ord>(past: &[Payment], of: impl Fn(&Payment) -> Option<T>) -> Scalar<'static> {
+    let mut values: Vec<T> = past.iter().filter_map(of).collect();
+    values.sort_unstable();
+    values.dedup();
+    count(values.iter())
+}
+
+fn unseen<T: Eq>(past: &[Payment], now: &Payment, of: impl Fn(&Payment) -> Option<T>) -> Scalar<'static> {
+    match of(now) {
+        None => Scalar::Null,
+        value => Scalar::Bool(past.iter().all(|payment| of(payment) != value)),
     }
+}
+
+fn last(past: &[Payment], of: fn(&Payment) -> Scalar<'static>) -> Scalar<'static> {
+    past.last().map_or(Scalar::Null, of)
 }

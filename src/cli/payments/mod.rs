@@ -2,14 +2,14 @@
 //!
 //! Owners with habits (country, hours, shops, amounts), who travel, go shopping and buy trifles in a row; and thieves
 //! with four schemes. The same seed gives the same payments on every machine. None of it is real, and a model that
-//! learnt from it knows this simulation and nothing else. The history features (counts, sums, ratios) are computed
-//! here, from the card's payments before the one at hand.
+//! learnt from it knows this simulation and nothing else.
 
 mod card;
 mod columns;
 mod draw;
 mod fraud;
 mod history;
+mod inputs;
 #[cfg(test)]
 mod tests;
 mod world;
@@ -18,101 +18,49 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use card::{Card, Mood, Purchase, local_hour};
-pub use columns::{COLUMNS, Column, write_csv};
 use draw::Draw;
 use fraud::Attack;
-use history::Past;
-use serde::Serialize;
+pub(super) use history::History;
+pub use inputs::Inputs;
 use world::{CATEGORIES, COUNTRIES, World};
 
 /// Cards in use.
 const CARDS: usize = 4_000;
 
-/// 2026-01-05, a Monday, in milliseconds since the Unix epoch.
-const START: i64 = 1_767_571_200_000;
+/// 2024-01-01 in milliseconds since the Unix epoch. The grid refuses payments from the future; a million take ten weeks.
+const START: i64 = 1_704_067_200_000;
 
-const DAY_MS: i64 = 86_400_000;
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// Payments made before the first that is handed out, so that cards have a history.
+/// Payments made before the first that is handed out, so that thieves are at work and owners on their travels.
 const BEFORE: usize = 20_000;
 
-/// The most by which a time since the last payment counts, in seconds: 30 days.
-const LONG_AGO: f64 = 2_592_000.0;
-
-/// One card payment, with what is known about it when it is made, and in the end whether it was fraud.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+/// One card payment as a terminal knows it, and in the end whether it was fraud.
+///
+/// Times are milliseconds since the Unix epoch, and places are kilometres on a flat map.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Payment {
-    /// Its key: 1, 2, 3 ..
-    #[serde(skip)]
-    pub id: i64,
-    /// The card.
-    pub card: String,
-    /// When, in milliseconds since the Unix epoch.
-    pub time: i64,
-    /// The country where the card, or the device that pays online, is.
-    pub country: &'static str,
-    /// The amount.
-    pub amount: f64,
-    /// The hour of the day there.
-    pub hour: i32,
-    /// The day of the week there, Monday being 0.
-    pub weekday: i32,
-    /// The merchant's category code (ISO 18245).
-    pub merchant_category: i32,
-    /// Whether the card itself was there.
-    pub card_present: bool,
-    /// Whether the merchant is in another country than the owner's home.
-    pub foreign: bool,
-    /// Whether the last payment was made in another country.
-    pub country_changed: bool,
-    /// Kilometres from the owner's home.
-    pub distance_from_home: f32,
-    /// Kilometres from the last payment.
-    pub distance_from_last: f32,
-    /// Kilometres an hour since the last payment.
-    pub speed_from_last: f32,
-    /// Seconds since the last payment, at most 30 days.
-    pub seconds_since_last: f32,
-    /// Whether the card isn't known to have paid this merchant before.
-    pub new_merchant: bool,
-    /// Whether the card has never paid in this category before.
-    pub new_category: bool,
-    /// Whether the device that pays online is a new one.
-    pub new_device: bool,
-    /// Payments in the last hour.
-    pub count_1h: i32,
-    /// Payments in the last 24 hours.
-    pub count_24h: i32,
-    /// Payments in the last 7 days.
-    pub count_7d: i32,
-    /// Their sum in the last hour.
-    pub sum_1h: f32,
-    /// Their sum in the last 24 hours.
-    pub sum_24h: f32,
-    /// Their sum in the last 7 days.
-    pub sum_7d: f32,
-    /// Their greatest in the last 7 days.
-    pub max_7d: f32,
-    /// The amount over the mean of all payments of the card.
-    pub amount_to_mean: f32,
-    /// The amount over the greatest of the last 7 days.
-    pub amount_to_max_7d: f32,
-    /// Standard deviations of the amount from that mean.
-    pub amount_deviation: f32,
-    /// Payments below 3.00 in the last hour.
-    pub small_1h: i32,
-    /// Merchants paid in the last 24 hours.
-    pub merchants_24h: i32,
-    /// Countries paid from in the last 7 days.
-    pub countries_7d: i32,
-    /// The share of the card's payments made around this hour of the day.
-    pub usual_hour: f32,
-    /// Days since the card was issued.
-    pub card_age_days: f32,
-    /// Payments of the last hour over the week's mean an hour.
-    pub pace_1h: f32,
-    /// Whether it was fraud, as found out later.
-    pub is_fraud: bool,
+    /// 1, 2, 3 ..
+    pub(super) id: i64,
+    pub(super) card: String,
+    issued: i64,
+    home_country: &'static str,
+    home: [i32; 2],
+    time: i64,
+    /// By the local clock.
+    hour: i32,
+    amount: f64,
+    merchant: i32,
+    /// ISO 18245.
+    merchant_category: i32,
+    merchant_country: &'static str,
+    /// What pays online; none where the card is present.
+    device: Option<i64>,
+    /// Where the card or the device is.
+    country: &'static str,
+    place: [i32; 2],
+    is_fraud: bool,
 }
 
 /// An endless stream of payments in order of time.
@@ -219,7 +167,7 @@ impl Simulator {
             self.schedule(time + 300_000, card, Act::Row(mood, times));
         }
         if self.draw.chance(0.0016) {
-            let attack = Attack::on(&self.cards[card], &mut self.draw);
+            let attack = Attack::on(&self.cards[card], time, &mut self.draw);
             let start = time + (self.draw.between(0.05, 40.0) * 3_600_000.0) as i64;
             self.schedule(start, card, Act::Thief(attack));
         }
@@ -228,19 +176,24 @@ impl Simulator {
 
     fn pay(&mut self, time: i64, number: usize, purchase: Purchase) -> Payment {
         self.made += 1;
-        let card = &mut self.cards[number];
-        let hour = local_hour(time, purchase.country);
-        let past = Past {
+        let card = &self.cards[number];
+        Payment {
+            id: self.made,
+            card: format!("card-{:05}", number + 1),
+            issued: card.issued,
+            home_country: COUNTRIES[card.country].code,
+            home: card.home.rounded(),
             time,
-            cents: purchase.cents,
-            merchant: purchase.merchant,
-            place: purchase.place,
-            country: purchase.country,
-            hour,
-        };
-        let payment = describe(self.made, number, card, past, purchase);
-        card.history.add(past);
-        payment
+            hour: local_hour(time, purchase.country) as i32,
+            amount: purchase.cents as f64 / 100.0,
+            merchant: purchase.merchant.number(),
+            merchant_category: CATEGORIES[purchase.merchant.category()].code,
+            merchant_country: COUNTRIES[purchase.merchant.country()].code,
+            device: (!purchase.present).then(|| purchase.other_device.unwrap_or(number as i64 + 1)),
+            country: COUNTRIES[purchase.country].code,
+            place: purchase.place.rounded(),
+            is_fraud: purchase.fraud,
+        }
     }
 }
 
@@ -249,52 +202,5 @@ impl Iterator for Simulator {
 
     fn next(&mut self) -> Option<Payment> {
         self.step()
-    }
-}
-
-/// The payment with its features, history being what came before it.
-fn describe(id: i64, number: usize, card: &Card, now: Past, purchase: Purchase) -> Payment {
-    let windows = card.history.windows(now.time);
-    let amount = now.cents as f64;
-    let last = card.history.last();
-    let seconds = last.map_or(LONG_AGO, |last| ((now.time - last.time) as f64 / 1000.0).min(LONG_AGO));
-    let moved = last.map_or(0.0, |last| last.place.distance(now.place));
-    let local_day = (now.time + COUNTRIES[now.country].utc_hours * 3_600_000 - START).div_euclid(DAY_MS);
-    Payment {
-        id,
-        card: format!("card-{:05}", number + 1),
-        time: now.time,
-        country: COUNTRIES[now.country].code,
-        amount: amount / 100.0,
-        hour: now.hour as i32,
-        weekday: local_day.rem_euclid(7) as i32,
-        merchant_category: CATEGORIES[now.merchant.category()].code,
-        card_present: purchase.present,
-        foreign: now.merchant.country() != card.country,
-        country_changed: last.is_some_and(|last| last.country != now.country),
-        distance_from_home: card.home.distance(now.place) as f32,
-        distance_from_last: moved as f32,
-        speed_from_last: (moved / (seconds / 3600.0 + 0.1)) as f32,
-        seconds_since_last: seconds as f32,
-        new_merchant: !card.history.knows(now.merchant),
-        new_category: !card.history.knows_category(now.merchant),
-        new_device: purchase.new_device,
-        count_1h: windows.hour.count,
-        count_24h: windows.day.count,
-        count_7d: windows.week.count,
-        sum_1h: (windows.hour.cents as f64 / 100.0) as f32,
-        sum_24h: (windows.day.cents as f64 / 100.0) as f32,
-        sum_7d: (windows.week.cents as f64 / 100.0) as f32,
-        max_7d: (windows.week.largest as f64 / 100.0) as f32,
-        amount_to_mean: (amount / card.history.mean(amount)) as f32,
-        amount_to_max_7d: (amount / windows.week.largest.max(100) as f64) as f32,
-        amount_deviation: card.history.deviations(now.cents) as f32,
-        small_1h: windows.hour.small,
-        merchants_24h: windows.day.merchants(),
-        countries_7d: windows.week.countries(),
-        usual_hour: card.history.usual_hour(now.hour) as f32,
-        card_age_days: card.history.days(now.time) as f32,
-        pace_1h: (f64::from(windows.hour.count) * 168.0 / f64::from(windows.week.count.max(1))) as f32,
-        is_fraud: purchase.fraud,
     }
 }

@@ -1,9 +1,7 @@
 //! The simulation is fixed by its seed, and what it says about a card is true.
 
-use std::collections::HashMap;
-
 use super::*;
-use embergrid_base::row::{RowRef, schema_file};
+use embergrid_base::row::{Scalar, schema_file};
 
 #[test]
 fn a_seed_is_a_stream() {
@@ -17,13 +15,10 @@ fn a_seed_is_a_stream() {
 /// Bundled golden samples and the numbers in the README come from this stream: it must not drift.
 #[test]
 fn the_stream_is_the_same_for_ever() {
-    let mut text = String::new();
-    for payment in Simulator::new(1).take(1_000) {
-        columns::csv(&payment, &mut text);
-        text.push('\n');
-    }
+    let mut text = Vec::new();
+    Simulator::new(1).write_csv(1_000, &mut text).unwrap();
     assert_eq!(
-        blake3::hash(text.as_bytes()).to_hex().as_str(),
+        blake3::hash(&text).to_hex().as_str(),
         "cef687068de9fa44f61d65118b8b521a855b0e92f7c6e1c2bacfab88fca8b4f0"
     );
 }
@@ -34,52 +29,52 @@ fn some_payments_are_fraud_of_every_scheme() {
     let frauds: Vec<&Payment> = payments.iter().filter(|payment| payment.is_fraud).collect();
     let share = frauds.len() as f64 / payments.len() as f64;
     assert!((0.005..0.02).contains(&share), "{share}");
-    assert!(frauds.iter().any(|payment| payment.card_present && !payment.foreign));
-    assert!(frauds.iter().any(|payment| payment.card_present && payment.foreign));
-    assert!(frauds.iter().any(|payment| payment.amount < 3.0 && payment.small_1h > 2));
-    assert!(frauds.iter().any(|payment| !payment.card_present && payment.amount > 500.0));
+    let is_foreign = |payment: &Payment| payment.merchant_country != payment.home_country;
+    assert!(frauds.iter().any(|payment| payment.device.is_none() && !is_foreign(payment)));
+    assert!(frauds.iter().any(|payment| payment.device.is_none() && is_foreign(payment)));
+    assert!(frauds.iter().any(|payment| payment.device.is_some() && payment.amount < 3.0));
+    assert!(frauds.iter().any(|payment| payment.device.is_some() && payment.amount > 500.0));
+}
+
+/// A card that paid at these times, and its next payment, at the time 0.
+fn history(times: impl IntoIterator<Item = i64>) -> (History, Payment) {
+    let (mut history, payment) =
+        (History::default(), Payment { time: 0, ..Simulator::new(1).next().unwrap() });
+    times.into_iter().for_each(|time| history.add(Payment { time, ..payment.clone() }));
+    (history, payment)
+}
+
+/// Whether the exact features pass with one of them replaced.
+fn allows((history, payment): &(History, Payment), column: &str, value: Scalar<'static>) -> bool {
+    let exact = history.features(payment);
+    history.allows(payment, |name| if name == column { value } else { exact(name) })
 }
 
 #[test]
-fn history_is_that_of_the_card() {
-    let mut last: HashMap<String, Vec<Payment>> = HashMap::new();
-    for payment in Simulator::new(3).take(5_000) {
-        let before = last.entry(payment.card.clone()).or_default();
-        if let Some(previous) = before.last() {
-            let seconds = (payment.time - previous.time) as f64 / 1000.0;
-            assert_eq!(payment.seconds_since_last, seconds.min(LONG_AGO) as f32);
-            assert_eq!(payment.country_changed, payment.country != previous.country);
-        }
-        let recent = before.iter().filter(|past| payment.time - past.time <= 3_600_000);
-        assert!(payment.count_1h as usize >= recent.clone().count());
-        let cents: f64 = recent.map(|past| (past.amount * 100.0).round()).sum();
-        assert!(f64::from(payment.sum_1h) >= cents / 100.0 - 0.01);
-        before.push(payment);
-    }
-}
-
-#[test]
-fn a_payment_is_a_row_of_the_bundled_schema() {
+fn every_rolling_feature_of_the_schema_is_checked() {
     let text = include_str!("../../../cluster/payments.schema.toml");
     let schema = schema_file::parse("payments.schema.toml", text).unwrap().schema.unwrap();
-    for payment in Simulator::new(5).take(100) {
-        let bytes = payment.pack(&schema).unwrap();
-        let row = RowRef::new(&schema, &bytes).unwrap();
-        for column in &COLUMNS {
-            let at = schema.require(column.name).unwrap();
-            assert_eq!(row.value(at), (column.value)(&payment), "{}", column.name);
-        }
+    let card = history([-2, -1]);
+    let sent = card.1.columns().map(|(name, _)| name);
+    for column in schema.columns() {
+        let name = &*column.name;
+        let is_feature = !sent.contains(&name) && !["is_fraud", "fraud", "__created"].contains(&name);
+        assert_eq!(allows(&card, name, Scalar::I64(-1)), !is_feature, "{name}");
     }
 }
 
 #[test]
-fn csv_has_a_line_a_payment() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("payments.csv");
-    write_csv(&path, 10, 4).unwrap();
-    let text = std::fs::read_to_string(path).unwrap();
-    let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(lines.len(), 11);
-    assert!(lines[0].starts_with("id,card,time,country,amount,"));
-    assert!(lines.iter().all(|line| line.split(',').count() == COLUMNS.len() + 1));
+fn the_old_edge_may_be_coarse_by_one_step_and_only_beyond_64_payments() {
+    for (within, allowed) in [(64, &[64][..]), (65, &[65, 66])] {
+        let card = history((-within..0).chain([-HOUR_MS, -HOUR_MS - HOUR_MS / 48]));
+        let counts: Vec<i64> =
+            (60..70).filter(|count| allows(&card, "count_1h", Scalar::I64(*count))).collect();
+        assert_eq!(counts, allowed);
+    }
+}
+
+#[test]
+fn a_late_payment_has_the_features_of_its_time_or_none() {
+    assert!(allows(&history([-1, HOUR_MS]), "count_1h", Scalar::I64(1)));
+    assert!(allows(&history([-1, HOUR_MS + 1]), "count_1h", Scalar::Null));
 }

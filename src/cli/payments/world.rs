@@ -15,6 +15,10 @@ impl Place {
         (dx * dx + dy * dy).sqrt()
     }
 
+    pub(super) fn rounded(self) -> [i32; 2] {
+        [self.x.round() as i32, self.y.round() as i32]
+    }
+
     /// Somewhere within a square of twice `reach` around here.
     pub(super) fn near(self, reach: f64, draw: &mut Draw) -> Place {
         Place { x: self.x + draw.between(-reach, reach), y: self.y + draw.between(-reach, reach) }
@@ -126,9 +130,8 @@ impl Merchant {
         self.0 as usize / MERCHANTS % CATEGORIES.len()
     }
 
-    /// One of 32 marks, to tell merchants apart most of the time.
-    pub(super) fn mark(self) -> u32 {
-        u32::from(self.0).wrapping_mul(0x9E37_79B1) >> 27
+    pub(super) fn number(self) -> i32 {
+        self.0.into()
     }
 }
 
