@@ -191,7 +191,7 @@ pub(crate) fn run(command: &mut Command) -> String {
 
 /// Whether a node says that it is ready.
 pub(super) fn is_ready(stream: &mut TcpStream) -> bool {
-    let _ = stream.write_all(b"GET /health/ready HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n");
+    let _ = stream.write_all(b"GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     let mut answer = [0; 12];
     stream.read_exact(&mut answer).is_ok() && answer.ends_with(b" 200")
 }
