@@ -123,8 +123,9 @@ impl Plan {
         let schema = &shape.schema;
         if let Some(column) = schema.column(name) {
             return match &schema.columns()[column] {
-                described if described.is_score => {
-                    Err(Error::invalid(format!("the column `{name}` is a score: only the grid writes it"))
+                described if described.is_computed() => {
+                    let what = if described.is_score { "a score" } else { "a rolling feature" };
+                    Err(Error::invalid(format!("the column `{name}` is {what}: only the grid writes it"))
                         .hint(format!("leave it out with `--ignore-columns {name}`")))
                 }
                 _ => {

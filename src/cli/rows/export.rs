@@ -89,7 +89,9 @@ impl ExportLayout {
 
 /// Whether the grid fills this column of an export.
 pub(super) fn is_computed(name: &str, schema: &Schema) -> bool {
-    name == VERSION || name.starts_with(MODEL) || schema.named(name).is_some_and(|column| column.is_score)
+    name == VERSION
+        || name.starts_with(MODEL)
+        || schema.named(name).is_some_and(|column| column.is_computed())
 }
 
 fn affinity_text(affinity: &[u8]) -> String {
