@@ -53,7 +53,7 @@ pub(in crate::partition) enum PeerState {
     /// Every commit and every lease needs it.
     InSync,
     /// A learner that is being filled.
-    Filling(Sender),
+    Filling(Box<Sender>),
     /// A filled learner, or an eligible replica. It gets every entry, and no commit waits for it.
     Filled {
         /// Its admission is not tried before.
@@ -101,7 +101,7 @@ impl Peer {
     }
 
     fn learner(replica: Replica, epoch: Epoch) -> Self {
-        let state = PeerState::Filling(Sender::new(epoch));
+        let state = PeerState::Filling(Box::new(Sender::new(epoch)));
         Peer { state, is_probe_due: false, ..Peer::in_sync(replica, Seq(0)) }
     }
 

@@ -65,7 +65,7 @@ enum Event {
     Input(u64, Incarnation, Input),
     Grant(Grant),
     /// A proposal reaches the log, through whoever leads by then.
-    Propose(u64, Incarnation, ProposalId, Command),
+    Propose(u64, Incarnation, ProposalId, Box<Command>),
     /// The control group says whether the node leads.
     Evaluate(u64, Incarnation, u64),
 }
@@ -148,7 +148,7 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Propose { proposal, command } => {
-                    self.later(700_000, Event::Propose(id, incarnation, proposal, command));
+                    self.later(700_000, Event::Propose(id, incarnation, proposal, Box::new(command)));
                 }
                 Effect::Confirm { round } => self.later(150_000, Event::Evaluate(id, incarnation, round)),
                 Effect::Grant(grant) => self.later(300_000, Event::Grant(grant)),
