@@ -16,8 +16,10 @@ use crate::{
 const DROPPED_PER_TICK: usize = 256;
 /// The pause before the next of them.
 const DROP_PAUSE_US: u64 = 1_000;
-/// Shards that are swept while a history is retained.
+/// Shards that are swept while a history is retained, at least.
 const SHARDS_PER_RETENTION: u64 = 32;
+/// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might never reach the last.
+const MAX_PAUSE_US: u64 = 600_000_000;
 
 /// The sweep of each map with rolling features.
 #[derive(Debug, Default)]
@@ -36,6 +38,7 @@ impl Sweeps {
     /// Begins to sweep a map. Partitions begin at different times.
     pub(super) fn begin(&mut self, map: MapId, definition: &Definition, context: &Context) {
         let pause_us = definition.layout.retention_ms().unsigned_abs() * 1_000 / SHARDS_PER_RETENTION;
+        let pause_us = pause_us.min(MAX_PAUSE_US);
         let next_us = context.now.mono_us + pause_us / 256 * u64::from(context.partition.0 % 256 + 1);
         self.0.insert(map, Sweep { next_us, pause_us, shard: 0, idle: Vec::new() });
     }

@@ -136,7 +136,10 @@ impl Scoring<'_> {
     fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
         let table = &mut self.operations.table;
         let id = held.unwrap_or_else(|| table.new_id());
-        if held.is_none() && !Mutant::ScoresWithoutSlot.is_on() {
+        if op.request.op.is_read() {
+            // A dry run has read all that it needs, and callers may well use one key for all of theirs.
+            table.locks.release(id, &mut table.runnable);
+        } else if held.is_none() && !Mutant::ScoresWithoutSlot.is_on() {
             table.locks.acquire(id, smallvec![MapKeyHash::of(op.request.map, op.hash)]);
         }
         if let Some(event) = write.event.as_mut().filter(|event| !event.is_queued)

@@ -150,15 +150,12 @@ impl Bench {
 
     /// Another replica says something in the present epoch.
     pub(crate) fn hear(&mut self, from: u64, body: Body) -> Vec<String> {
+        self.frame(self.frame_from(from, body))
+    }
+
+    pub(crate) fn frame_from(&self, from: u64, body: Body) -> Frame {
         let Configuration { generation, epoch, .. } = **self.core.configuration();
-        self.frame(Frame {
-            partition: PartitionId(0),
-            generation,
-            epoch,
-            from: JoinId(from),
-            to: JoinId(1),
-            body,
-        })
+        Frame { partition: PartitionId(0), generation, epoch, from: JoinId(from), to: JoinId(1), body }
     }
 
     pub(crate) fn frame(&mut self, frame: Frame) -> Vec<String> {

@@ -7,6 +7,7 @@ mod jobs;
 mod reference;
 mod replicas;
 mod retries;
+pub(crate) mod rolling;
 mod room;
 mod scores;
 mod time;

@@ -5,5 +5,6 @@ mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod rolling;
 mod stored;
 mod users;

@@ -191,7 +191,7 @@ impl Sender {
                 self.stage = Stage::Rows(Rows::new(state));
                 false
             }
-            Some(Part::Rows { rows, .. }) => {
+            Some(Part::Rows { map, rows }) if map < MapId::HISTORIES => {
                 self.copied += rows.len() as u64;
                 false
             }

@@ -25,7 +25,7 @@ fn with_rows(keys: &[&str]) -> Cluster {
 }
 
 /// Everything is delivered until the learner is proposed.
-fn fill(cluster: &mut Cluster) {
+pub(super) fn fill(cluster: &mut Cluster) {
     for _ in 0..100 {
         if cluster.proposed.is_empty() {
             cluster.grant(1);

@@ -11,7 +11,7 @@ fn batch(cluster: &mut Cluster, node: u64, keys: &[&str]) -> JobBatch {
     job_batch(7, &map, "risk", rows)
 }
 
-fn fail_first(cluster: &mut Cluster) -> u64 {
+pub(super) fn fail_first(cluster: &mut Cluster) -> u64 {
     cluster.lose_if(|letter| letter.from.0 == 1 || letter.to.0 == 1);
     cluster.host(1).crash();
     cluster.command(Command::Fail(NodeId(1)));

@@ -16,6 +16,7 @@ mod jobs;
 mod leases;
 mod promotion;
 mod removal;
+mod rolling;
 mod room;
 mod tails;
 mod unions;

@@ -1,0 +1,83 @@
+//! Rolling features are added and never changed (protocol rule 36).
+
+use embergrid_base::types::{Class, JobId, Timestamp};
+
+use crate::{
+    binding::admit,
+    catalog::{Catalog, Command, JobState, JobTask, Response},
+    partition::tests::{
+        bench::Bench,
+        rolling::{COUNT, Payments, SUM, binding, payments, rolling},
+    },
+};
+
+fn backfill(feature: &str) -> Command {
+    Command::StartBackfill {
+        map: "payments".into(),
+        features: vec![feature.into()],
+        rows: 9,
+        at: Timestamp(0),
+    }
+}
+
+#[test]
+fn a_definition_never_changes_in_place() {
+    let mut catalog = Payments::new().bench.catalog;
+    let (before, file) = (catalog.clone(), rolling(&[COUNT]));
+    let changed =
+        [("10s", "11s"), ("'2s'", "'3s'"), ("over", "where = 'amount > 1', over"), (COUNT, SUM), (&file, "")];
+    for (from, to) in changed {
+        let error = catalog.apply(&payments(&file.replace(from, to))).unwrap_err();
+        assert_eq!(error.class, Class::Conflict, "{to}: {error}");
+    }
+    let same = catalog.apply(&payments(&file.replace("10s", "10000ms")));
+    assert!(matches!(same, Ok(Response::Map { changed: false, .. })), "{same:?}");
+    assert_eq!(catalog, before);
+}
+
+#[test]
+fn a_feature_that_is_added_anywhere_in_the_file_gets_a_series_after_the_others() {
+    let mut map = Payments::new();
+    let series =
+        |map: &Payments| serde_json::to_value(map.view().layouts.values().next()).unwrap()["series"].take();
+    let before = series(&map);
+    map.bench.apply(payments(&rolling(&[SUM, COUNT])));
+    assert_eq!((&series(&map)[0], &series(&map)[1]["kind"]), (&before[0], &"Numbers".into()));
+    assert_eq!(map.bench.catalog.map("payments").unwrap().features_added(None), ["sum"]);
+}
+
+#[test]
+fn a_feature_takes_neither_the_name_of_the_key_nor_another_feature_as_its_value() {
+    let mut catalog = Payments::new().bench.catalog;
+    for added in [SUM.replace("name = 'sum'", "name = 'id'"), SUM.replace("amount", "n")] {
+        assert_eq!(catalog.apply(&payments(&rolling(&[COUNT, &added]))).unwrap_err().class, Class::Invalid);
+    }
+}
+
+#[test]
+fn features_and_a_binding_that_refuses_late_rows_exclude_each_other() {
+    let (features, strict) = (payments(&rolling(&[COUNT])), binding("on_deadline = 'reject'"));
+    for (first, second) in [(&features, &strict), (&strict, &features)] {
+        let mut bench = Bench::new();
+        bench.apply(payments(""));
+        bench.apply(first.clone());
+        let error = admit(&bench.catalog, second).unwrap_err();
+        assert!(error.message.contains("has rolling features"), "{error}");
+    }
+}
+
+#[test]
+fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
+    let mut bench = Payments::new().bench;
+    assert_eq!(bench.catalog.apply(&backfill("sum")).unwrap_err().class, Class::Invalid);
+    bench.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
+    bench.apply(backfill("sum"));
+    bench.apply(backfill("m"));
+    let job = |bench: &Bench, id| bench.catalog.job(JobId(id)).unwrap().clone();
+    assert_eq!(job(&bench, 1).state, JobState::Failed);
+    assert_eq!(job(&bench, 2).task, JobTask::Backfill { features: vec!["sum".into(), "m".into()] });
+    let stored = serde_json::to_vec(&bench.catalog).unwrap();
+    assert_eq!(serde_json::from_slice::<Catalog>(&stored).unwrap(), bench.catalog);
+    bench.apply(Command::DropMap { name: "payments".into() });
+    assert_eq!(job(&bench, 2).state, JobState::Failed);
+}

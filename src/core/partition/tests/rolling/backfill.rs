@@ -1,0 +1,155 @@
+//! Rule 36: a feature that is added is null until its backfill.
+
+use embergrid_base::{row::CREATED, types::Class};
+
+use super::*;
+use crate::partition::{BackfillStep, JobBatch, JobWork, Origin, Outcome, Replay};
+
+impl Payments {
+    fn batch(&self, step: BackfillStep) -> Input {
+        let map = self.view().maps[&PAYMENTS].clone();
+        Input::Job(JobBatch { origin: Origin::default(), map, work: JobWork::Backfill(step) })
+    }
+
+    fn step(&mut self, step: BackfillStep) -> Result<Outcome> {
+        match self.effects(self.batch(step)).remove(0) {
+            Effect::Reply { answer, .. } => answer,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A barrier, and the rows after it.
+    fn replay(&mut self) -> Replay {
+        let as_of = self.step(BackfillStep::Barrier).unwrap().version.unwrap();
+        let mut rows = Vec::new();
+        self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
+        Replay::new(self.view().maps[&PAYMENTS].rolling.clone().unwrap(), rows, as_of, self.bench.now().wall)
+    }
+
+    fn activate(&mut self, mut replay: Replay) {
+        while let Some(step) = replay.histories() {
+            self.step(step).unwrap();
+        }
+        self.step(BackfillStep::Activate).unwrap();
+    }
+
+    /// Whether all rows have taken their sums.
+    fn fill(&mut self, mut replay: Replay) -> bool {
+        let column = self.schema().require("sum").unwrap();
+        std::iter::from_fn(|| replay.rows(&[column])).all(|step| self.step(step).unwrap().applied)
+    }
+
+    fn backfill(&mut self) {
+        let replay = self.replay();
+        self.activate(replay);
+        let replay = self.replay();
+        assert!(self.fill(replay));
+    }
+
+    fn add_sum(&mut self) -> Vec<String> {
+        self.apply(payments(&rolling(&[COUNT, SUM])))
+    }
+}
+
+/// Two payments from before the sum was added.
+fn extended() -> Payments {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("a2", 0);
+    map.add_sum();
+    map
+}
+
+#[test]
+fn an_added_feature_is_computed_from_the_rows_that_are_left_in_the_order_of_their_first_writes() {
+    let mut map = extended();
+    assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=null"]);
+    map.request(remove("a2"));
+    map.request(map.payment("a1", 0, 5.0));
+    let version = map.record("a3").row_version();
+    map.backfill();
+    assert_eq!([map.row("a1"), map.row("a3")], ["a1 n=0 sum=0", "a3 n=2 sum=5"]);
+    assert_eq!(map.record("a3").row_version(), version);
+    assert_eq!(map.pay("a4", 0), ["a4 n=3 sum=6"]);
+}
+
+#[test]
+fn events_during_a_backfill_count_once_whether_committed_or_queued() {
+    let mut map = extended().bound();
+    let replay = map.replay();
+    map.pay("a3", 0);
+    map.score(1, Ok(0.3));
+    map.pay("a4", 0);
+    map.activate(replay);
+    assert_eq!(map.pay("a5", 0), ["score 3: a5 n=4 sum=4"]);
+    assert_eq!(map.step(BackfillStep::Barrier).unwrap_err().class, Class::Unavailable, "a4 lacks its sum");
+    map.score(2, Ok(0.4));
+    map.score(3, Ok(0.5));
+    assert_eq!(map.pay("a6", 0), ["score 4: a6 n=5 sum=5"]);
+    let replay = map.replay();
+    assert!(map.fill(replay));
+    assert_eq!(map.row("a4"), "a4 n=3 sum=3 by 1");
+}
+
+#[test]
+fn a_backfill_waits_for_events_from_before_the_feature() {
+    let mut map = Payments::new().bound();
+    map.pay("a1", 0);
+    assert_eq!(map.add_sum(), ["score 2: a1 n=0 sum=null"]);
+    assert_eq!(map.step(BackfillStep::Barrier).unwrap_err().class, Class::Unavailable);
+    map.score(2, Ok(0.1));
+    map.backfill();
+    assert_eq!(map.pay("a2", 0), ["score 3: a2 n=1 sum=1"]);
+}
+
+#[test]
+fn a_row_under_a_write_is_filled_later_and_one_that_was_created_anew_is_left_alone() {
+    let mut map = extended();
+    let replay = map.replay();
+    map.activate(replay);
+    let (first, again) = (map.replay(), map.replay());
+    map.request(remove("a1"));
+    map.pay("a1", -5_000);
+    let mut map = map.bound();
+    map.pay("a2", 7);
+    assert!(!map.fill(first));
+    map.score(1, Ok(0.2));
+    assert!(map.fill(again));
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=null sum=null", "a2 n=1 sum=1 by 1"]);
+    assert_eq!(map.integer("a2", "time"), Some(WALL + 7));
+}
+
+#[test]
+fn steps_of_an_outdated_job_are_refused() {
+    let mut map = extended();
+    let histories = map.replay().histories().unwrap();
+    map.pay("a3", 0);
+    map.replay();
+    assert_eq!(map.step(histories).unwrap_err().class, Class::Unavailable);
+    let activate = map.batch(BackfillStep::Activate);
+    map.apply(payments(&rolling(&[COUNT, SUM, &COUNT.replace("'n'", "'m'")])));
+    assert_eq!(map.input(activate), ["conflict"]);
+}
+
+#[test]
+fn a_job_that_begins_anew_counts_nothing_twice() {
+    let mut map = extended();
+    let histories = map.replay().histories().unwrap();
+    map.step(histories).unwrap();
+    map.backfill();
+    assert!(map.step(BackfillStep::Barrier).unwrap().applied);
+    assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=2"]);
+}
+
+#[test]
+fn a_map_with_rows_gets_its_first_features_in_several_steps() {
+    let mut map = Payments::of(1, "");
+    (0..600).for_each(|id| drop(map.pay(&format!("a{id}"), 0)));
+    let first = map.record("a0").row_version();
+    map.apply(payments(&rolling(&[SUM])));
+    assert_eq!(map.pay("a0", 0), ["a0 sum=null"]);
+    map.backfill();
+    assert_eq!([map.row("a0"), map.row("a599")], ["a0 sum=0", "a599 sum=599"]);
+    assert_eq!(map.integer("a0", CREATED), Some(first.0 as i64));
+    assert_eq!(map.pay("a600", 0), ["a600 sum=600"]);
+}

@@ -1,0 +1,131 @@
+//! Rules 27, 28 and 31 to 33: what is an event, and what it counts.
+
+use embergrid_base::row::CREATED;
+
+use super::*;
+use crate::expr::Update;
+
+#[test]
+fn an_event_counts_the_earlier_ones_of_its_entity_in_a_half_open_window() {
+    let mut map = Payments::new();
+    assert_eq!(map.pay("a1", 0), ["a1 n=0"]);
+    assert_eq!(map.pay("a2", 0), ["a2 n=1"]);
+    assert_eq!(map.pay("b1", 0), ["b1 n=0"], "the same id with another card is another row");
+    assert_eq!(map.pay("a3", 9_999), ["a3 n=2"]);
+    assert_eq!(map.pay("a4", 10_000), ["a4 n=1"]);
+}
+
+#[test]
+fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
+    let mut map = Payments::of(1, &rolling(&[COUNT, SUM]));
+    map.pay("a1", 0);
+    map.pay("a2", 1);
+    let first = map.record("a1").row_version();
+    assert_eq!(map.request(map.payment("a1", 5, 70.0)), ["a1 n=0 sum=0"]);
+    let update = Update::parse("SET amount = amount + n", map.schema(), None).unwrap();
+    assert_eq!(map.request(about("a2", Op::Update(Arc::new(update)))), ["a2 n=1 sum=1"]);
+    assert_eq!(map.pay("a3", 9), ["a3 n=2 sum=2"]);
+    assert_eq!(map.integer("a1", CREATED), Some(first.0 as i64));
+}
+
+#[test]
+fn an_update_sets_neither_a_feature_nor_the_entity() {
+    let map = Payments::new();
+    for update in ["SET n = 1", "SET __created = 1", "SET card = 'b'"] {
+        assert!(Update::parse(update, map.schema(), None).is_err(), "{update}");
+    }
+}
+
+#[test]
+fn a_retry_counts_once() {
+    let mut map = Payments::new().bound();
+    let request = numbered(1, map.payment("a1", 0, 1.0));
+    map.request(request.clone());
+    assert_eq!(map.request(request.clone()), NOTHING);
+    assert_eq!(map.score(1, Ok(0.5)), ["a1 n=0 by 1"; 2]);
+    map.request(remove("a1"));
+    assert_eq!(map.request(request), ["a1 n=0 by 1"]);
+    assert_eq!(map.pay("a2", 0), ["score 2: a2 n=1"]);
+}
+
+#[test]
+fn a_write_that_is_not_admitted_does_not_count() {
+    let failing = "{ name = 'n', agg = 'count', of = '1 / (__key - 3)', over = '10s' }";
+    let mut map = Payments::of(1, &rolling(&[failing]));
+    map.pay("a1", 0);
+    assert_eq!(map.request(with_mode(PutMode::IfAbsent, map.payment("a1", 0, 1.0))), ["not applied"]);
+    assert_eq!(map.request(with_mode(PutMode::IfPresent, map.payment("a2", 0, 1.0))), ["not applied"]);
+    assert_eq!(map.pay("a3", 0), ["invalid"]);
+    assert_eq!(map.pay("a4", i64::MIN / 2).last().unwrap(), "invalid");
+    assert_eq!(map.pay("a5", 0), ["a5 n=1"]);
+}
+
+#[test]
+fn a_late_event_counts_at_its_own_time() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("a2", 11_999);
+    assert_eq!(map.pay("a3", 9_999), ["late", "a3 n=1"]);
+    assert_eq!(map.pay("a4", 9_998), ["too_late", "a4 n=null"]);
+    assert_eq!(map.pay("a5", 12_000), ["a5 n=3"]);
+}
+
+#[test]
+fn an_event_from_the_future_is_refused_or_taken_as_now() {
+    let mut map = Payments::new();
+    assert_eq!(map.pay("a1", 60_001), ["future", "invalid"]);
+    assert_eq!(map.pay("b1", 60_000), ["b1 n=0"]);
+    map.apply(payments(&(rolling(&[COUNT]) + "future = 'now'")));
+    assert_eq!(map.pay("a1", 86_400_000), ["future", "a1 n=0"]);
+    assert_eq!(map.integer("a1", "time"), Some(WALL));
+    assert_eq!(map.pay("a2", 0), ["a2 n=1"]);
+}
+
+#[test]
+fn a_row_that_is_removed_or_expires_still_counts_and_its_key_takes_another_event() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.request(remove("a1"));
+    assert_eq!(map.pay("a1", 0), ["a1 n=1"]);
+    map.request(about("a1", Op::SetTtl { ttl: Some(Ttl { ms: 5 }) }));
+    map.pass_until(10);
+    assert_eq!(map.pay("a1", 10), ["a1 n=2"]);
+}
+
+fn histories(map: &Payments) -> usize {
+    map.bench.core.state.store.len(PAYMENTS.histories())
+}
+
+#[test]
+fn an_idle_entity_is_dropped_by_an_entry() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("b1", 0);
+    map.pass_until(71_999);
+    assert_eq!(map.pay("b2", 0), ["b2 n=1"]);
+    assert_eq!(histories(&map), 2, "for the window, the lateness and a minute");
+    let Seq(before) = map.bench.core.position().seq;
+    map.pass_until(90_000);
+    assert_eq!((histories(&map), map.bench.core.position().seq), (1, Seq(before + 1)));
+    assert_eq!(map.pay("a2", 0), ["a2 n=0"]);
+    assert_eq!(map.pay("b3", 0), ["b3 n=2"]);
+}
+
+/// A new primary sweeps from the beginning, so a sweep that took weeks might never end.
+#[test]
+fn idle_entities_are_found_within_an_hour_however_long_the_windows() {
+    const HOUR_MS: u64 = 3_600_000;
+    let mut map = Payments::of(1, &rolling(&[&COUNT.replace("10s", "90d")]));
+    ('a'..='z').for_each(|card| drop(map.pay(&format!("{card}1"), 0)));
+    map.bench.now_us = 91 * 24 * HOUR_MS * 1_000;
+    map.pass_until((91 * 24 + 1) * HOUR_MS);
+    assert_eq!(histories(&map), 0);
+}
+
+#[test]
+fn a_dropped_map_takes_its_histories_along() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.apply(Command::DropMap { name: "payments".into() });
+    assert_eq!((map.bench.core.state.store.bytes(), map.bench.core.next_deadline()), (0, None));
+}
