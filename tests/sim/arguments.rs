@@ -13,6 +13,8 @@ pub(crate) struct Arguments {
     pub(crate) short: bool,
     /// Nodes join and drain, and nothing goes wrong.
     moves: bool,
+    /// The clients write events to a map with rolling features.
+    rolling: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
     only: Option<Vec<u32>>,
     /// How long things go wrong, in milliseconds of virtual time.
@@ -69,6 +71,7 @@ impl Arguments {
                 "--tell" => read.tell = true,
                 "--short" => read.short = true,
                 "--moves" => read.moves = true,
+                "--rolling" => read.rolling = true,
                 "--json" => read.json = true,
                 "--list" => read.list = true,
                 "--mutants" => read.mutants = true,
@@ -91,6 +94,7 @@ impl Arguments {
         Plan {
             storm_us,
             only_moves: self.moves,
+            rolling: self.rolling,
             only: self.only.clone(),
             chance: self.chance,
             is_told: self.tell,

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 14] = [
+pub(crate) const ALL: [(&str, Case); 15] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -28,6 +28,7 @@ pub(crate) const ALL: [(&str, Case); 14] = [
     ("clients_see_a_stale_read", clients_see_a_stale_read),
     ("a_seed_that_fails_is_cut_down", a_seed_that_fails_is_cut_down),
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
+    ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
     ("moves_refuse_no_write", moves_refuse_no_write),
     ("a_seed_of_three_nodes_replays_to_the_same_trace", a_seed_of_three_nodes_replays_to_the_same_trace),
     (
@@ -106,11 +107,23 @@ fn clients_see_a_stale_read() -> Verdict {
 }
 
 fn three_nodes_keep_the_promises() -> Verdict {
+    pass_and_reach(SEEDS, &Plan::short(), &floors::common().collect::<Vec<_>>())
+}
+
+fn rolling_features_count_what_is_committed() -> Verdict {
+    pass_and_reach(
+        SEEDS / 5,
+        &Plan { rolling: true, ..Plan::short() },
+        &floors::ROLLING.map(|(name, _)| name),
+    )
+}
+
+/// So many seeds pass, and each of these happens in one of them.
+fn pass_and_reach(seeds: u64, plan: &Plan, common: &[&str]) -> Verdict {
     let mut sum = Seen::default();
-    for result in storms(0, SEEDS, &Plan::short()) {
+    for result in storms(0, seeds, plan) {
         sum.add(&result?);
     }
-    let common: Vec<&str> = floors::common().collect();
     let missing = sum.each().into_iter().find(|(name, count)| **count == 0 && common.contains(name));
     let missing = missing.map(|(name, _)| name);
     ensure(missing.is_none(), || format!("there was no {}: {sum:?}", missing.unwrap_or_default()))

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::cluster::Seen;
+use super::cluster::{Plan, Seen};
 
 /// Runs of fewer counted seeds are too short to be held to it.
 pub(crate) const FEWEST_SEEDS: u64 = 100;
@@ -39,6 +39,23 @@ const TABLE: [(&str, u64); 28] = [
     ("upgrades", 60),
 ];
 
+/// The same where clients write events.
+pub(crate) const ROLLING: [(&str, u64); 13] = [
+    ("promotions", 250),
+    ("handed_over", 400),
+    ("fills", 1_000),
+    ("from_record", 1_000),
+    ("upgrades", 100),
+    ("scored_late", 5_000),
+    ("payments", 50_000),
+    ("too_late", 4_000),
+    ("feature_reads", 8_000),
+    ("idle_dropped", 1_000),
+    ("backfills", 300),
+    ("backfills_cut", 100),
+    ("backfilled", 15_000),
+];
+
 /// What happens so often that a few short seeds are sure to have it.
 pub(crate) fn common() -> impl Iterator<Item = &'static str> {
     TABLE.into_iter().filter(|(_, least)| *least >= 150).map(|(name, _)| name)
@@ -65,7 +82,7 @@ impl Floor {
 }
 
 /// What these seeds, all of which count, have reached; nothing of too few.
-pub(crate) fn reached(seen: &Seen, seeds: u64) -> Vec<Floor> {
+pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     if seeds < FEWEST_SEEDS {
         return Vec::new();
     }
@@ -73,5 +90,6 @@ pub(crate) fn reached(seen: &Seen, seeds: u64) -> Vec<Floor> {
     let counts = seen.each();
     let count = |name: &str| counts.iter().find(|(of, _)| *of == name).map_or(0, |(_, count)| **count);
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
-    TABLE.into_iter().map(floor).collect()
+    let table = if plan.rolling { &ROLLING[..] } else { &TABLE };
+    table.iter().copied().map(floor).collect()
 }

@@ -119,7 +119,7 @@ fn model(version: u32) -> ModelVersion {
     }
 }
 
-fn binding(map: &str, on_deadline: &str) -> BindingFile {
+pub(crate) fn binding(map: &str, on_deadline: &str) -> BindingFile {
     let text = format!(
         "format = 1\nname = \"{map}-risk\"\nmap = \"{map}\"\nmodel = \"risk@champion\"\ndeadline_ms = 5\n\
          on_deadline = \"{on_deadline}\"\n[outputs]\nrisk = \"p.risky\"\n"
@@ -161,8 +161,7 @@ pub(crate) fn read(view: &View, map: MapId, value: &[u8]) -> (i64, Option<f32>) 
         return (std::str::from_utf8(value).unwrap().parse().unwrap(), None);
     };
     let row = RowRef::new(schema, value).unwrap();
-    let is_scored = schema.columns().get(1).is_some_and(|column| column.is_score);
-    (row.i64(0).unwrap(), is_scored.then(|| row.f32(1)).flatten())
+    (row.i64(0).unwrap(), schema.column("risk").and_then(|column| row.f32(column)))
 }
 
 /// Appends an item to a list.

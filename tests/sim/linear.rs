@@ -235,6 +235,7 @@ impl<'a> Search<'a> {
                 let fits = is_there && expected.is_none_or(|expected| self.is(state, expected));
                 fits.then_some(State::Missing)
             }
+            Op::Features { .. } => None,
             Op::SetTtl { ttl } => {
                 let state = if version.is_some() { self.shown(state, version)? } else { state };
                 let State::Stored(stored) = state else { return None };
@@ -256,6 +257,7 @@ impl<'a> Search<'a> {
     fn is_met(&self, mode: PutMode, state: State) -> bool {
         match mode {
             PutMode::Always => true,
+            PutMode::DryRun => false,
             PutMode::IfAbsent => state == State::Missing,
             PutMode::IfPresent => state != State::Missing,
             PutMode::IfVersion(expected) => self.is(state, expected),

@@ -8,6 +8,7 @@
 //! - `--shrink --from SEED` cuts a seed that fails down to few troubles, and says how to run it;
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
 //!   another throw of all that is left to chance;
+//! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
 //! `cargo test --release -p embergrid-core --features mutants --test sim -- --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--json]` switches known
@@ -33,6 +34,7 @@ mod grid;
 mod linear;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod payments;
 mod seeds;
 mod shrink;
 

@@ -54,7 +54,7 @@ pub(crate) fn run(arguments: &Arguments, seeds: u64) -> bool {
     }
     let seconds = begun.elapsed().as_secs_f64();
     let a_minute = (report.counted as f64 * 60.0 / seconds) as u64;
-    let floors = floors::reached(&report.seen, report.counted);
+    let floors = floors::reached(&plan, &report.seen, report.counted);
     let Report { passed, counted, seen, failures, traces } = report;
     let failed = failures.len();
     if arguments.json {

@@ -336,6 +336,7 @@ impl<'p> World<'p> {
                 other @ (Effect::Send { .. }
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
+                | Effect::Untimely(..)
                 | Effect::Differ(_)) => {
                     return Err(format!("it is alone, and yet: {other:?}"));
                 }

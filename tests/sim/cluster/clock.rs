@@ -14,6 +14,7 @@ pub(crate) struct Clock {
     ahead_us: u64,
     drift: i64,
     skew_ms: i64,
+    leaps_ms: i64,
 }
 
 impl Clock {
@@ -22,7 +23,7 @@ impl Clock {
         // Every other one is as wrong as it may be.
         let drift =
             if dice.percent(50) { dice.one_of(&[-most, most]) } else { dice.below(2 * DRIFT) as i64 - most };
-        Clock { ahead_us: dice.below(5_000_000), drift, skew_ms: dice.below(100) as i64 - 50 }
+        Clock { ahead_us: dice.below(5_000_000), drift, skew_ms: dice.below(100) as i64 - 50, leaps_ms: 0 }
     }
 
     /// The monotonic clock at a true time.
@@ -41,8 +42,13 @@ impl Clock {
     }
 
     pub(crate) fn now(&self, now_us: u64) -> Now {
-        let wall = Timestamp(BIRTH_MS + (now_us / 1_000) as i64 + self.skew_ms);
+        let wall = Timestamp(BIRTH_MS + (now_us / 1_000) as i64 + self.skew_ms + self.leaps_ms);
         Now { mono_us: self.mono_us(now_us), wall }
+    }
+
+    /// The time of day moves on for good, as if so much time had passed.
+    pub(crate) fn leap(&mut self, ms: i64) {
+        self.leaps_ms += ms;
     }
 
     /// Somebody sets the time of day.

@@ -37,7 +37,7 @@ impl Operation for Draft {
     }
 
     fn is_write(&self) -> bool {
-        matches!(self.action, Action::Write(_))
+        matches!(&self.action, Action::Write(op) if !op.is_read())
     }
 }
 

@@ -72,6 +72,8 @@ pub(crate) enum Event {
     /// The weather clears.
     Clear,
     Operator,
+    /// The job that backfills features has its turn.
+    Backfill(PartitionId),
 }
 
 /// What comes over the network.

@@ -34,7 +34,7 @@ pub(crate) fn score(
         let result = |(partition, task): (PartitionId, ScoreTask)| {
             let result = match fate {
                 2..5 => Err(Error::overloaded("the pool is full")),
-                _ => Ok(scores(&task, is_wrong)),
+                _ => scores(&task, is_wrong),
             };
             (partition, task.ticket, result)
         };
@@ -47,12 +47,12 @@ pub(crate) fn score(
     scored
 }
 
-fn scores(task: &ScoreTask, is_wrong: bool) -> Scores {
+fn scores(task: &ScoreTask, is_wrong: bool) -> Result<Scores, Error> {
     let mut features = Features::new(&task.binding);
     let row = RowRef::new(task.map.map.schema().unwrap(), &task.row).unwrap();
-    task.binding.gather(&row, &task.key, &mut features).unwrap();
+    task.binding.gather(&row, &task.key, &mut features)?;
     let Matrix::I64 { data, .. } = &features.inputs[0] else { panic!("the model takes i64") };
     let value = grid::risk(data[0], task.binding.model.version) + f32::from(u8::from(is_wrong));
     let column = task.binding.outputs[0].column;
-    [Score { column, value: ScoreValue::F32(value) }].into_iter().collect()
+    Ok([Score { column, value: ScoreValue::F32(value) }].into_iter().collect())
 }

@@ -68,6 +68,17 @@ pub(crate) struct Seen {
     /// Nodes that were to be stopped, and those that nobody needed any more when they were.
     pub(crate) draining: u64,
     pub(crate) drained: u64,
+    /// Events of the map with rolling features, and those that were too late to get any.
+    pub(crate) payments: u64,
+    pub(crate) too_late: u64,
+    /// Dry runs and reads of features.
+    pub(crate) feature_reads: u64,
+    /// Histories of idle entities that were dropped.
+    pub(crate) idle_dropped: u64,
+    /// Times that added features became ready in a partition, passes that were cut short, and rows that were filled.
+    pub(crate) backfills: u64,
+    pub(crate) backfills_cut: u64,
+    pub(crate) backfilled: u64,
 }
 
 impl Seen {
@@ -78,7 +89,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 41] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 48] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -121,6 +132,13 @@ impl Seen {
             ("joined", &mut self.joined),
             ("draining", &mut self.draining),
             ("drained", &mut self.drained),
+            ("payments", &mut self.payments),
+            ("too_late", &mut self.too_late),
+            ("feature_reads", &mut self.feature_reads),
+            ("idle_dropped", &mut self.idle_dropped),
+            ("backfills", &mut self.backfills),
+            ("backfills_cut", &mut self.backfills_cut),
+            ("backfilled", &mut self.backfilled),
         ]
     }
 }

@@ -6,11 +6,12 @@ mod members;
 mod registers;
 mod scored;
 mod tallies;
+mod terminals;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use embergrid_base::types::{Error, Key, MapId, RequestId};
+use embergrid_base::types::{Error, Key, MapId, RequestId, Seq};
 use embergrid_core::partition::{Op, Outcome, View};
 use embergrid_core::store::Record;
 
@@ -47,6 +48,11 @@ pub(crate) trait Work {
 
     /// Whether it repeats a write until it is answered, however long that takes.
     fn is_patient(&self) -> bool;
+
+    /// Whether the deed after the next one follows it at once.
+    fn is_in_burst(&self) -> bool {
+        false
+    }
 }
 
 /// One client.
@@ -63,6 +69,8 @@ pub(crate) struct Client {
 pub(crate) struct Call {
     pub(crate) draft: Draft,
     pub(crate) asked_us: u64,
+    /// The last entry of its partition that was committed then.
+    pub(crate) committed: Seq,
     /// How often it was sent, and under which name if it is a write.
     pub(crate) sent: u32,
     pub(crate) id: Option<RequestId>,
@@ -70,9 +78,16 @@ pub(crate) struct Call {
 
 impl Client {
     /// Somebody calls.
-    pub(crate) fn call(&mut self, map: MapId, key: Key, action: Action, now_us: u64) -> Draft {
+    pub(crate) fn call(
+        &mut self,
+        map: MapId,
+        key: Key,
+        action: Action,
+        now_us: u64,
+        committed: Seq,
+    ) -> Draft {
         let draft = Draft { call: self.next_call, map, key, action };
-        let call = Call { draft: draft.clone(), asked_us: now_us, sent: 0, id: None };
+        let call = Call { draft: draft.clone(), asked_us: now_us, committed, sent: 0, id: None };
         self.calls.insert(draft.call, call);
         self.next_call += 1;
         draft
@@ -86,9 +101,14 @@ impl Client {
     }
 }
 
-/// The clients of a run.
+/// The clients of a run with rolling features.
+pub(crate) fn terminals() -> Vec<Client> {
+    clients((0..5).map(|_| Box::new(terminals::Terminal::default()) as _).collect())
+}
+
+/// The clients of any other run.
 pub(crate) fn all() -> Vec<Client> {
-    let works: Vec<Box<dyn Work>> = vec![
+    clients(vec![
         Box::new(registers::Registers::new()),
         Box::new(registers::Registers::new()),
         Box::new(registers::Registers::new()),
@@ -101,7 +121,10 @@ pub(crate) fn all() -> Vec<Client> {
         Box::new(lists::Lists::new(2_000_000)),
         Box::new(scored::Scored::new()),
         Box::new(scored::Scored::new()),
-    ];
+    ])
+}
+
+fn clients(works: Vec<Box<dyn Work>>) -> Vec<Client> {
     let client = |(at, work)| Client {
         connection: Connection::new(at, 0),
         work,

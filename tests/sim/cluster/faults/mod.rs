@@ -7,6 +7,7 @@ mod control;
 mod network;
 mod nodes;
 mod roles;
+mod rolling;
 
 pub(crate) use control::Ambush;
 pub(crate) use network::Flap;
@@ -42,7 +43,9 @@ impl World {
         } else {
             self.break_something(&mut dice)?
         };
-        if let Some(what) = what {
+        let beside = if self.plan.rolling { self.disturb_payments(&mut dice) } else { None };
+        if let Some(what) = what.into_iter().chain(beside).reduce(|what, beside| format!("{what}; {beside}"))
+        {
             self.tell_trouble(number, what);
         }
         Ok(())

@@ -2,7 +2,7 @@
 //! and answers accordingly.
 
 use embergrid_base::types::{Class, Error, RowVersion, Timestamp};
-use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, Ttl};
+use embergrid_core::partition::{Answer, Change, Entry, HistoryChange, Op, Outcome, Request, Ttl};
 use embergrid_core::store::Record;
 
 use super::{Timeline, Verdict, ensure};
@@ -17,7 +17,7 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
         Ok(outcome) => outcome,
         Err(error) => {
             ensure(entry.changes.is_empty(), || wrong("refused and yet changed"))?;
-            return ensure(may_refuse(of, request, before, error), || wrong("no reason to refuse"));
+            return ensure(may_refuse(of, request, before, error, entry), || wrong("no reason to refuse"));
         }
     };
     ensure(outcome.applied == holds(&request.op, before), || wrong("the condition"))?;
@@ -28,7 +28,10 @@ pub(super) fn explained(of: &Timeline, request: &Request, answer: &Answer, entry
     }
     let expires_at = |ttl: Option<Ttl>| ttl.map(|ttl| Timestamp(entry.time.0 + ttl.ms as i64));
     match (&request.op, &entry.changes[..]) {
-        (Op::Put { value, ttl, .. }, [Change::Put { map, new, .. }]) => {
+        (
+            Op::Put { value, ttl, .. },
+            [Change::Put { map, new, .. }] | [Change::Put { map, new, .. }, Change::History { .. }],
+        ) => {
             let fits = amount(of, request, new) == grid::read(&of.view, *map, value).0;
             ensure(fits, || wrong("another row"))?;
             ensure(new.expires_at() == expires_at(*ttl), || wrong("the expiry"))?;
@@ -58,12 +61,21 @@ fn is_written(request: &Request, entry: &Entry, outcome: &Outcome, new: &Record)
     new.key() == request.key.packed() && new.row_version() == version && outcome.version == Some(version)
 }
 
-fn may_refuse(of: &Timeline, request: &Request, before: Option<&Record>, error: &Error) -> bool {
+fn may_refuse(
+    of: &Timeline,
+    request: &Request,
+    before: Option<&Record>,
+    error: &Error,
+    entry: &Entry,
+) -> bool {
     let is_write = matches!(request.op, Op::Put { .. } | Op::Update(_));
     let strict = of.view.maps.get(&request.map).is_some_and(|map| map.map.name == grid::STRICT);
     match error.class {
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
+        Class::Invalid => {
+            of.is_payments(request.map) && before.is_none() && of.ledger.refuses(&request.op, entry)
+        }
         // There was no score.
         Class::Deadline => is_write && strict,
         _ => false,
@@ -72,7 +84,14 @@ fn may_refuse(of: &Timeline, request: &Request, before: Option<&Record>, error: 
 
 /// An entry that nobody asked for.
 pub(super) fn spontaneous(of: &Timeline, entry: &Entry) -> Verdict {
+    // The oracle of rolling features judges these.
+    let is_upkeep = |change: &Change| {
+        matches!(change, Change::History { change: HistoryChange::Backfill(_) | HistoryChange::Drop(_), .. })
+            || of.is_backfill(change)
+    };
     let expected = match &entry.changes[..] {
+        changes @ [_, ..] if changes.iter().all(is_upkeep) => true,
+        [Change::Define { .. }] | [Change::Catalog(_), Change::Define { .. }] => true,
         [Change::Expire { old, .. }] => old.expires_at().is_some_and(|at| at <= entry.time),
         [Change::Scored { old, new, map }] => {
             old.row_version() == new.row_version()

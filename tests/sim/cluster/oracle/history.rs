@@ -8,7 +8,8 @@ use embergrid_base::types::{CatalogVersion, Epoch, Generation, MapId, Position, 
 use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
-use super::{Verdict, cutover, effects, ensure, once, scores};
+use super::{Verdict, cutover, effects, ensure, once, rolling, scores};
+use crate::payments;
 
 pub(crate) type Rows = BTreeMap<(MapId, Vec<u8>), Record>;
 
@@ -21,7 +22,7 @@ pub(crate) struct History {
     is_lost: bool,
     /// The epoch in which the generation began.
     since: Epoch,
-    timelines: BTreeMap<Generation, Timeline>,
+    pub(super) timelines: BTreeMap<Generation, Timeline>,
     empty: Timeline,
 }
 
@@ -38,6 +39,7 @@ pub(crate) struct Timeline {
     pub(super) model: u32,
     pub(crate) scored_late: u64,
     pub(crate) expired: u64,
+    pub(crate) ledger: rolling::Ledger,
 }
 
 impl History {
@@ -145,6 +147,8 @@ impl Timeline {
             self.change(change, entry, views)?;
         }
         ensure(entry.view == self.view.version, || format!("not at {}: {entry:?}", self.view.version))?;
+        let request = entry.answered.as_ref().and_then(|answered| requests.get(&answered.id));
+        self.ledger.append(&self.view, entry, request)?;
         self.entries.push(entry.clone());
         Ok(())
     }
@@ -165,15 +169,31 @@ impl Timeline {
                 *below = session.below.max(*below);
             }
         }
-        if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change {
+        if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
+            && !self.is_backfill(change)
+        {
             let said = scores::check(self, *map, new).and_then(|()| cutover::note(self, new));
             said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         }
-        self.scored_late += u64::from(matches!(change, Change::Scored { .. }));
+        self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && !self.is_backfill(change));
         self.expired += u64::from(matches!(change, Change::Expire { .. }));
         let before = fold(&mut self.rows, change);
         let old = change.row().and_then(|(_, old, _)| old);
         ensure(before.as_ref() == old, || format!("the row was {before:?}, not as in {entry:?}"))
+    }
+
+    pub(super) fn is_payments(&self, map: MapId) -> bool {
+        self.view.maps.get(&map).is_some_and(|view| view.map.name == payments::MAP)
+    }
+
+    /// The rows of the map with rolling features.
+    pub(crate) fn payments(&self) -> Vec<Record> {
+        self.rows.iter().filter(|((map, _), _)| self.is_payments(*map)).map(|(_, row)| row.clone()).collect()
+    }
+
+    /// Whether a change gives a row features, and no score.
+    pub(super) fn is_backfill(&self, change: &Change) -> bool {
+        matches!(change, Change::Scored { map, old, new } if self.is_payments(*map) && rolling::is_backfill(old, new))
     }
 
     /// The position of the entry at `seq`, or of the beginning.

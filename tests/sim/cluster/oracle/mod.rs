@@ -19,6 +19,7 @@ pub(crate) mod moves;
 pub(crate) mod once;
 pub(crate) mod reads;
 pub(crate) mod replicas;
+mod rolling;
 mod scores;
 pub(crate) mod silence;
 pub(crate) mod steps;
@@ -27,7 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use embergrid_base::topology::partition_of;
-use embergrid_base::types::{CatalogVersion, Key, PartitionId, RequestId};
+use embergrid_base::types::{CatalogVersion, Generation, Key, PartitionId, RequestId};
 use embergrid_core::partition::{Entry, Request, View};
 
 pub(crate) use history::{History, Timeline};
@@ -70,6 +71,10 @@ impl Oracles {
 
     pub(crate) fn of(&self, partition: PartitionId) -> &History {
         &self.partitions[usize::from(partition.0)]
+    }
+
+    pub(crate) fn timeline_mut(&mut self, partition: PartitionId, generation: Generation) -> &mut Timeline {
+        self.partitions[usize::from(partition.0)].timelines.entry(generation).or_default()
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {

@@ -2,7 +2,7 @@
 
 use embergrid_base::types::MapId;
 use embergrid_core::partition::Core;
-use embergrid_core::store::{Cursor, Record};
+use embergrid_core::store::{Cursor, Reader, Record};
 
 use super::{Timeline, Verdict, ensure};
 
@@ -17,7 +17,7 @@ pub(crate) fn check(timeline: &Timeline, replicas: &[&Core], maps: &[MapId]) -> 
             format!("committed up to {last:?}, held up to {}", core.position())
         })?;
         for map in maps {
-            let stored = rows(core, *map)?;
+            let stored = rows(&core.reader(), *map)?;
             let committed = timeline.rows.iter().filter(|((of, _), _)| of == map);
             let committed: Vec<&Record> = committed.map(|(_, row)| row).collect();
             ensure(stored.iter().eq(committed.iter().copied()), || {
@@ -29,8 +29,7 @@ pub(crate) fn check(timeline: &Timeline, replicas: &[&Core], maps: &[MapId]) -> 
 }
 
 /// All rows of a map, by key.
-fn rows(core: &Core, map: MapId) -> Result<Vec<Record>, String> {
-    let reader = core.reader();
+pub(crate) fn rows(reader: &Reader, map: MapId) -> Result<Vec<Record>, String> {
     let (mut rows, mut cursor) = (Vec::new(), Some(Cursor::default()));
     while let Some(at) = cursor {
         let (records, next) = reader.scan(map, at).map_err(|error| error.to_string())?;

@@ -32,6 +32,7 @@ impl Trace {
                     evicted.iter().for_each(|evicted| self.add((evicted.id, evicted.below)));
                 }
                 Change::EndSession(session) => self.add(session),
+                Change::History { change, .. } => self.add_row(Some(change.record())),
                 _ => {}
             }
             if let Some((map, old, new)) = change.row() {
@@ -95,7 +96,7 @@ impl Trace {
     fn add_part(&mut self, part: &Part) {
         self.add_kind(part);
         match part {
-            Part::Begin { at, time, catalog } => self.add((at, time, catalog.version)),
+            Part::Begin { at, time, catalog, .. } => self.add((at, time, catalog.version)),
             Part::Rows { map, rows } => {
                 self.add(map);
                 rows.iter().for_each(|row| self.add_row(Some(row)));

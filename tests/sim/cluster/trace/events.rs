@@ -44,6 +44,7 @@ impl Trace {
             Event::Strand { node, roll, for_us } => self.add((node, roll, for_us)),
             Event::Part { a, b, for_us } => self.add((a, b, for_us)),
             Event::Swap(swap) => self.add(swap),
+            Event::Backfill(partition) => self.add(partition),
             Event::Mend | Event::Clear | Event::Elect | Event::Operator => {}
         }
     }

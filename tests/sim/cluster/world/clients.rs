@@ -14,6 +14,9 @@ use super::super::stream::{StreamId, Up};
 use super::World;
 use crate::grid;
 
+/// The pause within a burst: less than most scores take.
+const BURST_PAUSE_US: u64 = 300;
+
 impl World {
     pub(super) fn client(&mut self, client: usize, event: ClientEvent) -> Verdict {
         let present = self.clients[client].connection.number;
@@ -32,7 +35,9 @@ impl World {
         if self.is_calm {
             return Ok(());
         }
-        let pause_us = self.plan.pause_us;
+        let (_, writes) = self.clients[client].under_way();
+        let is_in_burst = self.clients[client].work.is_in_burst() && writes < 4;
+        let pause_us = if is_in_burst { BURST_PAUSE_US } else { self.plan.pause_us };
         let pause_us = self.dice.between(pause_us / 4, pause_us * 2);
         self.after(pause_us, Event::Client(client, ClientEvent::Think));
         if self.dice.percent(1) && (self.clients[client].calls.is_empty() || self.dice.percent(20)) {
@@ -55,7 +60,8 @@ impl World {
         } else {
             self.dice.between(50_000, 2_000_000)
         };
-        let draft = of.call(map, key, action, self.now_us);
+        let committed = self.oracles.of(self.oracles.partition_of(&key)).last().unwrap_or_default().seq;
+        let draft = of.call(map, key, action, self.now_us, committed);
         let caller = Caller { call: draft.call, index: 0 };
         let submitted = of.connection.session.submit(draft, caller, self.now_us + patience_us);
         submitted.map_err(|error| format!("an operation is refused before it is sent: {error}"))?;
@@ -103,6 +109,7 @@ impl World {
                 match (&call.draft.action, what) {
                     (Action::Read, What::Found(found)) => self.found(client, &call, found.as_ref()),
                     (Action::Write(op), What::Written(outcome)) => {
+                        self.check_features(&call, op, &outcome)?;
                         self.written(client, &call, op, &Ok(outcome))
                     }
                     (action, what) => return Err(format!("{action:?} is answered by {what:?}")),
@@ -115,6 +122,17 @@ impl World {
             },
         }
         Ok(())
+    }
+
+    /// Dry runs and reads of features leave no entry, so their answers are checked where they arrive.
+    fn check_features(&mut self, call: &Call, op: &Op, outcome: &Outcome) -> Verdict {
+        let key = &call.draft.key;
+        if !op.is_read() || !self.oracles.holds(key) {
+            return Ok(());
+        }
+        self.seen.feature_reads += 1;
+        let timeline = self.oracles.of(self.oracles.partition_of(key)).timeline();
+        timeline.ledger.check_read(key, op, call.committed, outcome)
     }
 
     fn found(&mut self, client: usize, call: &Call, found: Option<&Record>) {

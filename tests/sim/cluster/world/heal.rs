@@ -104,6 +104,9 @@ impl World {
             if let Some(row) = debts::owed(self.oracles.of(partition).timeline()) {
                 return Some(format!("partition {partition}: nobody scores {row:?}"));
             }
+            if self.lacks_backfill(partition) {
+                return Some(format!("partition {partition}: the backfill does not end"));
+            }
             let is_full = balance::is_whole(catalog, configuration);
             let is_told = |core: &&Core| **core.configuration() == *configuration && core.under_way() == 0;
             let end = self.primary_core(partition).map(Core::end);
@@ -156,7 +159,9 @@ impl World {
         let maps: Vec<MapId> = self.view.maps.keys().copied().collect();
         for partition in (0..PARTITIONS).map(PartitionId) {
             let cores = self.cores(partition).ok_or("a replica is missing")?;
-            let said = replicas::check(self.oracles.of(partition).timeline(), &cores, &maps);
+            let timeline = self.oracles.of(partition).timeline();
+            let said = replicas::check(timeline, &cores, &maps)
+                .and_then(|()| timeline.ledger.check_backfilled(&timeline.payments()));
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         self.oracles.check_order()?;
@@ -202,6 +207,7 @@ impl World {
                 self.seen.entries += timeline.entries.len() as u64;
                 self.seen.scored_late += timeline.scored_late;
                 self.seen.expired += timeline.expired;
+                self.seen.add(&timeline.ledger.seen);
             }
         }
         let followers = self.subscribers.iter().flat_map(|subscriber| &subscriber.followers);

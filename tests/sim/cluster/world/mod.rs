@@ -1,5 +1,6 @@
 //! The scheduler: what happens, when, to whom.
 
+mod backfills;
 mod clients;
 mod connections;
 mod control;
@@ -36,7 +37,7 @@ use super::stream::{Stream, StreamId};
 use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
-use crate::grid;
+use crate::{grid, payments};
 
 pub(super) const PARTITIONS: u16 = 4;
 /// Nodes that the cluster has at most.
@@ -59,6 +60,8 @@ pub(crate) struct Plan {
     pub(crate) wrong_scores: bool,
     /// Nothing goes wrong: nodes join and drain, and no write may be refused for it.
     pub(crate) only_moves: bool,
+    /// The clients write events to a map with rolling features.
+    pub(crate) rolling: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
     pub(crate) only: Option<Vec<u32>>,
     /// What is left to chance beside the troubles falls out in another way for each number.
@@ -77,6 +80,7 @@ impl Plan {
             new_numbers: false,
             wrong_scores: false,
             only_moves: false,
+            rolling: false,
             only: None,
             chance: 0,
             is_told: false,
@@ -99,6 +103,9 @@ impl Plan {
         }
         if self.only_moves {
             text += " --moves";
+        }
+        if self.rolling {
+            text += " --rolling";
         }
         if self.storm_us != usual.storm_us {
             text += &format!(" --storm-ms {}", self.storm_us.div_ceil(1_000));
@@ -134,6 +141,7 @@ pub(crate) struct World {
     pub(super) network: Network,
     pub(super) control: Control,
     clients: Vec<Client>,
+    backfills: [backfills::Backfill; PARTITIONS as usize],
     /// Between clients and nodes.
     streams: BTreeMap<StreamId, Stream>,
     last_stream: u64,
@@ -174,7 +182,9 @@ impl World {
         let others = (2..=founders).map(node).collect();
         let founding =
             Founding { backup_count, min_in_sync, others, ..Founding::alone(9, PARTITIONS, node(1)) };
-        let mut control = Control::new(&grid::birth(founding));
+        let mut birth = grid::birth(founding);
+        birth.extend(plan.rolling.then(payments::birth).into_iter().flatten());
+        let mut control = Control::new(&birth);
         let view = control.view(&control.latest().clone());
         let limits = Limits {
             ops: 24,
@@ -212,12 +222,17 @@ impl World {
             machines,
             network: Network::default(),
             control,
-            clients: users::all(),
+            clients: if plan.rolling { users::terminals() } else { users::all() },
+            backfills: Default::default(),
             streams: BTreeMap::new(),
             last_stream: 0,
             over: BTreeSet::new(),
             owing: Owing::default(),
-            subscribers: subscribers(),
+            subscribers: if plan.rolling {
+                vec![Subscriber::new(PAYMENTS, PARTITIONS)]
+            } else {
+                subscribers()
+            },
             links: BTreeMap::new(),
             oracles,
             view,
@@ -259,6 +274,10 @@ impl World {
         }
         self.after(600_000, Event::Trouble(0));
         self.after(1_000_000, Event::Operator);
+        if self.plan.rolling {
+            (0..PARTITIONS)
+                .for_each(|partition| self.after(600_000, Event::Backfill(PartitionId(partition))));
+        }
     }
 
     /// Storm, calm, and what is left of it all.
@@ -379,6 +398,7 @@ impl World {
             Event::Elect => return self.elect(),
             Event::Clear => self.network.weather = Default::default(),
             Event::Operator => self.operate(),
+            Event::Backfill(partition) => self.backfill(partition),
         }
         Ok(())
     }
@@ -425,5 +445,7 @@ fn subscribers() -> Vec<Subscriber> {
 const LENIENT: About = About { map: grid::LENIENT, condition: Some("amount > 300"), above: Some(300) };
 /// All rows of another, whose subscriber is not told of those that are there at first.
 const COUNTERS: About = About { map: grid::COUNTERS, condition: None, above: None };
+/// All rows of the map with rolling features.
+const PAYMENTS: About = About { map: payments::MAP, condition: None, above: None };
 /// All rows of a plain map.
 const PLAIN: About = About { map: grid::PLAIN, condition: None, above: None };

@@ -14,6 +14,7 @@ use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
 use super::super::oracle::{Verdict, copies, leases};
 use super::super::process::{Message, Out, Process, Setup};
+use super::backfills::JOBS;
 use super::{PARTITIONS, World};
 
 /// How often the node looks for what is due.
@@ -130,6 +131,7 @@ impl World {
                     self.after(delay_us, Event::Arrives(to, Arrival::Heard(message)));
                 }
             }
+            Out::Reply { origin, answer, .. } if origin.connection == JOBS => self.answer_job(origin, answer),
             Out::Reply { origin, answer, at_once } => return self.reply(node, origin, answer, at_once),
             Out::Forward(forward) => self.forward(node, forward),
             Out::Published { partition, entry } => {
@@ -210,7 +212,7 @@ impl World {
     }
 
     /// Schedules the node's next tick, and its supervisor's.
-    fn wake(&mut self, node: NodeId) {
+    pub(super) fn wake(&mut self, node: NodeId) {
         let now_us = self.now_us;
         let jitter_us = self.dice.below(WAKE_EVERY_US);
         let work_us = self.dice.below(120);

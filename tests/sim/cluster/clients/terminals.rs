@@ -1,0 +1,81 @@
+//! Payment terminals: bursts of events of one card, at times that are equal, late, too late or in the future; corrections
+//! and removals; dry runs and reads of features.
+
+use embergrid_base::types::{Error, Key, KeyRef, Timestamp};
+use embergrid_core::catalog::MapKind;
+use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
+
+use super::{Deed, Desk, Work};
+use crate::dice::Dice;
+use crate::grid;
+use crate::payments::{self, LATENESS_MS, Payment};
+
+/// Cards in use at a time: a few busy ones, and many that are often idle.
+const BUSY_CARDS: u64 = 4;
+const QUIET_CARDS: u64 = 60;
+/// With no more events than this, windows are exact.
+const OPS_A_CARD: u64 = 64;
+const KEYS_A_CARD: u64 = 48;
+/// Times are multiples of this, so that many fall on the edge of a window or of the lateness.
+const STEP_MS: i64 = 50;
+
+#[derive(Default)]
+pub(super) struct Terminal {
+    /// The card of the present burst, and how many operations are left of it.
+    slot: u64,
+    left: u64,
+}
+
+impl Work for Terminal {
+    fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
+        let Desk { dice, view, oracles, .. } = desk;
+        if self.left == 0 {
+            let cards = if dice.percent(85) { BUSY_CARDS } else { BUSY_CARDS + QUIET_CARDS };
+            (self.slot, self.left) = (dice.below(cards), dice.between(2, 5));
+        }
+        self.left -= 1;
+        let card = oracles.turns.key(self.slot, OPS_A_CARD);
+        let id = KeyRef::I64(dice.below(KEYS_A_CARD) as i64);
+        let key = Key::new(id, Some(card.to_string().as_bytes())).unwrap();
+        // Its clock is set by the partition's.
+        let now = oracles.of(oracles.partition_of(&key)).timeline().entries.last()?.time;
+        let tip = dice.percent(80).then(|| dice.below(8) as i64);
+        let payment = Payment { amount: dice.below(1_000) as i64, card, time: time(dice, now), tip };
+        let map = grid::map_id(view, payments::MAP);
+        // It never hears of the features that are added.
+        let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };
+        let ttl = dice.percent(20).then(|| Ttl { ms: dice.between(1, 500) });
+        let put = |mode| Op::Put { value: payment.pack(&schemas[0]).into(), mode, want_old: false, ttl };
+        let op = match dice.below(20) {
+            0 | 1 => Op::Remove { expected: None, want_old: false },
+            2 => Op::SetTtl { ttl },
+            3 => Op::Features { at: dice.percent(50).then_some(Timestamp(payment.time)) },
+            4 => put(PutMode::DryRun),
+            5 => put(PutMode::IfPresent),
+            6..10 => put(PutMode::IfAbsent),
+            _ => put(PutMode::Always),
+        };
+        Some(Deed::Write(map, key, op))
+    }
+
+    fn written(&mut self, _: &mut Desk<'_>, _: &Key, _: &Op, _: Option<&Result<Outcome, Error>>) {}
+
+    fn is_patient(&self) -> bool {
+        false
+    }
+
+    fn is_in_burst(&self) -> bool {
+        self.left != 1
+    }
+}
+
+fn time(dice: &mut Dice, Timestamp(now): Timestamp) -> i64 {
+    let off_ms = match dice.below(100) {
+        0..20 => -(dice.below(2 * LATENESS_MS as u64) as i64),
+        20..22 => -(dice.below(6_000) as i64),
+        22..26 => dice.below(200) as i64,
+        26..28 => 86_400_000,
+        _ => 0,
+    };
+    (now + off_ms) / STEP_MS * STEP_MS
+}

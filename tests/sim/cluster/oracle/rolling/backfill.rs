@@ -1,0 +1,102 @@
+//! A feature that is added counts the rows that its job has found, and all events since (rule 36).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::types::{Seq, Timestamp};
+use embergrid_core::partition::Entry;
+use embergrid_core::store::Record;
+
+use super::windows::{Values, agree, expected, nulls, stored};
+use super::{AHEAD_MS, Ledger, Verdict, created, ensure};
+use crate::payments::{self, Payment};
+
+/// The rows that a job has read.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    as_of: Seq,
+    /// By card, then by the entry that created them.
+    rows: BTreeMap<i64, BTreeMap<Seq, Payment>>,
+    /// The cards whose histories are yet to be rebuilt from them.
+    left: BTreeSet<i64>,
+}
+
+impl Ledger {
+    /// A job reads the rows of the map, after a barrier at `as_of`.
+    pub(crate) fn read_by_job(&mut self, rows: &[Record], as_of: Seq, Timestamp(now): Timestamp) {
+        let mut snapshot = Snapshot { as_of, ..Snapshot::default() };
+        for row in rows.iter().map(|row| self.row(row.value())).filter(|row| created(*row) <= as_of) {
+            let payment = Payment::of(row);
+            let of_card = snapshot.rows.entry(payment.card).or_default();
+            snapshot.left.insert(payment.card);
+            // A correction may have any time.
+            if payment.time <= now + AHEAD_MS {
+                of_card.insert(created(row), payment);
+            } else if !payments::refuses_future(self.defined) {
+                of_card.insert(created(row), Payment { time: now, ..payment });
+            }
+        }
+        (self.snapshot, self.settled) = (snapshot, self.ready);
+    }
+
+    pub(super) fn rebuild(&mut self, entry: &Entry, id: i64) -> Verdict {
+        let rows = self.snapshot.rows.get(&id).ok_or("a history is rebuilt from no rows")?;
+        let since = self.versions(id).iter().filter(|version| version.seq > self.snapshot.as_of);
+        let counted: Vec<_> =
+            rows.values().copied().chain(since.filter_map(|version| version.event)).collect();
+        let mut card = self.card(id);
+        card.replayed.extend(&counted);
+        card.counted[self.ready..self.defined].fill(counted);
+        self.snapshot.left.remove(&id);
+        self.store(entry, id, card, None);
+        Ok(())
+    }
+
+    pub(super) fn activate(&mut self) -> Verdict {
+        let Snapshot { as_of, rows, left } = &self.snapshot;
+        ensure(left.is_empty(), || format!("features are ready without the histories of {left:?}"))?;
+        for (id, versions) in &mut self.cards {
+            if !rows.contains_key(id) && versions[0].seq <= *as_of {
+                versions.last_mut().unwrap().card.is_unknown[self.ready..self.defined].fill(true);
+            }
+        }
+        self.ready = self.defined;
+        self.seen.backfills += 1;
+        Ok(())
+    }
+
+    /// A job has changed a row: it has filled what was null, and nothing else.
+    pub(super) fn filled(&mut self, old: &Record, new: &Record) -> Verdict {
+        self.seen.backfilled += 1;
+        let written = |row: &Record| {
+            let value = self.row(row.value());
+            (Payment::of(value), created(value), payments::number(value, "risk"), row.expires_at())
+        };
+        ensure(written(old) == written(new), || format!("a backfill makes {new:?} of {old:?}"))?;
+        self.check_filled(old, new)
+    }
+
+    /// The last job is done: all features are ready, and no row lacks one.
+    pub(crate) fn check_backfilled(&self, rows: &[Record]) -> Verdict {
+        ensure(self.ready == self.defined, || "the backfill is done, and features are not ready".into())?;
+        rows.iter().try_for_each(|row| self.check_filled(row, row))
+    }
+
+    fn check_filled(&self, old: &Record, new: &Record) -> Verdict {
+        let (old, new) = (self.row(old.value()), self.row(new.value()));
+        (0..self.defined).try_for_each(|stage| {
+            let replayed = self.replayed(stage, Payment::of(old).card, created(old));
+            let both = stored(stage, old).into_iter().zip(replayed.unwrap_or_else(|| nulls(stage)));
+            let expected = both.map(|(stored, replayed)| stored.or(replayed)).collect();
+            ensure(agree(&stored(stage, new), &expected), || {
+                format!("a wrong backfill of stage {stage}: {new:?} does not have {expected:?}")
+            })
+        })
+    }
+
+    /// The features of a row by the snapshot alone. No job is about the first stage.
+    fn replayed(&self, stage: usize, card: i64, created: Seq) -> Option<Values> {
+        let rows = self.snapshot.rows.get(&card).filter(|_| stage > 0)?;
+        let earlier: Vec<Payment> = rows.range(..created).map(|(_, payment)| *payment).collect();
+        Some(expected(stage, &earlier, rows.get(&created)?))
+    }
+}

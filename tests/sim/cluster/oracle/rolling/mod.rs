@@ -1,0 +1,188 @@
+//! "A row's rolling features count exactly the earlier committed events of its entity" (protocol rules 27 to 36).
+//!
+//! The oracle keeps each card's payments in lists, taken from the rows in the log. It reads neither packed events nor
+//! histories. A row that has counted an event which was lost, refused or committed after it disagrees with the lists.
+
+mod backfill;
+mod reads;
+mod windows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use embergrid_base::row::{CREATED, RowRef, Schema};
+use embergrid_base::types::{Key, KeyRef, Seq};
+use embergrid_core::partition::{Change, Entry, HistoryChange, Op, Request, View};
+use embergrid_core::store::Record;
+
+use super::{Verdict, ensure};
+use crate::cluster::Seen;
+use crate::payments::{self, LATENESS_MS, Payment, STAGES, number};
+use backfill::Snapshot;
+use windows::{agree, expected, is_too_late, nulls, stored};
+
+/// How far an event may be ahead of partition time.
+const AHEAD_MS: i64 = 60_000;
+
+/// The payments of one generation of a partition.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    schema: Option<Arc<Schema>>,
+    /// So many stages of features exist, are ready, and were ready when all uncommitted events were admitted.
+    defined: usize,
+    ready: usize,
+    settled: usize,
+    cards: BTreeMap<i64, Vec<Version>>,
+    /// What a backfill has read last.
+    snapshot: Snapshot,
+    pub(crate) seen: Seen,
+}
+
+/// A card after one of its changes.
+struct Version {
+    seq: Seq,
+    card: Card,
+    /// The event, if the change was one.
+    event: Option<Payment>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Card {
+    /// What the features of each stage count.
+    counted: [Vec<Payment>; STAGES.len()],
+    /// A backfill found no row of it. Its events from about the time when the stage was added may count or not.
+    is_unknown: [bool; STAGES.len()],
+    /// All that backfills have replayed. A corrected row may be newer than any event.
+    replayed: Vec<Payment>,
+    kept_until: i64,
+}
+
+impl Card {
+    /// Whether a payment may get these values.
+    fn allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
+        let is_null = *values == nulls(stage);
+        if is_too_late(&self.counted[0], payment) {
+            return is_null;
+        }
+        // It may have been admitted before the backfill's entry, or after it.
+        is_null && is_too_late(&self.replayed, payment)
+            || self.is_unknown[stage]
+            || agree(values, &expected(stage, &self.counted[stage], payment))
+    }
+}
+
+impl Ledger {
+    /// An entry is committed, which leaves the partition with this view.
+    pub(super) fn append(&mut self, view: &View, entry: &Entry, request: Option<&Request>) -> Verdict {
+        let Some(of) = view.maps.values().find(|of| of.map.name == payments::MAP) else { return Ok(()) };
+        self.defined = payments::stages(&of.map);
+        if std::mem::replace(&mut self.schema, of.map.schema().cloned()).is_none() {
+            (self.ready, self.settled) = (self.defined, self.defined);
+        }
+        let mut changes =
+            entry.changes.iter().filter(|change| change.row().is_none_or(|(map, ..)| map == of.map.id));
+        changes.try_for_each(|change| match change {
+            Change::Put { old: None, new, .. } => self.event(entry, request, new),
+            Change::Scored { old, new, .. } if is_backfill(old, new) => self.filled(old, new),
+            Change::Put { old: Some(old), new, .. }
+            | Change::Scored { old, new, .. }
+            | Change::Ttl { old, new, .. } => self.keeps_features(old, new),
+            Change::Define { .. } if entry.changes.len() == 1 => self.activate(),
+            Change::History { change: HistoryChange::Backfill(of), .. } => self.rebuild(entry, card_of(of)),
+            Change::History { change: HistoryChange::Drop(of), .. } => self.forget(entry, card_of(of)),
+            _ => Ok(()),
+        })
+    }
+
+    /// Whether a write that would create a row has to be refused for its time.
+    pub(super) fn refuses(&self, op: &Op, entry: &Entry) -> bool {
+        payments::refuses_future(self.defined)
+            && self.stated(op).is_some_and(|payment| payment.time > entry.time.0 + AHEAD_MS)
+    }
+
+    fn versions(&self, card: i64) -> &[Version] {
+        self.cards.get(&card).map_or(&[], Vec::as_slice)
+    }
+
+    fn card(&self, id: i64) -> Card {
+        self.versions(id).last().map(|version| version.card.clone()).unwrap_or_default()
+    }
+
+    fn row<'a>(&'a self, value: &'a [u8]) -> RowRef<'a> {
+        RowRef::new(self.schema.as_ref().unwrap(), value).unwrap()
+    }
+
+    fn stated(&self, op: &Op) -> Option<Payment> {
+        let Op::Put { value, .. } = op else { return None };
+        Some(Payment::of(self.row(value)))
+    }
+
+    fn event(&mut self, entry: &Entry, request: Option<&Request>, new: &Record) -> Verdict {
+        let row = self.row(new.value());
+        let (payment, seq) = (Payment::of(row), entry.position.seq);
+        let stated = request.and_then(|request| self.stated(&request.op)).ok_or("nobody has paid")?;
+        let is_timely = payment.time <= entry.time.0 + AHEAD_MS
+            && (payment == stated || stated.time > payment.time + AHEAD_MS);
+        ensure(is_timely, || format!("{stated:?} is stored as {payment:?}"))?;
+        ensure(created(row) == seq, || format!("{row:?} was created by entry {seq}"))?;
+        let mut card = self.card(payment.card);
+        for stage in 0..self.defined {
+            let values = stored(stage, row);
+            let fits = stage >= self.settled && values == nulls(stage)
+                || stage < self.ready && card.allows(stage, &payment, &values);
+            ensure(fits, || {
+                let expected = expected(stage, &card.counted[stage], &payment);
+                let expected = if stage < self.ready { expected } else { nulls(stage) };
+                format!(
+                    "wrong features of stage {stage}: {values:?}, not {expected:?}, for {payment:?} of {card:?}"
+                )
+            })?;
+        }
+        self.seen.payments += 1;
+        self.seen.too_late += u64::from(is_too_late(&card.counted[0], &payment));
+        card.counted[..self.defined].iter_mut().for_each(|counted| counted.push(payment));
+        self.store(entry, payment.card, card, Some(payment));
+        Ok(())
+    }
+
+    fn keeps_features(&self, old: &Record, new: &Record) -> Verdict {
+        let (old, new) = (self.row(old.value()), self.row(new.value()));
+        let is_kept = created(old) == created(new) && old.features().eq(new.features());
+        ensure(is_kept, || format!("a later write changes the features: {old:?} becomes {new:?}"))
+    }
+
+    fn forget(&mut self, entry: &Entry, id: i64) -> Verdict {
+        let is_idle = self.card(id).kept_until <= entry.time.0;
+        ensure(is_idle, || format!("card {id} is dropped, and is not idle"))?;
+        self.seen.idle_dropped += 1;
+        self.store(entry, id, Card::default(), None);
+        Ok(())
+    }
+
+    fn store(&mut self, entry: &Entry, id: i64, mut card: Card, event: Option<Payment>) {
+        let longest_ms = payments::features(self.defined).map(|feature| feature.window_ms).max().unwrap();
+        card.kept_until = entry.time.0 + longest_ms + LATENESS_MS + AHEAD_MS;
+        self.cards.entry(id).or_default().push(Version { seq: entry.position.seq, card, event });
+    }
+}
+
+/// Whether a change that keeps the row's version leaves its scores alone too.
+pub(super) fn is_backfill(old: &Record, new: &Record) -> bool {
+    old.row_version() == new.row_version()
+        && old.unscored() == new.unscored()
+        && old.lineage().eq(new.lineage())
+}
+
+fn created(row: RowRef<'_>) -> Seq {
+    Seq(number(row, CREATED).unwrap_or(0.0) as u64)
+}
+
+fn card_of(history: &Record) -> i64 {
+    let key = Key::from_packed(history.key()).unwrap();
+    let KeyRef::Bytes(digits) = key.payload() else { panic!("{key} is no entity") };
+    card_in(digits)
+}
+
+fn card_in(affinity: &[u8]) -> i64 {
+    std::str::from_utf8(affinity).unwrap().parse().unwrap()
+}

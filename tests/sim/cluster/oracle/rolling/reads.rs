@@ -1,0 +1,30 @@
+//! A dry run and a read of features count the events that were committed at some moment of the call (rule 29).
+
+use embergrid_base::types::{Key, Seq};
+use embergrid_core::partition::{Op, Outcome};
+
+use super::windows::stored;
+use super::{Card, Ledger, Verdict, card_in, created, ensure};
+use crate::payments::Payment;
+
+impl Ledger {
+    /// The answer to a call that was made when the entries up to `asked` were committed.
+    pub(crate) fn check_read(&self, key: &Key, op: &Op, asked: Seq, outcome: &Outcome) -> Verdict {
+        let row = self.row(outcome.record.as_ref().ok_or("an answer without features")?.value());
+        let (card, values) = (card_in(key.affinity().unwrap()), stored(0, row));
+        let versions = self.versions(card);
+        let after =
+            |changes: usize| versions[..changes].last().map_or_else(Card::default, |last| last.card.clone());
+        let fits = match versions.iter().position(|version| version.seq == created(row)) {
+            // A dry run over a row shows the features of its first write.
+            Some(at) => versions[at].event.is_some_and(|first| after(at).allows(0, &first, &values)),
+            None => {
+                let tip = self.stated(op).and_then(|payment| payment.tip);
+                let payment = Payment { amount: 0, card, time: row.i64(2).unwrap(), tip };
+                let known = versions.partition_point(|version| version.seq <= asked);
+                (known..=versions.len()).any(|changes| after(changes).allows(0, &payment, &values))
+            }
+        };
+        ensure(fits, || format!("features that card {card} has not had since entry {asked}: {row:?}"))
+    }
+}

@@ -1,0 +1,137 @@
+//! The map with rolling features, as a table from which both its schema file and the oracle's values are made.
+
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file};
+use embergrid_base::types::Timestamp;
+use embergrid_core::catalog::{BindingFile, Command, Map};
+
+use crate::grid;
+
+pub(crate) const MAP: &str = "payments";
+pub(crate) const LATENESS_MS: i64 = 300;
+/// A payment of less is small.
+pub(crate) const SMALL: i64 = 500;
+
+/// A rolling feature over the tips of a card's payments.
+pub(crate) struct Feature {
+    pub(crate) name: &'static str,
+    /// None counts the payments, with a tip or without.
+    pub(crate) aggregate: Option<&'static str>,
+    pub(crate) window_ms: i64,
+    pub(crate) only_small: bool,
+}
+
+const fn feature(name: &'static str, aggregate: Option<&'static str>, window_ms: i64) -> Feature {
+    Feature { name, aggregate, window_ms, only_small: false }
+}
+
+/// The map is created with the features of the first stage. The others are added during a run.
+pub(crate) const STAGES: [&[Feature]; 3] = [
+    &[
+        feature("recent", None, 200),
+        feature("earlier", None, 2_000),
+        Feature { only_small: true, ..feature("small", None, 500) },
+        feature("tips", Some("count"), 500),
+        feature("total", Some("sum"), 2_000),
+        feature("spread", Some("stddev"), 500),
+        feature("kinds", Some("distinct"), 200),
+        feature("novel", Some("unseen"), 500),
+        feature("latest", Some("last"), 500),
+    ],
+    &[
+        feature("all_earlier", None, 3_000),
+        feature("usual", Some("mean"), 1_000),
+        feature("earliest", Some("first"), 500),
+    ],
+    &[
+        feature("lowest", Some("min"), 200),
+        Feature { only_small: true, ..feature("highest", Some("max"), 200) },
+        feature("all_total", Some("sum"), 4_000),
+        feature("all_kinds", Some("distinct"), 1_000),
+    ],
+];
+
+/// What a client writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Payment {
+    pub(crate) amount: i64,
+    pub(crate) card: i64,
+    pub(crate) time: i64,
+    pub(crate) tip: Option<i64>,
+}
+
+impl Payment {
+    pub(crate) fn of(row: RowRef<'_>) -> Self {
+        let [amount, card, time] = [0, 1, 2].map(|column| row.i64(column).unwrap());
+        Payment { amount, card, time, tip: row.i64(3) }
+    }
+
+    pub(crate) fn pack(&self, schema: &Schema) -> Vec<u8> {
+        let mut row = Builder::new(schema);
+        row.set(0, Scalar::I64(self.amount)).unwrap();
+        row.set(1, Scalar::I64(self.card)).unwrap();
+        row.set(2, Scalar::Timestamp(Timestamp(self.time))).unwrap();
+        row.set(3, self.tip.map_or(Scalar::Null, Scalar::I64)).unwrap();
+        row.finish().unwrap()
+    }
+}
+
+/// The map and its binding. The model reads a feature, so it cannot take a row that is too late to have any.
+pub(crate) fn birth() -> [Command; 2] {
+    let features = [("amount".to_owned(), "amount + earlier".to_owned())].into();
+    [define(1), Command::ApplyBinding(BindingFile { features, ..grid::binding(MAP, "store_unscored") })]
+}
+
+/// What the model is given for a row.
+pub(crate) fn model_input(row: RowRef<'_>) -> Option<i64> {
+    Some(Payment::of(row).amount + number(row, "earlier")? as i64)
+}
+
+/// Defines the map with the features of so many stages.
+pub(crate) fn define(stages: usize) -> Command {
+    let entry = |Feature { name, aggregate, window_ms, only_small }: &Feature| {
+        let aggregate = aggregate.map_or("'count'".into(), |aggregate| format!("'{aggregate}', of = 'tip'"));
+        let condition = if *only_small { format!(", where = 'amount < {SMALL}'") } else { String::new() };
+        format!("{{ name = '{name}', agg = {aggregate}, over = '{window_ms}ms'{condition} }},")
+    };
+    let features: String = features(stages).map(entry).collect();
+    let future = if refuses_future(stages) { "refuse" } else { "now" };
+    let text = format!(
+        "format = 1
+        map = '{MAP}'
+        key = {{ name = 'id', type = 'i64', affinity = 'card' }}
+        columns = [
+            {{ name = 'amount', type = 'i64' }},
+            {{ name = 'card', type = 'i64' }},
+            {{ name = 'time', type = 'timestamp' }},
+            {{ name = 'tip', type = 'i64', nullable = true }},
+        ]
+        scores = [{{ name = 'risk', type = 'f32' }}]
+        [rolling]
+        entity = 'card'
+        time = 'time'
+        lateness = '{LATENESS_MS}ms'
+        future = '{future}'
+        features = [{features}]"
+    );
+    Command::CreateMap(schema_file::parse("payments.toml", &text).unwrap())
+}
+
+/// The features of the first so many stages.
+pub(crate) fn features(stages: usize) -> impl Iterator<Item = &'static Feature> {
+    STAGES.into_iter().take(stages).flatten()
+}
+
+/// Whether the map refuses an event from the future while it has so many stages. Otherwise it takes it as now.
+pub(crate) fn refuses_future(stages: usize) -> bool {
+    stages != 2
+}
+
+/// How many stages the map has.
+pub(crate) fn stages(map: &Map) -> usize {
+    STAGES.iter().filter(|stage| map.schema().unwrap().column(stage[0].name).is_some()).count()
+}
+
+/// The value of a column; none if it is null, or is yet to be added.
+pub(crate) fn number(row: RowRef<'_>, column: &str) -> Option<f64> {
+    row.value(row.schema().column(column)?).as_f64()
+}
