@@ -55,12 +55,14 @@ rows, targets = table[:, :-1], table[:, -1].astype(numpy.int64)
 # The last quarter in time is held out.
 cut = len(rows) * 3 // 4
 model = XGBClassifier(
-    n_estimators=100, max_depth=6, learning_rate=0.2, tree_method="hist", n_jobs=1, random_state=7
+    n_estimators=100, max_depth=6, learning_rate=0.25, base_score=0.5, colsample_bynode=0.5, reg_lambda=10,
+    min_child_weight=0.3, tree_method="hist", n_jobs=1, random_state=7,
 )
 model.fit(rows[:cut], targets[:cut])
 held = model.predict_proba(rows[cut:])[:, 1]
 print(f"held-out quarter: AUC {roc_auc_score(targets[cut:], held):.4f}, "
       f"average precision {average_precision_score(targets[cut:], held):.4f}, "
+      f"precision above 0.9 {targets[cut:][held > 0.9].mean():.4f}, "
       f"{targets.mean():.2%} of all payments are fraud")
 
 exported = convert_xgboost(model, initial_types=[("X", FloatTensorType([None, len(features)]))], target_opset=15)

@@ -108,7 +108,7 @@ impl Demo {
             never = live.follow(&stream) => never,
         };
         live.finish();
-        live.say("check", "a new client reads all back; features and scores are computed again");
+        live.say("check", "a new client reads all back, and recomputes features and scores");
         let fresh = Client::connect(&nodes.addresses()).await?.map(bundle::MAP).await?;
         let proof = check::prove(&fresh, self.seed, &stream.acknowledged, &alerts).await?;
         let report = Report::new(&measured, &proof);

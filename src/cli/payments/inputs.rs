@@ -8,6 +8,8 @@ use super::{DAY_MS, HOUR_MS, History, Payment, Simulator};
 
 /// The seconds since a card's last payment, if it had none in 30 days.
 const LONG_AGO: f64 = 2_592_000.0;
+/// The categories of merchants whose goods turn into cash easily.
+const RESALABLE: [i32; 8] = [4511, 4829, 5311, 5651, 5732, 5816, 5944, 6051];
 
 /// The model's inputs by name, in its order.
 pub type Inputs<'a> = [(&'static str, Scalar<'a>); 30];
@@ -55,7 +57,7 @@ impl Payment {
             column("countries_7d"),
             column("devices_7d"),
             single("card_age_days", (self.time - self.issued) as f64 / DAY_MS as f64),
-            single("pace_1h", number("count_1h") * 168.0 / (number("count_7d") + 1.0)),
+            ("resalable", Bool(RESALABLE.contains(&self.merchant_category))),
         ]
     }
 
