@@ -169,7 +169,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/ListBindings", v1::ListBindingsRequest {}.encode_to_vec(), "users"),
         (
             "Admin/StartJob",
-            v1::StartJobRequest { map: map(), binding: name(), r#where: None }.encode_to_vec(),
+            v1::StartJobRequest { map: map(), binding: name(), r#where: None, backfill: false }
+                .encode_to_vec(),
             "definer",
         ),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
