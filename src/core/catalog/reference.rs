@@ -1,14 +1,16 @@
-//! The reference of files keeps to what is read: each example is, and shows every key that can stand in it.
+//! The reference of files keeps to what is read: each example is, and together they show every key that can stand in a file.
 
 use super::{BindingFile, Manifest};
 use embergrid_base::{row::schema_file, types::Result};
 
 const PAGE: &str = include_str!("../../docs/reference/files.md");
 
-/// The example that begins with this comment.
-fn example(of: &str) -> &'static str {
-    let (_, rest) = PAGE.split_once(&format!("```toml\n# {of}\n")).unwrap();
-    rest.split_once("```").unwrap().0
+/// The examples that begin with this comment.
+fn examples(of: &str) -> Vec<&'static str> {
+    PAGE.split("```")
+        .filter_map(|block| block.strip_prefix("toml\n"))
+        .filter(|text| text.starts_with(&format!("# {of}")))
+        .collect()
 }
 
 /// The keys that can stand in each table of an example: an unknown one is refused with a list of them.
@@ -35,9 +37,12 @@ fn reference_of_files() {
     for (of, read) in
         [("schema", schema as fn(&str) -> Result<()>), ("manifest", manifest), ("binding", binding)]
     {
-        let text = example(of);
-        read(text).unwrap_or_else(|error| panic!("the example of a {of}: {error}"));
-        let keys = keys(text, read);
+        let examples = examples(of);
+        for text in &examples {
+            read(text).unwrap_or_else(|error| panic!("the example of a {of}: {error}"));
+        }
+        let keys: Vec<_> = examples.iter().flat_map(|text| keys(text, read)).collect();
+        let text = examples.concat();
         assert!(keys.len() > 5, "{of}: {keys:?}");
         for key in keys {
             let is_shown = [format!("{key} = "), format!("[{key}]")].iter().any(|shown| text.contains(shown));

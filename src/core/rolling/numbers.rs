@@ -143,6 +143,8 @@ impl<'a> Numbers<'a> {
         let mut tiles: Vec<Tile> = events.chunks_exact(self.event_bytes).map(of_event).collect();
         tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(unpack));
         tiles.sort_by_key(|tile| Reverse(tile.last));
+        // Events of the same time first, so that no edge falls between them.
+        tiles.dedup_by(|older, newer| older.last == newer.last && newer.absorb(older, line.series, newest));
         tiles.dedup_by(|older, newer| newer.absorb(older, line.series, newest));
         for tile in tiles {
             line.push_time(tile.last, out);

@@ -5,6 +5,5 @@ mod metadata;
 mod moves;
 mod placement;
 mod properties;
-mod rolling;
 mod stored;
 mod users;
