@@ -2,9 +2,8 @@
 //!
 //! The histories are swept shard by shard. An expiry queue, as rows have, would take a third of their memory again.
 
-use std::collections::BTreeMap;
-
 use embergrid_base::{mutant::Mutant, types::MapId};
+use smallvec::SmallVec;
 
 use super::{LogWriter, entities::committed, log_writer::NewEntry};
 use crate::{
@@ -21,12 +20,13 @@ const SHARDS_PER_RETENTION: u64 = 32;
 /// The longest pause between two shards. A new primary begins with the first one, so a slower sweep might never reach the last.
 const MAX_PAUSE_US: u64 = 600_000_000;
 
-/// The sweep of each map with rolling features.
+/// The sweep of each map with rolling features. Every tick asks when the next is due, so the first is kept inline.
 #[derive(Debug, Default)]
-pub(super) struct Sweeps(BTreeMap<MapId, Sweep>);
+pub(super) struct Sweeps(SmallVec<[Sweep; 1]>);
 
 #[derive(Debug)]
 struct Sweep {
+    map: MapId,
     next_us: u64,
     pause_us: u64,
     shard: usize,
@@ -40,25 +40,26 @@ impl Sweeps {
         let pause_us = definition.layout.retention_ms().unsigned_abs() * 1_000 / SHARDS_PER_RETENTION;
         let pause_us = pause_us.min(MAX_PAUSE_US);
         let next_us = context.now.mono_us + pause_us / 256 * u64::from(context.partition.0 % 256 + 1);
-        self.0.insert(map, Sweep { next_us, pause_us, shard: 0, idle: Vec::new() });
+        self.keep_maps(|other| other != map);
+        self.0.push(Sweep { map, next_us, pause_us, shard: 0, idle: Vec::new() });
     }
 
     pub(super) fn keep_maps(&mut self, is_kept: impl Fn(MapId) -> bool) {
-        self.0.retain(|map, _| is_kept(*map));
+        self.0.retain(|sweep| is_kept(sweep.map));
     }
 
     pub(super) fn next_due_us(&self) -> Option<u64> {
-        self.0.values().map(|sweep| sweep.next_us).min()
+        self.0.iter().map(|sweep| sweep.next_us).min()
     }
 }
 
 /// Takes the next step of a sweep that is due.
 pub(super) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     let (now_us, now) = (log.context.now.mono_us, log.partition_time());
-    let Some((&map, sweep)) = log.maintenance.sweeps.0.iter_mut().find(|(_, sweep)| sweep.next_us <= now_us)
-    else {
+    let Some(sweep) = log.maintenance.sweeps.0.iter_mut().find(|sweep| sweep.next_us <= now_us) else {
         return;
     };
+    let map = sweep.map;
     if sweep.idle.is_empty() {
         let histories = log.state.store.shard(map.histories(), sweep.shard);
         sweep.shard = if histories.is_some() { sweep.shard + 1 } else { 0 };
