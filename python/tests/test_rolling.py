@@ -14,16 +14,20 @@ import embergrid
 NOW = pd.Timestamp.now("UTC").floor("s")
 
 
-@pytest.fixture
-def logins(grid, name):
-    """Ten logins of each of two users, and the model that was trained on them."""
-    logins = grid.create_map(
+def create(grid, name):
+    return grid.create_map(
         name,
         key={"name": "id", "type": "i64", "affinity": "who"},
         columns=[{"name": "who", "type": "str"}, {"name": "time", "type": "timestamp"}],
         scores=[{"name": "risk", "type": "f64"}],
         rolling={"entity": "who", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1d"}]},
     )
+
+
+@pytest.fixture
+def logins(grid, name):
+    """Ten logins of each of two users, and the model that was trained on them."""
+    logins = create(grid, name)
     logins.put_all(pd.DataFrame({"id": range(20), "who": ["ada", "bob"] * 10, "time": NOW}))
     rows = logins.query().to_pandas().sort_values("id")
     assert list(rows["n"]) == [key // 2 for key in range(20)]
@@ -34,7 +38,7 @@ def logins(grid, name):
 
 
 @pytest.mark.filterwarnings("ignore:20 stored rows lack the score")
-def test_every_client_reads_features_and_tries_a_row(logins, address, name):
+def test_every_client_reads_features_and_tries_a_row(logins, grid, address, name, tmp_path):
     def command(*arguments):
         binary = [os.environ["EMBERGRID_BINARY"], "--json", "--addr", address]
         return json.loads(subprocess.check_output([*binary, "map", *arguments]))
@@ -60,3 +64,9 @@ def test_every_client_reads_features_and_tries_a_row(logins, address, name):
     assert logins.get(22, affinity="ada")["n"] == 12
     with pytest.raises(embergrid.InvalidError, match="lacks its affinity"):
         logins.get(22)
+
+    command("export", name, tmp_path / "logins.csv")
+    grid.drop_map(name)
+    logins = create(grid, name)
+    command("load", name, tmp_path / "logins.csv")
+    assert list(logins.query("who = 'ada'").to_pandas().sort_values("id")["n"]) == list(range(13))

@@ -54,11 +54,10 @@ impl Job {
 
 /// A job as JSON.
 fn object(job: &JobDescription) -> Value {
-    json!({
+    let mut object = json!({
         "job": job.job,
         "map": job.map,
         "binding": job.binding,
-        "features": job.features,
         "where": job.r#where,
         "state": job.state,
         "total": job.total,
@@ -67,7 +66,11 @@ fn object(job: &JobDescription) -> Value {
         "seconds": job.seconds,
         "reason": job.reason,
         "refusal": job.refusal,
-    })
+    });
+    if !job.features.is_empty() {
+        object["features"] = json!(job.features);
+    }
+    object
 }
 
 /// A job in a sentence.

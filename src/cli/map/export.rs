@@ -15,13 +15,14 @@ use crate::cli::{
     figures::count,
     rows::{ExportLayout, Format, unwritable},
 };
-use embergrid_base::types::visible;
-use embergrid_client::Rows;
+use embergrid_base::{row::CREATED, types::visible};
+use embergrid_client::{Row, Rows};
 
 /// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
 ///
 /// Beside the key and the columns stand `__affinity`, `__version`, and for each binding `__model.BINDING`. In CSV an empty cell is
-/// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment.
+/// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment. A map with rolling
+/// features is sorted by `__created`, in memory, so that loading the file gives the same features.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > 0.9\""
@@ -72,11 +73,24 @@ async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write + IsTermin
     let mut line =
         |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });
     layout.header().map(&mut line).transpose()?;
-    let mut written = 0;
+    let (mut written, mut events) = (0, Vec::new());
     while let Some((key, row)) = rows.next().await? {
-        line(layout.line(&key, &row)?)?;
+        match created(&row) {
+            Some(created) => events.push((created, key, row)),
+            None => line(layout.line(&key, &row)?)?,
+        }
         written += 1;
+    }
+    events.sort_by_key(|(created, ..)| *created);
+    for (_, key, row) in events {
+        line(layout.line(&key, &row)?)?;
     }
     out.flush()?;
     Ok(written)
+}
+
+/// The place of a row among the events of its partition.
+fn created(row: &Row) -> Option<i64> {
+    let row = row.columns().ok()?;
+    row.i64(row.schema().column(CREATED)?)
 }

@@ -24,6 +24,9 @@ impl Features {
     pub(super) async fn run(self, context: &Context) -> Result {
         let row = context.map(&self.map).await?.get_features_at(&self.entity, self.at).await?;
         let row = row.columns()?;
+        if self.at.is_some() && row.features().all(|(_, value)| value.is_null()) {
+            context.output.note("features are null for a time that is more than the lateness before the entity's newest event");
+        }
         let features = features_to_json(row);
         let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();
         Ok(context
