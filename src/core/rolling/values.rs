@@ -60,6 +60,10 @@ pub(super) fn fold<'a>(timeline: Timeline<'a>, newest: i64, sample: Option<Sampl
     let mut samples = later.chain(sample).chain(earlier).peekable();
     let (mut rank, mut newer) = (0, newest);
     while let Some(Sample { time, value }) = samples.next() {
+        // Of equal times, only the one that was admitted first can begin a window.
+        if series.kind == SeriesKind::First && samples.peek().is_some_and(|older| older.time == time) {
+            continue;
+        }
         let is_close = |older: &Sample<'_>| newer - older.time <= series.tile_ms(newest - newer);
         let is_final = series.kind == SeriesKind::Last && newest - time >= series.lateness_ms;
         if !is_final && !is_exact(series, rank, newest - time) && samples.peek().is_some_and(is_close) {
