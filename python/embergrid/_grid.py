@@ -185,6 +185,7 @@ class Grid:
                 key={"name": "id", "type": "i64", "affinity": "user"},
                 columns=[{"name": "user", "type": "str"}, {"name": "time", "type": "timestamp"}],
                 scores=[{"name": "risk", "type": "f32"}],
+                ttl="90d",
                 rolling={"entity": "user", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1h"}]},
             )
         """

@@ -34,7 +34,7 @@ class Map:
         """Stores a row together with its scores, and returns them. Columns that are left out are null.
 
         Args:
-            ttl: Seconds after which the row expires.
+            ttl: Seconds after which the row expires, in place of the map's `ttl`.
             timezone: The zone of times that have none.
 
         Raises:

@@ -25,6 +25,8 @@ class MapInfo(TypedDict):
     key_type: str
     affinity: str | None
     has_rolling: bool
+    ttl_ms: int | None
+    max_idle_ms: int | None
     columns: list[dict[str, Any]]
     bindings: dict[str, list[str]]
 

@@ -52,6 +52,8 @@ def plan(
     return _toml.document(
         map=name,
         key={"name": key, "type": key_type, "affinity": present["affinity"] if present else None},
+        ttl=f"{present['ttl_ms']}ms" if present and present["ttl_ms"] else None,
+        max_idle=f"{present['max_idle_ms']}ms" if present and present["max_idle_ms"] else None,
         columns=[column | {"is_score": None} for column in columns.values() if not column["is_score"]],
         scores=[{"name": column["name"], "type": column["type"]} for column in columns.values() if column["is_score"]],
     )

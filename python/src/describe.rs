@@ -11,6 +11,8 @@ pub(crate) struct MapInfo {
     key_type: String,
     affinity: Option<String>,
     has_rolling: bool,
+    ttl_ms: Option<u64>,
+    max_idle_ms: Option<u64>,
     columns: Vec<ColumnInfo>,
     /// The score columns of each binding.
     bindings: HashMap<String, Vec<String>>,
@@ -43,6 +45,8 @@ impl MapInfo {
             key_type: key_kind(map).to_string(),
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
             has_rolling: schema.columns().iter().any(|column| column.is_rolling),
+            ttl_ms: map.expiry.ttl_ms,
+            max_idle_ms: map.expiry.max_idle_ms,
             columns: columns.collect(),
             bindings: map
                 .bindings

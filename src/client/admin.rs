@@ -28,6 +28,8 @@ pub struct Deployment {
 
 impl Client {
     /// Creates a map: a feature map if given the text of a schema file, otherwise a plain one.
+    ///
+    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`.
     pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Description> {
         let request =
             v1::CreateMapRequest { name: name.to_string(), schema: schema.map(ToString::to_string) };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
-    row::Schema,
+    row::{Expiry, Schema},
     types::{Error, KeyKind, MapId, Result},
 };
 
@@ -24,6 +24,10 @@ pub struct Description {
     pub schema: Option<Arc<Schema>>,
     /// The bindings that score its rows.
     pub bindings: Vec<Arc<Binding>>,
+    /// When its rows expire.
+    pub expiry: Expiry,
+    /// The `[rolling]` section of its schema file, as TOML.
+    pub rolling: Option<String>,
 }
 
 impl Description {
@@ -35,6 +39,8 @@ impl Description {
             key_kind: key_kind(wire.key_kind)?,
             schema: present_schema(&wire.schemas)?,
             bindings: wire.bindings.into_iter().map(|binding| Arc::new(Binding::new(binding))).collect(),
+            expiry: Expiry { ttl_ms: wire.ttl_ms, max_idle_ms: wire.max_idle_ms },
+            rolling: wire.rolling,
         })
     }
 

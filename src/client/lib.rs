@@ -19,6 +19,7 @@ mod map;
 mod options;
 mod predict;
 mod read;
+mod remove_where;
 mod rolling;
 mod row;
 mod score;
@@ -35,7 +36,7 @@ pub use cluster::Client;
 pub use description::Description;
 // What the SDK takes and gives, so that its users depend on one crate.
 pub use embergrid_base::{
-    row::{Kind, RowRef, Scalar, Schema},
+    row::{Expiry, Kind, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, Timestamp},
 };
 pub use key::IntoKey;
@@ -43,6 +44,7 @@ pub use map::Map;
 pub use options::Options;
 pub use predict::{Output, Prediction, Values};
 pub use read::Rows;
+pub use remove_where::Removal;
 pub use row::{Lineage, Row};
 pub use score::{Binding, Score};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};

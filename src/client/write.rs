@@ -119,18 +119,18 @@ impl Map {
 
     /// Removes a row and returns it.
     pub async fn remove(&self, key: impl IntoKey) -> Result<Option<Row>> {
-        let remove = v1::RemoveOp { expected_version: None, want_old: true };
+        let remove = v1::RemoveOp { want_old: true, ..Default::default() };
         let written = written(self.call(key, Verb::Remove(remove)).await?)?;
         self.optional_row(written.old.map(|old| *old)).await
     }
 
     /// Removes a row if it has this version; says whether it did.
     pub async fn remove_if(&self, key: impl IntoKey, version: RowVersion) -> Result<bool> {
-        let remove = v1::RemoveOp { expected_version: Some(version.0), want_old: false };
+        let remove = v1::RemoveOp { expected_version: Some(version.0), ..Default::default() };
         Ok(!written(self.call(key, Verb::Remove(remove)).await?)?.skipped)
     }
 
-    /// Sets the time to live of a row; with `None` it never expires. Returns whether there is such a row.
+    /// Sets the time to live of a row; `None` takes it away, also the map's. Returns whether there is such a row.
     pub async fn set_ttl(&self, key: impl IntoKey, ttl: Option<Duration>) -> Result<bool> {
         let op = v1::TtlOp { ttl_ms: ttl.map_or(0, millis) };
         Ok(!written(self.call(key, Verb::SetTtl(op)).await?)?.skipped)
@@ -208,12 +208,12 @@ fn conditional(mode: PutMode, expected_version: u64) -> v1::PutOp {
     v1::PutOp { mode: mode.into(), expected_version, want_old: true, ..Default::default() }
 }
 
-/// At least 1, as 0 means never.
+/// At least 1, as 0 means none.
 fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
-fn written(answer: reply::Answer) -> Result<v1::Written> {
+pub(super) fn written(answer: reply::Answer) -> Result<v1::Written> {
     match answer {
         reply::Answer::Written(written) => Ok(written),
         _ => Err(Error::internal("the node answered a write as a read")),

@@ -9,7 +9,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{RowRef, Schema},
-    types::{KeyRef, MapId, Result},
+    types::{KeyRef, MapId, Result, Timestamp},
 };
 
 /// The steps to read a row, beside those of the condition.
@@ -23,18 +23,30 @@ pub struct RowFilter {
     schema: Option<Arc<Schema>>,
     /// None selects every row.
     predicate: Option<Arc<Predicate>>,
+    /// The value of `now()`; none where it is refused.
+    now: Option<Timestamp>,
 }
 
 impl RowFilter {
-    /// A filter for the rows that satisfy `condition`, or for all rows.
+    /// A filter for the rows that satisfy `condition`, or for all rows. It refuses `now()`, as a subscription must.
     pub fn compile(map: &Map, condition: Option<&str>) -> Result<RowFilter> {
+        RowFilter::new(map, condition, None)
+    }
+
+    /// The same for a query or a job, in which `now()` has this value.
+    pub fn compile_at(map: &Map, condition: Option<&str>, now: Timestamp) -> Result<RowFilter> {
+        RowFilter::new(map, condition, Some(now))
+    }
+
+    fn new(map: &Map, condition: Option<&str>, now: Option<Timestamp>) -> Result<RowFilter> {
         let schema = map.schema().cloned();
         let scope = match &schema {
             Some(schema) => Scope::feature(schema, map.key_kind).with_key_name(map.key_name.as_deref()),
             None => Scope::plain(map.key_kind),
         };
+        let scope = scope.with_now(now);
         let predicate = condition.map(|text| Predicate::parse(text, &scope).map(Arc::new)).transpose()?;
-        Ok(RowFilter { map: map.id, schema, predicate })
+        Ok(RowFilter { map: map.id, schema, predicate, now })
     }
 
     /// The map.
@@ -47,7 +59,7 @@ impl RowFilter {
         let id = |schema: Option<&Arc<Schema>>| schema.map(|schema| schema.id());
         if id(map.schema()) > id(self.schema.as_ref()) {
             let condition = self.predicate.as_ref().map(|predicate| predicate.text().to_owned());
-            *self = RowFilter::compile(map, condition.as_deref())?;
+            *self = RowFilter::new(map, condition.as_deref(), self.now)?;
         }
         Ok(())
     }

@@ -66,7 +66,7 @@ impl Service {
         expected_version: Option<u64>,
         deadline_ms: u32,
     ) -> Result<Outcome> {
-        let verb = Verb::Remove(v1::RemoveOp { expected_version, want_old: true });
+        let verb = Verb::Remove(v1::RemoveOp { expected_version, want_old: true, ..Default::default() });
         self.write(caller, (map, key), verb, deadline_ms).await
     }
 

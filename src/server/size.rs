@@ -8,7 +8,7 @@ use super::{
     scan::{Order, PartitionScan},
     turn::Turns,
 };
-use embergrid_base::types::{BindingId, MapId, PartitionId, Result};
+use embergrid_base::types::{BindingId, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{catalog::Map, expr::StepBudget, filter::RowFilter, store::Record};
 use embergrid_node::{net::Net, runtime::Grid};
 
@@ -20,6 +20,14 @@ struct Count {
     without_score: Option<BindingId>,
     /// Only the rows that satisfy this SQL condition.
     condition: Option<String>,
+    /// The value of `now()` in it, at every node.
+    now: Timestamp,
+}
+
+impl Count {
+    fn all(grid: &Grid, map: MapId) -> Self {
+        Count { map, without_score: None, condition: None, now: grid.time_of_day() }
+    }
 }
 
 impl PartitionRequest for Count {
@@ -29,7 +37,8 @@ impl PartitionRequest for Count {
     async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<u64> {
         let view = grid.view();
         let map = view.maps.get(&self.map).ok_or_else(|| no_map(grid, self.map));
-        let filter = match map.and_then(|map| RowFilter::compile(&map.map, self.condition.as_deref())) {
+        let condition = self.condition.as_deref();
+        let filter = match map.and_then(|map| RowFilter::compile_at(&map.map, condition, self.now)) {
             Ok(filter) => filter,
             Err(error) => {
                 return partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect();
@@ -50,17 +59,17 @@ impl PartitionRequest for Count {
 
 /// The number of rows that a map has in the cluster. Each partition counts once, or the result is an error.
 pub(super) async fn size(grid: &Grid, map: MapId) -> Result<u64> {
-    count(grid, Count { map, without_score: None, condition: None }).await
+    count(grid, Count::all(grid, map)).await
 }
 
 /// The number of rows of a map that have no score of the binding.
 pub(super) async fn count_unscored(grid: &Grid, map: MapId, binding: BindingId) -> Result<u64> {
-    count(grid, Count { map, without_score: Some(binding), condition: None }).await
+    count(grid, Count { without_score: Some(binding), ..Count::all(grid, map) }).await
 }
 
 /// The number of rows of a map that satisfy a SQL condition, or of all.
 pub(super) async fn count_where(grid: &Grid, map: &Map, condition: Option<&str>) -> Result<u64> {
-    count(grid, Count { map: map.id, without_score: None, condition: condition.map(str::to_owned) }).await
+    count(grid, Count { condition: condition.map(str::to_owned), ..Count::all(grid, map.id) }).await
 }
 
 async fn count(grid: &Grid, count: Count) -> Result<u64> {

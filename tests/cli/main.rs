@@ -11,6 +11,7 @@ mod job;
 mod memory;
 mod node;
 mod process;
+mod removal;
 mod texts;
 mod tour;
 mod usage;

@@ -61,3 +61,40 @@ fn versions_follow_each_other_and_are_removed() {
     run("model remove risk").json();
     assert!(comes_to(0));
 }
+
+const ROLLING: &str = r#"
+format = 1
+map = "people"
+key = { name = "id", type = "i64", affinity = "home_country" }
+columns = [{ name = "home_country", type = "str" }, { name = "age", type = "f64" }, { name = "at", type = "timestamp" }]
+ttl = "90d"
+max_idle = "36h"
+[rolling]
+entity = "home_country"
+time = "at"
+lateness = "0"
+future = "now"
+features = [{ name = "age", agg = "mean", of = '"age"', where = "home_country <> 'FR'", over = ["24h", "1w"] }]
+"#;
+
+#[test]
+fn a_widened_schema_keeps_affinity_rolling_features_and_expiry() {
+    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let (model, rows, schema) = (path("risk.model"), path("rows.csv"), path("people.schema.toml"));
+    fs::write(&model, MODEL).unwrap();
+    fs::write(&schema, ROLLING).unwrap();
+    node.run(&["map", "create", "people", "--schema", &schema]).json();
+    // From the schema file in the folder, then from the cluster.
+    for (out, added) in [("", "note"), ("empty", "remark")] {
+        let text = format!("id,age,home_country,at,{added}\n1,30,DE,2024-01-01T00:00:00Z,x\n");
+        fs::write(&rows, text).unwrap();
+        let written =
+            node.run(&["init", &model, "--rows", &rows, "--map", "people", "--out", &path(out)]).json();
+        let schema = written["files"][0].as_str().unwrap();
+        let text = fs::read_to_string(schema).unwrap();
+        assert!(text.contains(added) && text.contains("future = \"now\""), "{text}");
+        // Any other difference would be a conflict.
+        node.run(&["map", "create", "people", "--schema", schema]).json();
+    }
+}

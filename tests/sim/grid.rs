@@ -167,7 +167,13 @@ pub(crate) fn read(view: &View, map: MapId, value: &[u8]) -> (i64, Option<f32>) 
 /// Appends an item to a list.
 pub(crate) fn append(view: &View, item: i64) -> Update {
     let schema = schema(view, map_id(view, LISTS)).unwrap();
-    Update::parse(&format!("SET amount = amount + 1, items = items || '{item} '"), schema, None).unwrap()
+    Update::parse(
+        &format!("SET amount = amount + 1, items = items || '{item} '"),
+        schema,
+        None,
+        Default::default(),
+    )
+    .unwrap()
 }
 
 /// The item that it appends.

@@ -10,6 +10,8 @@ mod builder;
 mod column;
 mod convert;
 mod de;
+mod duration;
+mod expiry;
 mod json;
 mod json_reader;
 mod kind;
@@ -32,6 +34,7 @@ pub use affinity::{require_affinity, with_affinity};
 pub use builder::Builder;
 pub use column::Column;
 pub use de::from_row;
+pub use expiry::Expiry;
 pub use json::{
     features_to_json, from_json, parse_json, scalar_to_json, special as special_float, to_json, with_bare_nan,
 };

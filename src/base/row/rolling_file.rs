@@ -5,17 +5,16 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use super::{Kind, Schema};
+use super::{
+    Kind, Schema,
+    duration::{self, DAY_MS},
+};
 use crate::types::{Error, Result, shown_name};
 
 /// The most rolling features of a map.
 pub const MAX_FEATURES: usize = 128;
 /// The longest window, and the greatest lateness, in days.
 pub const MAX_DAYS: i64 = 731;
-
-const DAY_MS: i64 = 86_400_000;
-const UNITS: [(&str, i64); 6] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS), ("w", 7 * DAY_MS)];
 
 /// The rolling features of a map. Their entity is the affinity of its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +87,41 @@ pub enum FutureEvents {
     Now,
 }
 
+impl Rolling {
+    /// The section as the schema file of a map with these columns has it.
+    pub fn to_toml(&self, schema: &Schema) -> String {
+        let entity = toml::Value::from(schema.affinity().map_or("", |at| &schema.columns()[at].name));
+        let time = toml::Value::from(self.time.as_str());
+        let lateness = duration::format(self.lateness_ms);
+        let future = match self.future {
+            FutureEvents::Refuse => "refuse",
+            FutureEvents::Now => "now",
+        };
+        let features: String = self.features.iter().map(Feature::to_toml).collect();
+        format!(
+            "[rolling]\nentity = {entity}\ntime = {time}\nlateness = \"{lateness}\"\nfuture = \"{future}\"\n\
+             features = [\n{features}]\n"
+        )
+    }
+}
+
+impl Feature {
+    /// Its line in the list of features.
+    fn to_toml(&self) -> String {
+        let entries = [
+            ("name", Some(self.name.clone())),
+            ("agg", Some(self.aggregate.to_string())),
+            ("of", self.of.clone()),
+            ("where", self.condition.clone()),
+            ("over", Some(duration::format(self.window_ms))),
+        ];
+        let entries = entries
+            .into_iter()
+            .filter_map(|(key, text)| Some(format!("{key} = {}", toml::Value::from(text?))));
+        format!("  {{ {} }},\n", entries.collect::<Vec<_>>().join(", "))
+    }
+}
+
 /// The section as it is written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -126,7 +160,9 @@ impl Section {
         check_entity(schema, self.entity.get_ref()).map_err(|error| error.within(line_of(&self.entity)))?;
         check_time(schema, self.time.get_ref()).map_err(|error| error.within(line_of(&self.time)))?;
         let lateness_ms = match &self.lateness {
-            Some(text) => milliseconds(text.get_ref()).map_err(|error| error.within(line_of(text)))?,
+            Some(text) => {
+                duration::parse(text.get_ref(), MAX_DAYS).map_err(|error| error.within(line_of(text)))?
+            }
             None => DAY_MS / 24,
         };
         let mut features = Vec::new();
@@ -160,7 +196,7 @@ impl FeatureEntry {
             return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} rolling features")));
         }
         for window in windows {
-            let window_ms = milliseconds(window)?;
+            let window_ms = duration::parse(window, MAX_DAYS)?;
             if window_ms == 0 {
                 return Err(Error::invalid("a window of 0 holds no event").hint("write for example \"10m\""));
             }
@@ -196,15 +232,4 @@ fn check_time(schema: &Schema, time: &str) -> Result<()> {
     }
     Err(Error::invalid(format!("the column `{time}` cannot hold the time of events"))
         .hint("that takes a column of the type `timestamp` which is not nullable"))
-}
-
-/// Reads a length of time such as `24h`.
-fn milliseconds(text: &str) -> Result<i64> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let unit_ms = UNITS.iter().find(|(name, _)| *name == unit || text == "0").map(|(_, ms)| *ms);
-    let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));
-    ms.filter(|ms| *ms <= MAX_DAYS * DAY_MS).ok_or_else(|| {
-        Error::invalid(format!("`{}` is not a length of time of at most {MAX_DAYS} days", shown_name(text)))
-            .hint("write a whole number and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")
-    })
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
 use super::{
-    Column, Kind, MAX_COLUMNS, Schema,
+    Column, Expiry, Kind, MAX_COLUMNS, Schema,
     rolling_file::{Rolling, Section},
 };
 use crate::types::{Error, KeyKind, Result, SchemaId, check_name, is_deceptive, read_toml, shown_name};
@@ -26,6 +26,9 @@ pub struct MapFile {
     /// The rolling features. The catalog adds their columns to the schema.
     #[serde(default)]
     pub rolling: Option<Rolling>,
+    /// When rows expire.
+    #[serde(default)]
+    pub expiry: Expiry,
 }
 
 /// What becomes of a write that adds bytes while a node that has to keep them is at its memory limit.
@@ -49,6 +52,7 @@ impl MapFile {
             schema: None,
             when_full: WhenFull::default(),
             rolling: None,
+            expiry: Expiry::default(),
         }
     }
 }
@@ -67,6 +71,8 @@ struct File {
     scores: Vec<Spanned<ScoreEntry>>,
     #[serde(default)]
     when_full: WhenFull,
+    ttl: Option<Spanned<String>>,
+    max_idle: Option<Spanned<String>>,
     rolling: Option<Section>,
 }
 
@@ -150,8 +156,22 @@ pub fn parse(name: &str, text: &str) -> Result<MapFile> {
         (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").within(name)),
         (None, _) => None,
     };
+    let expiry = Expiry { ttl_ms: expiry_ms(file.ttl, at)?, max_idle_ms: expiry_ms(file.max_idle, at)? };
     let (key_name, key_kind) = file.key.map(|key| (key.name, key.kind)).unzip();
-    Ok(MapFile { map: file.map.into_inner(), key_name, key_kind, schema, when_full: file.when_full, rolling })
+    Ok(MapFile {
+        map: file.map.into_inner(),
+        key_name,
+        key_kind,
+        schema,
+        when_full: file.when_full,
+        rolling,
+        expiry,
+    })
+}
+
+fn expiry_ms(setting: Option<Spanned<String>>, at: impl Fn(usize) -> String) -> Result<Option<u64>> {
+    let Some(text) = setting else { return Ok(None) };
+    Expiry::parse_ms(text.get_ref()).map(Some).map_err(|error| error.within(at(text.span().start)))
 }
 
 fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
@@ -267,6 +287,14 @@ scores = [{ name = "malignant", type = "f32" }]
     }
 
     #[test]
+    fn expiry_is_read_and_written() {
+        let lines = "ttl = \"3650d\"\nmax_idle = \"90s\"\n";
+        let expiry = parse("s.toml", &format!("{GOOD}{lines}")).unwrap().expiry;
+        assert_eq!(expiry, Expiry { ttl_ms: Some(315_360_000_000), max_idle_ms: Some(90_000) });
+        assert_eq!(expiry.to_toml(), lines);
+    }
+
+    #[test]
     fn refusals_name_the_line() {
         for (from, to, expected) in [
             ("format = 1", "format = 2", "s.toml:1: format 2 is unknown (this version reads `format = 1`)"),
@@ -294,6 +322,8 @@ scores = [{ name = "malignant", type = "f32" }]
             ),
             ("\"id\"", "\"i\\u2066d\"", "s.toml: `i\\u2066d` cannot name a key"),
             ("\"feature\"", "\"plain\"", "s.toml: a plain map has no columns"),
+            ("format = 1", "format = 1\nttl = \"0s\"", "s.toml:2: rows would expire at once"),
+            ("format = 1", "format = 1\nmax_idle = \"5\"", "s.toml:2: `5` is not a length of time"),
             ("key = {", "# {", "s.toml: the key `key` is missing"),
             ("format = 1", "format = 1\nwhen_full = \"evict\"", "s.toml: a feature map does not evict rows"),
         ] {

@@ -9,7 +9,10 @@ use std::{
 use super::folder::ALIAS;
 use crate::cli::context::{Context, read_text};
 use embergrid_base::{
-    row::schema_file::{self, MapFile},
+    row::{
+        CREATED,
+        schema_file::{self, MapFile},
+    },
     types::Result,
 };
 use embergrid_core::catalog::{BindingFile, Manifest};
@@ -29,6 +32,8 @@ pub(super) struct Existing {
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,
     pub(super) map: Option<MapFile>,
+    /// The map's `[rolling]` section, as TOML.
+    pub(super) rolling: Option<String>,
     /// The latest schema file, if it has all columns of the map.
     pub(super) schema: Option<Document>,
     /// The latest binding file.
@@ -51,7 +56,8 @@ impl Existing {
             .as_ref()
             .map(|file| schema_file::parse(&file.path.to_string_lossy(), &file.text))
             .transpose()?;
-        Ok(Existing { map, schema, binding, ..Existing::default() })
+        let rolling = map.as_ref().and_then(|map| Some(map.rolling.as_ref()?.to_toml(map.schema.as_ref()?)));
+        Ok(Existing { map, rolling, schema, binding, ..Existing::default() })
     }
 
     /// The model that the binding file names.
@@ -83,15 +89,17 @@ impl Existing {
         let following = bindings.into_iter().flatten().filter(|binding| binding.reference == alias);
         self.scored_maps = following.map(|binding| binding.map).collect();
         if let Ok(map) = map {
+            let rolling = map.rolling;
             let map = MapFile {
                 key_name: map.key_name,
                 key_kind: map.key_kind,
                 schema: map.schema.as_deref().cloned(),
+                expiry: map.expiry,
                 ..MapFile::plain(map.name)
             };
             let mut columns = map.schema.iter().flat_map(|schema| schema.columns());
             if columns.any(|column| !self.has_column(&column.name)) {
-                (self.map, self.schema) = (Some(map), None);
+                (self.map, self.rolling, self.schema) = (Some(map), rolling, None);
             }
         }
         let Ok(mut model) = model else { return };
@@ -105,8 +113,13 @@ impl Existing {
         self.version = self.version.max(model.next_version.saturating_sub(1));
     }
 
+    /// Whether the map has the column, be it one that the grid adds for rolling features.
     pub(super) fn has_column(&self, name: &str) -> bool {
-        self.map.as_ref().and_then(|map| map.schema.as_ref()?.column(name)).is_some()
+        let Some(map) = &self.map else { return false };
+        let mut features = map.rolling.iter().flat_map(|rolling| &rolling.features);
+        map.schema.as_ref().is_some_and(|schema| schema.column(name).is_some())
+            || features.any(|feature| feature.name == name)
+            || (map.rolling.is_some() && name == CREATED)
     }
 }
 

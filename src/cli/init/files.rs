@@ -59,7 +59,7 @@ impl Sketch<'_> {
     fn existing_columns(&self, text: &mut String, are_scores: bool) {
         let columns =
             self.existing.map.iter().flat_map(|map| &map.schema).flat_map(|schema| schema.columns());
-        for column in columns.filter(|column| column.is_score == are_scores) {
+        for column in columns.filter(|column| column.is_score == are_scores && !column.is_rolling) {
             let nullable = if column.nullable && !are_scores { ", nullable = true" } else { "" };
             let bounds = [("min", column.min), ("max", column.max)].into_iter();
             let bounds: String =
@@ -71,6 +71,20 @@ impl Sketch<'_> {
                 column.kind
             );
         }
+    }
+
+    fn key_line(&self) -> String {
+        let (map, table) = (self.existing.map.as_ref(), self.table);
+        let kind = match map.and_then(|map| map.key_kind).unwrap_or(table.key.kind()) {
+            KeyKind::I64 => "i64",
+            KeyKind::Str => "str",
+            KeyKind::Bytes => "bytes",
+        };
+        let key = map.and_then(|map| map.key_name.as_deref()).unwrap_or(table.key.name());
+        let schema = map.and_then(|map| map.schema.as_ref());
+        let affinity = schema.and_then(|schema| schema.columns().get(schema.affinity()?));
+        let affinity = affinity.map(|column| format!(", affinity = {}", literal(&column.name)));
+        format!("key = {{ name = {}, type = \"{kind}\"{} }}\n", literal(key), affinity.unwrap_or_default())
     }
 
     fn schema_text(&self) -> String {
@@ -90,13 +104,8 @@ impl Sketch<'_> {
                 "# No column of the file tells its rows apart: a copy in this folder numbers them."
             );
         }
-        let kind = match map.and_then(|map| map.key_kind).unwrap_or(table.key.kind()) {
-            KeyKind::I64 => "i64",
-            KeyKind::Str => "str",
-            KeyKind::Bytes => "bytes",
-        };
-        let key = map.and_then(|map| map.key_name.as_deref()).unwrap_or(table.key.name());
-        let _ = writeln!(text, "key = {{ name = {}, type = \"{kind}\" }}", literal(key));
+        text.push_str(&self.key_line());
+        text.extend(map.map(|map| map.expiry.to_toml()));
         text.push_str("# `nullable = true` lets a cell be empty; `min = 0.0` and `max = 1.0` would bound a number.\ncolumns = [\n");
         self.existing_columns(&mut text, false);
         for column in table.columns.iter().filter(|column| !self.existing.has_column(&column.name)) {
@@ -119,6 +128,7 @@ impl Sketch<'_> {
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
         }
         text.push_str("]\n");
+        text.extend(self.existing.rolling.iter().map(|section| format!("\n{section}")));
         text
     }
 
@@ -160,10 +170,14 @@ impl Sketch<'_> {
         } else {
             "reject"
         };
+        let on_deadline = match self.existing.rolling {
+            Some(_) => "\"store_unscored\" # rolling features have counted the row by then",
+            None => "\"reject\" # or \"store_unscored\"",
+        };
         let mut text = format!(
             "# Every row written to `{map}` is scored before the write is acknowledged.\n\
              format = 1\nname = {name}\nmap = {map_literal}\nmodel = {model} # an alias is followed, a number stays\nmode = \"sync\"\n\
-             deadline_ms = 50\non_deadline = \"reject\" # or \"store_unscored\"\nnan = \"{nan}\"\n\n\
+             deadline_ms = 50\non_deadline = {on_deadline}\nnan = \"{nan}\"\n\n\
              # A feature that is not listed is the column of the same name. Any SQL expression may stand for one:\n\
              [features]\n",
             map = self.map,

@@ -10,6 +10,7 @@ use crate::cli::{
     context::{Context, read_text},
     failure::Result,
 };
+use embergrid_base::row::Expiry;
 
 /// Create a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
@@ -28,16 +29,19 @@ pub(super) struct Create {
     #[arg(long)]
     plain: bool,
     /// What a plain map does at the memory limit: `refuse` new rows, or `evict` rows that are seldom read for them.
-    #[arg(long, value_name = "HOW", requires = "plain", value_parser = ["refuse", "evict"])]
+    #[arg(long, value_name = "HOW", conflicts_with = "schema", value_parser = ["refuse", "evict"])]
     when_full: Option<String>,
+    /// Rows of a plain map expire so long after a put, such as `30d`, unless the put has a time to live of its own.
+    #[arg(long, value_name = "TIME", conflicts_with = "schema", value_parser = Expiry::parse_ms)]
+    ttl: Option<u64>,
+    /// Rows of a plain map expire if they are neither read nor written for so long, such as `30m`.
+    #[arg(long, value_name = "TIME", conflicts_with = "schema", value_parser = Expiry::parse_ms)]
+    max_idle: Option<u64>,
 }
 
 impl Create {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let schema = match &self.when_full {
-            Some(how) => Some(plain_schema(&self.map, how)),
-            None => self.schema.as_deref().map(read_text).transpose()?,
-        };
+        let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
         let client = context.connect().await?;
         let map = client.create_map(&self.map, schema.as_deref()).await?;
         let jobs = client.jobs().await.unwrap_or_default();
@@ -58,10 +62,12 @@ impl Create {
         };
         Ok(context.output.answer(&json!({ "map": map.name, "kind": kind, "columns": columns }), text)?)
     }
-}
 
-/// The schema file of a plain map, which says what its flags say.
-fn plain_schema(map: &str, when_full: &str) -> String {
-    let [map, when_full] = [map, when_full].map(|text| toml::Value::from(text).to_string());
-    format!("format = 1\nmap = {map}\nkind = \"plain\"\nwhen_full = {when_full}\n")
+    /// The schema file of a plain map, which says what its flags say; none without any.
+    fn plain_schema(&self) -> Option<String> {
+        let mut settings = Expiry { ttl_ms: self.ttl, max_idle_ms: self.max_idle }.to_toml();
+        settings.extend(self.when_full.iter().map(|how| format!("when_full = \"{how}\"\n")));
+        let map = toml::Value::from(self.map.as_str());
+        (!settings.is_empty()).then(|| format!("format = 1\nmap = {map}\nkind = \"plain\"\n{settings}"))
+    }
 }

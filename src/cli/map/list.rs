@@ -14,7 +14,7 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
-        let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "ROWS"]);
+        let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
         let mut maps: Vec<Value> = Vec::new();
         for map in client.maps().await? {
             let size = client.map(&map.name).await?.size().await?;
@@ -28,6 +28,7 @@ impl List {
                 key,
                 columns.to_string(),
                 bindings.join(", "),
+                map.expiry.to_string(),
                 count(size),
             ]);
             maps.push(json!({
@@ -37,6 +38,8 @@ impl List {
                 "key_type": map.key_kind,
                 "columns": columns,
                 "bindings": bindings,
+                "ttl_ms": map.expiry.ttl_ms,
+                "max_idle_ms": map.expiry.max_idle_ms,
                 "size": size,
             }));
         }

@@ -4,27 +4,57 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result, shape};
+use crate::cli::{confirm::confirm, context::Context, failure::Result, figures::count, shape};
 use embergrid_base::types::Key;
+use embergrid_client::{Map, Removal};
 
-/// Remove one row; prints what it was.
+/// Remove one row and print what it was, or remove all rows that match a condition.
+///
+/// With `--where` it asks first. A row that changes after it has matched is skipped. If the command is interrupted, some rows are
+/// gone: run it again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map remove screening 842302")]
 pub(super) struct Remove {
     /// The map's name.
     map: String,
     /// The row's key.
-    #[arg(allow_hyphen_values = true)]
-    key: String,
+    #[arg(allow_hyphen_values = true, required_unless_present = "predicate", conflicts_with = "predicate")]
+    key: Option<String>,
     /// The affinity that the row was put with; it is part of the key.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "predicate")]
     affinity: Option<String>,
+    /// An SQL condition over the columns and `__key`, such as `time < now() - interval '30 days'`.
+    #[arg(long = "where", value_name = "EXPR")]
+    predicate: Option<String>,
+    /// Confirms that the matching rows are to be given up.
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Remove {
     pub(super) async fn run(self, context: &Context) -> Result {
         let map = context.map(&self.map).await?;
-        let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
+        match &self.key {
+            Some(key) => self.remove_one(context, &map, key).await,
+            None => self.remove_where(context, &map, self.predicate.as_deref().unwrap_or_default()).await,
+        }
+    }
+
+    async fn remove_where(&self, context: &Context, map: &Map, predicate: &str) -> Result {
+        let goes_on = self.yes || ask(context, map, predicate).await?;
+        let Removal { removed, skipped } =
+            if goes_on { map.remove_where(predicate).await? } else { Removal::default() };
+        let mut text = format!("removed {} rows of {}", count(removed), self.map);
+        if skipped > 0 {
+            text += &format!("; skipped {} that had changed meanwhile", count(skipped));
+        }
+        Ok(context
+            .output
+            .answer(&json!({ "map": self.map, "removed": removed, "skipped": skipped }), text)?)
+    }
+
+    async fn remove_one(&self, context: &Context, map: &Map, key: &str) -> Result {
+        let key = Key::parse(key, map.description().key_kind, self.affinity.as_deref())?;
         let old = map.remove(&key).await?;
         let object = json!({
             "key": key.payload(),
@@ -36,4 +66,17 @@ impl Remove {
         };
         Ok(context.output.answer(&object, text)?)
     }
+}
+
+/// Counts the matching rows and has their removal confirmed. False if there are none.
+async fn ask(context: &Context, map: &Map, predicate: &str) -> Result<bool> {
+    let (mut rows, mut matching) = (map.query(predicate, None).await?, 0_u64);
+    while rows.next().await?.is_some() {
+        matching += 1;
+    }
+    if matching > 0 {
+        let loss = format!("this removes {} rows of the map {}", count(matching), map.name());
+        confirm(context.output, false, &loss)?;
+    }
+    Ok(matching > 0)
 }

@@ -123,7 +123,11 @@ mod tests {
                 }))
             ),
             (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(expected_version, want_old)| Some(
-                Verb::Remove(v1::RemoveOp { expected_version, want_old })
+                Verb::Remove(v1::RemoveOp {
+                    expected_version,
+                    want_old,
+                    expected_value_hash: expected_version
+                })
             )),
             any::<u64>().prop_map(|ttl_ms| Some(Verb::SetTtl(v1::TtlOp { ttl_ms }))),
             "[ -~]{0,40}".prop_map(|update| Some(Verb::Execute(v1::ExecuteOp { update }))),

@@ -21,6 +21,9 @@ pub struct Job {
     /// What it computes.
     #[serde(flatten)]
     pub task: JobTask,
+    /// When it was started: the value of `now()` in its condition.
+    #[serde(default)]
+    pub started_at: Timestamp,
     /// Its state.
     pub state: JobState,
     /// Why it failed.

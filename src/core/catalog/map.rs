@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
 use embergrid_base::{
-    row::{Schema, rolling_file::Rolling},
+    row::{Expiry, Schema, rolling_file::Rolling},
     types::{KeyKind, MapId, SchemaId},
 };
 
@@ -29,6 +29,9 @@ pub struct Map {
     /// Its rolling features.
     #[serde(default)]
     pub rolling: Option<Rolling>,
+    /// When its rows expire.
+    #[serde(default)]
+    pub expiry: Expiry,
 }
 
 /// The type of a map's values.

@@ -15,6 +15,8 @@ pub(super) enum Callee {
     Coalesce,
     /// The greatest or the least argument that is not null.
     Extreme { greatest: bool },
+    /// The time of the query or operation.
+    Now,
     /// Null if two arguments are equal.
     NullIf,
     /// Null if an argument is.
@@ -68,6 +70,7 @@ pub(super) const TABLE: &[Entry] = &[
     entry(&["log10"], Callee::Strict(Function::Log10), "LOG10(x)", "the logarithm to base 10"),
     entry(&["log2"], Callee::Strict(Function::Log2), "LOG2(x)", "the logarithm to base 2"),
     entry(&["lower"], Callee::Strict(Function::Lower), "LOWER(text)", "the text in lower case"),
+    entry(&["now"], Callee::Now, "NOW()", "the time at which the query, update or job began"),
     entry(&["nullif"], Callee::NullIf, "NULLIF(x, y)", "null if x equals y, otherwise x"),
     entry(&["power", "pow"], Callee::Strict(Function::Power), "POWER(x, y)", "x to the power of y"),
     entry(

@@ -2,7 +2,7 @@
 
 use embergrid_base::{
     row::{MAX_ROW_BYTES, RowRef, Schema},
-    types::{KeyKind, KeyRef},
+    types::{KeyKind, KeyRef, Timestamp},
 };
 
 use super::{eval::Fault, steps::StepBudget};
@@ -16,23 +16,31 @@ pub struct Scope<'s> {
     pub(super) key: Option<KeyKind>,
     /// Another name for `__key`.
     pub(super) key_name: Option<&'s str>,
+    /// The value of `now()`; `None` where it is refused.
+    pub(super) now: Option<Timestamp>,
 }
 
 impl<'s> Scope<'s> {
     /// The columns of a feature map and `__key`.
     pub fn feature(schema: &'s Schema, key: Option<KeyKind>) -> Self {
-        Scope { schema: Some(schema), key, key_name: None }
+        Scope { schema: Some(schema), key, key_name: None, now: None }
     }
 
     /// `this`, the bytes of a plain map's value, and `__key`.
     pub fn plain(key: Option<KeyKind>) -> Self {
-        Scope { schema: None, key, key_name: None }
+        Scope { schema: None, key, key_name: None, now: None }
     }
 
     /// Lets the key be called by the name that the map gives it, too.
     #[must_use]
     pub fn with_key_name(self, key_name: Option<&'s str>) -> Self {
         Scope { key_name, ..self }
+    }
+
+    /// Gives `now()` its value. Without one it is refused.
+    #[must_use]
+    pub fn with_now(self, now: Option<Timestamp>) -> Self {
+        Scope { now, ..self }
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Schema},
-    types::{Error, KeyKind, KeyRef, Result, SchemaId},
+    types::{Error, KeyKind, KeyRef, Result, SchemaId, Timestamp},
 };
 
 /// Assignments to columns of a feature map. All right sides see the row as it was.
@@ -30,9 +30,9 @@ struct Assignment {
 }
 
 impl Update {
-    /// Parses and type-checks `SET column = expression, ..`.
-    pub fn parse(text: &str, schema: &Schema, key: Option<KeyKind>) -> Result<Update> {
-        let scope = Scope::feature(schema, key);
+    /// Parses and type-checks `SET column = expression, ..`. `now` is the value of `now()`.
+    pub fn parse(text: &str, schema: &Schema, key: Option<KeyKind>, now: Timestamp) -> Result<Update> {
+        let scope = Scope::feature(schema, key).with_now(Some(now));
         let whole: Arc<str> = text.into();
         let mut assignments = Vec::new();
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
@@ -134,7 +134,9 @@ mod tests {
             (0..100).map(|column| Column::new(format!("c{column}"), Kind::I64)).collect();
         let schema = Schema::new(SchemaId(1), columns).unwrap();
         let assignments: Vec<String> = (0..100).map(|column| format!("c{column} = 1")).collect();
-        let update = Update::parse(&format!("SET {}", assignments.join(", ")), &schema, None).unwrap();
+        let update =
+            Update::parse(&format!("SET {}", assignments.join(", ")), &schema, None, Default::default())
+                .unwrap();
         let texts: Vec<&str> = update.assignments.iter().map(|assignment| assignment.value.text()).collect();
         assert!(texts.len() == 100 && texts.iter().all(|text| std::ptr::eq(*text, update.text())));
     }

@@ -31,7 +31,12 @@ impl ExpiryQueue {
         let Some(due) = due else { return };
         self.queue.push(Reverse(due));
         if self.queue.len() > 2 * self.rows + SLACK {
-            self.queue.retain(|Reverse(due)| is_current(due));
+            let mut items = std::mem::take(&mut self.queue).into_vec();
+            items.retain(|Reverse(due)| is_current(due));
+            // An update keeps the row's expiry, and so adds the same item again.
+            items.sort_unstable();
+            items.dedup();
+            self.queue = items.into();
         }
     }
 
@@ -79,6 +84,15 @@ mod tests {
         assert_eq!(expiry.pop(Timestamp(25)), Some(due(10, 2)));
         assert_eq!(expiry.pop(Timestamp(25)), Some(due(20, 3)));
         assert_eq!(expiry.pop(Timestamp(25)), None);
+    }
+
+    #[test]
+    fn updates_that_keep_the_expiry_do_not_fill_the_queue() {
+        let mut expiry = ExpiryQueue::default();
+        for update in 0..5_000 {
+            expiry.change(update > 0, Some(due(7, 1)), |_| true);
+        }
+        assert!(expiry.queue.len() <= SLACK + 2, "{}", expiry.queue.len());
     }
 
     #[test]

@@ -97,7 +97,7 @@ pub enum Op {
         mode: PutMode,
         /// Whether the reply includes the previous row.
         want_old: bool,
-        /// The row's time to live; for ever if none.
+        /// The row's time to live; the map's if none.
         ttl: Option<Ttl>,
     },
     /// Removes a row.
@@ -106,6 +106,13 @@ pub enum Op {
         expected: Option<RowVersion>,
         /// Whether the reply includes the previous row.
         want_old: bool,
+    },
+    /// Removes a row if it is as the client has read it; otherwise it is not applied.
+    RemoveUnchanged {
+        /// The version that the row must have.
+        version: RowVersion,
+        /// The XXH3 hash that its value must have: scores change under the same version (rule 10).
+        value_hash: u64,
     },
     /// Computes the new row from the current one. The expiry stays. Refused if there is no row.
     Update(Arc<Update>),

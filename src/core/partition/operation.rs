@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, primary::AdmittedEvent,
@@ -85,10 +86,12 @@ pub(super) struct UnscoredWrite {
 }
 
 /// Decides an operation over the current row.
-pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>) -> Decision<'a> {
+pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) -> Decision<'a> {
     match op {
         Op::Put { value, mode, want_old, ttl } => match condition(*mode, current) {
-            Condition::Met => Decision::Write(value, Lifetime::New(*ttl)),
+            Condition::Met => {
+                Decision::Write(value, Lifetime::New(ttl.or(map.map.expiry.ttl_ms.map(|ms| Ttl { ms }))))
+            }
             Condition::NotMet => Decision::Answer(Ok(not_applied(current, *want_old))),
             Condition::Conflict(error) => Decision::Answer(Err(error)),
         },
@@ -98,6 +101,12 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>) -> Decision<'a> {
             }
             (_, Some(record)) => Decision::Remove(record.clone()),
             (_, None) => Decision::Answer(Ok(not_applied(None, *want_old))),
+        },
+        Op::RemoveUnchanged { version, value_hash } => match current {
+            Some(record) if record.row_version() == *version && xxh3_64(record.value()) == *value_hash => {
+                Decision::Remove(record.clone())
+            }
+            _ => Decision::Answer(Ok(not_applied(current, false))),
         },
         Op::Update(update) => match current {
             Some(record) => Decision::Update(record.clone(), update.clone()),

@@ -24,6 +24,8 @@ pub struct View {
     pub maps: BTreeMap<MapId, Arc<MapView>>,
     /// The layouts of the maps with rolling features, so that a cut-over need not look at the others.
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
+    /// The `max_idle` of the maps that have one, for the same reason.
+    pub max_idle_ms: BTreeMap<MapId, u64>,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -71,7 +73,8 @@ impl View {
         let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
         let layouts =
             maps.iter().filter_map(|(id, map)| Some((*id, map.rolling.as_ref()?.layout.clone()))).collect();
-        Ok(View { version: catalog.version, maps, layouts })
+        let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
+        Ok(View { version: catalog.version, maps, layouts, max_idle_ms })
     }
 
     /// The cut-over of a partition that has these maps, by id.

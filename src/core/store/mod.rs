@@ -7,6 +7,7 @@
 //!   new primary may lack rows that its predecessor has committed.
 //! - No lock is held when a call returns: rows are returned as reference-counted handles.
 
+mod ages;
 mod counted;
 mod lease;
 mod packed;
@@ -31,6 +32,7 @@ pub use prefetch::{PREFETCH_BATCH, PrefetchGuard, prefetch};
 pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Lineage, MAX_LINEAGE, Parts, Record};
 pub use table::KeyHash;
+pub(crate) use table::SHARDS;
 pub use writer::{Apply, Writer};
 
 use embergrid_base::types::MapId;

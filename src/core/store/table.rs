@@ -14,11 +14,11 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{PrefetchGuard, Record, uses::Uses};
+use super::{PrefetchGuard, Record, ages::Ages, uses::Uses};
 use embergrid_base::types::MapId;
 
-/// Few, because there is a table for every map and partition.
-const SHARDS: usize = 4;
+/// The shards of a table. Few, because there is a table for every map and partition.
+pub(crate) const SHARDS: usize = 4;
 
 /// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take longer.
 const SAMPLES: usize = 5;
@@ -67,6 +67,8 @@ pub(super) struct Table {
     bytes: AtomicU64,
     /// None until the first eviction.
     uses: OnceLock<Uses>,
+    /// None until the first sweep for idle rows.
+    ages: OnceLock<Box<Ages>>,
     /// Made for the first row: even empty shards take memory, and most maps have rows in few partitions or none.
     records: OnceLock<Records>,
 }
@@ -82,6 +84,7 @@ impl Table {
             checksum: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             uses: OnceLock::new(),
+            ages: OnceLock::new(),
             records: OnceLock::new(),
         }
     }
@@ -121,7 +124,26 @@ impl Table {
         if let Some(uses) = self.uses.get() {
             uses.note(hash);
         }
+        self.touch(hash);
         self.find(hash, key)
+    }
+
+    /// Resets the age of a row.
+    pub(super) fn touch(&self, hash: KeyHash) {
+        if let Some(ages) = self.ages() {
+            ages.reset(hash);
+        }
+    }
+
+    pub(super) fn ages(&self) -> Option<&Ages> {
+        self.ages.get().map(Box::as_ref)
+    }
+
+    /// Raises the age of every row of a shard. Returns the rows that are older than `max_age`.
+    pub(super) fn age_shard(&self, index: usize, max_age: u8) -> Vec<Record> {
+        let ages = self.ages.get_or_init(Box::default);
+        let rows = self.shard(index).into_iter().flatten();
+        rows.filter(|row| ages.raise(self.seed.hash(row.key())) > max_age).collect()
     }
 
     /// A row to evict: of a few random ones the one that was read least, and of those the one that was written first. None if
@@ -151,6 +173,12 @@ impl Table {
     /// Stores a record and returns the one that it replaces.
     pub(super) fn insert(&self, hash: KeyHash, record: Record) -> Option<Record> {
         let added = self.share(&record);
+        // A score that is added later keeps the version, and is no access.
+        if let Some(ages) = self.ages()
+            && self.find(hash, record.key()).is_some_and(|old| old.row_version() != record.row_version())
+        {
+            ages.reset(hash);
+        }
         let old = self.replace(hash, record);
         self.note(added, old.as_ref().map_or(Share::default(), |old| self.share(old)));
         old
@@ -172,6 +200,7 @@ impl Table {
         let mut shard = shard(self.records.get()?, hash).write();
         let (record, _) = shard.remove_entry(hash.0, |(stored, _)| stored.key() == key)?;
         drop(shard);
+        self.touch(hash);
         self.note(Share::default(), self.share(&record));
         Some(record)
     }
@@ -227,6 +256,7 @@ pub(super) struct Locked<'a> {
 
 impl Locked<'_> {
     pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+        self.table.touch(hash);
         find(&self.shards[self.table.shard_of(hash)], hash, key)
     }
 }

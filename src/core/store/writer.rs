@@ -44,9 +44,11 @@ impl Writer {
     }
 
     /// Begins a new tenure. The previous lease ends for ever, and with it the readers that have it.
+    /// Rows may have been read at another primary meanwhile, so their ages are reset.
     pub fn begin_tenure(&mut self, epoch: Epoch) {
         self.lease.set(0);
         self.lease = Arc::new(Lease::new(self.lease.join, epoch));
+        self.tables.values().filter_map(|table| table.ages()).for_each(|ages| ages.reset_all());
     }
 
     /// The key's hash, for the calls that follow.
@@ -72,6 +74,23 @@ impl Writer {
     /// A row of a map to evict, among those that `random` leads to. It prefers rows that are seldom read.
     pub fn eviction_candidate(&self, map: MapId, random: u64) -> Option<Record> {
         self.tables.get(&map)?.eviction_candidate(random)
+    }
+
+    /// The age of a row: the number of sweeps that have passed it since it was last read or written.
+    pub fn age(&self, map: MapId, hash: KeyHash) -> u8 {
+        self.tables.get(&map).and_then(|table| table.ages()).map_or(0, |ages| ages.of(hash))
+    }
+
+    /// Raises the age of every row of a shard. Returns the rows that are older than `max_age`.
+    pub fn age_shard(&self, map: MapId, index: usize, max_age: u8) -> Vec<Record> {
+        self.tables.get(&map).map_or_else(Vec::new, |table| table.age_shard(index, max_age))
+    }
+
+    /// Resets the age of a row, as a read does.
+    pub fn touch(&self, map: MapId, hash: KeyHash) {
+        if let Some(table) = self.tables.get(&map) {
+            table.touch(hash);
+        }
     }
 
     /// The number of rows in a map.

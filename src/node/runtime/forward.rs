@@ -11,8 +11,8 @@ use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use super::{grid::Grid, threads::outcome};
 use crate::net::{Call, Net, Raw};
 use embergrid_base::types::{
-    CatalogVersion, Error, Key, MapId, NodeId, PartitionId, PlacementVersion, RequestId, Result, RowVersion,
-    Timestamp,
+    CatalogVersion, Error, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, RequestId, Result,
+    RowVersion, Timestamp,
 };
 use embergrid_core::{
     expr::Update,
@@ -72,6 +72,10 @@ enum PackedOp {
     Update(String),
     SetTtl(Option<Ttl>),
     Features(Option<Timestamp>),
+    RemoveUnchanged {
+        version: RowVersion,
+        value_hash: u64,
+    },
 }
 
 /// Sends off what the workers of this node forward, until the node ends.
@@ -166,8 +170,8 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
     let mut placed = grid.inner.shared.placed.subscribe();
     // Where it takes longer, the worker refuses them.
     let _ = timeout(BEHIND_MOST, placed.wait_for(|told| *told >= placement)).await;
-    let (view, now_us) = (grid.view(), grid.mono_us());
-    let requests = requests.into_iter().map(|packed| packed.unpack(&view, now_us)).collect();
+    let (view, now) = (grid.view(), grid.inner.shared.clock.now());
+    let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();
     Ok(grid.call_all(requests).await)
 }
 
@@ -179,6 +183,7 @@ impl Packed {
                 PackedOp::Put { value: Raw(value), mode, want_old, ttl }
             }
             Op::Remove { expected, want_old } => PackedOp::Remove { expected, want_old },
+            Op::RemoveUnchanged { version, value_hash } => PackedOp::RemoveUnchanged { version, value_hash },
             Op::Update(update) => PackedOp::Update(update.text().to_owned()),
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
             Op::Features { at } => PackedOp::Features(at),
@@ -191,33 +196,37 @@ impl Packed {
         let value = match &self.op {
             PackedOp::Put { value: Raw(value), .. } => value.len(),
             PackedOp::Update(text) => text.len(),
-            PackedOp::Remove { .. } | PackedOp::SetTtl(_) | PackedOp::Features(_) => 0,
+            PackedOp::Remove { .. }
+            | PackedOp::RemoveUnchanged { .. }
+            | PackedOp::SetTtl(_)
+            | PackedOp::Features(_) => 0,
         };
         size_of::<Self>() + value
     }
 
-    fn unpack(self, view: &View, now_us: u64) -> Result<(PartitionId, Request)> {
+    fn unpack(self, view: &View, now: Now) -> Result<(PartitionId, Request)> {
         let Packed { partition, id, acknowledged_below, map, key, op, left_us } = self;
         let op = match op {
             PackedOp::Put { value: Raw(value), mode, want_old, ttl } => {
                 Op::Put { value, mode, want_old, ttl }
             }
             PackedOp::Remove { expected, want_old } => Op::Remove { expected, want_old },
-            PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text)?)),
+            PackedOp::RemoveUnchanged { version, value_hash } => Op::RemoveUnchanged { version, value_hash },
+            PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text, now.wall)?)),
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
             PackedOp::Features(at) => Op::Features { at },
         };
-        let deadline_us = left_us.map(|left_us| now_us.saturating_add(left_us));
+        let deadline_us = left_us.map(|left_us| now.mono_us.saturating_add(left_us));
         let origin = Origin::default();
         Ok((partition, Request { origin, id, acknowledged_below, map, key, op, deadline_us }))
     }
 }
 
-fn update(view: &View, map: MapId, text: &str) -> Result<Update> {
+fn update(view: &View, map: MapId, text: &str, now: Timestamp) -> Result<Update> {
     let unknown = || {
         Error::unavailable(format!("this node does not know the map {map} of a forwarded update (yet)"))
             .hint("retry in a moment")
     };
     let map = &view.maps.get(&map).ok_or_else(unknown)?.map;
-    Update::parse(text, map.schema().ok_or_else(unknown)?, map.key_kind)
+    Update::parse(text, map.schema().ok_or_else(unknown)?, map.key_kind, now)
 }

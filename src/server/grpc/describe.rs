@@ -34,6 +34,9 @@ pub(super) fn map(catalog: &Catalog, map: &Map) -> v1::MapDescription {
         key_kind: map.key_kind.map_or(v1::Kind::Unspecified, v1::Kind::from).into(),
         schemas,
         bindings: catalog.bindings_of(map.id).map(|bound| binding(bound)).collect(),
+        ttl_ms: map.expiry.ttl_ms,
+        max_idle_ms: map.expiry.max_idle_ms,
+        rolling: map.rolling.as_ref().zip(map.schema()).map(|(rolling, schema)| rolling.to_toml(schema)),
     }
 }
 

@@ -107,6 +107,8 @@ fn map(catalog: &Catalog, map: &Map) -> Value {
         "columns": columns(|column| !column.is_computed()),
         "rolling": columns(|column| column.is_rolling),
         "scores": columns(|column| column.is_score),
+        "ttl_ms": map.expiry.ttl_ms,
+        "max_idle_ms": map.expiry.max_idle_ms,
         "bindings": catalog.bindings_of(map.id).map(|found| binding(found)).collect::<Value>(),
     })
 }

@@ -131,12 +131,10 @@ impl<'a> BatchContext<'a> {
                 let mode = put_mode(put.mode, put.expected_version)?;
                 Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
             }
-            Verb::Remove(op) => {
-                Op::Remove { expected: op.expected_version.map(RowVersion), want_old: op.want_old }
-            }
+            Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
-            Verb::Execute(op) => update(map, &op.update)?,
+            Verb::Execute(op) => update(map, &op.update, self.grid.time_of_day())?,
         };
         let request = Request {
             origin: Origin { connection: 0, tag: slot as u64 },
@@ -200,12 +198,22 @@ fn check_value(map: &MapView, key: &Key, value: &[u8]) -> Result<()> {
     }
 }
 
+fn remove(op: v1::RemoveOp) -> Result<Op> {
+    match (op.expected_version.map(RowVersion), op.expected_value_hash) {
+        (expected, None) => Ok(Op::Remove { expected, want_old: op.want_old }),
+        (Some(version), Some(value_hash)) => Ok(Op::RemoveUnchanged { version, value_hash }),
+        (None, Some(_)) => {
+            Err(Error::invalid("a removal with `expected_value_hash` needs `expected_version`"))
+        }
+    }
+}
+
 /// An update that fits the map's schema.
-fn update(map: &MapView, text: &str) -> Result<Op> {
+fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
     let schema = map.map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: its values have no columns to update", map.map.name))
     })?;
-    Ok(Op::Update(Arc::new(Update::parse(text, schema, map.map.key_kind)?)))
+    Ok(Op::Update(Arc::new(Update::parse(text, schema, map.map.key_kind, now)?)))
 }
 
 /// The mode of a put. An unknown one is refused: it is the condition of a newer client, and must not be ignored.
@@ -221,7 +229,7 @@ fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
     }
 }
 
-/// The time to live; 0 means for ever.
+/// The time to live; 0 means none.
 fn ttl(ms: u64) -> Option<Ttl> {
     (ms > 0).then_some(Ttl { ms })
 }

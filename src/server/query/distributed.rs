@@ -152,6 +152,7 @@ impl DistributedScan {
             catalog: self.grid.view().version,
             map: self.selection.map.map.id,
             condition: self.selection.condition.clone(),
+            now: self.selection.now,
             packed: self.selection.packed,
             size: self.page_size(),
             partitions: partitions.to_vec(),

@@ -9,7 +9,7 @@ use crate::server::{
     scan::{Order, PartitionScan, ScanPosition},
     turn::Turns,
 };
-use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result};
+use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
 use embergrid_client::wire::v1;
 use embergrid_core::expr::StepBudget;
 use embergrid_node::{
@@ -40,6 +40,7 @@ pub(super) struct PageRequest {
     pub(super) catalog: CatalogVersion,
     pub(super) map: MapId,
     pub(super) condition: String,
+    pub(super) now: Timestamp,
     pub(super) packed: bool,
     pub(super) size: PageSize,
     pub(super) partitions: Vec<PartitionId>,
@@ -93,7 +94,7 @@ pub(in crate::server) fn serve(grid: &Grid, net: &Net) {
 async fn answer(grid: &Grid, request: PageRequest) -> Result<(Raw, Progress<ScanPosition>)> {
     grid.adopt(request.catalog).await?;
     let map = grid.view().maps.get(&request.map).cloned().ok_or_else(|| no_map(grid, request.map))?;
-    let selection = Selection::new(map, request.condition, request.packed)?;
+    let selection = Selection::new(map, request.condition, request.now, request.packed)?;
     let scan = match (request.from, request.partitions.first()) {
         (Some(position), Some(first)) => match PartitionScan::resume(grid, request.map, *first, &position) {
             Ok(scan) => Some(scan),

@@ -49,7 +49,7 @@ pub fn read(text: &str) {
     let scope = Scope::feature(&SCHEMA, Some(KeyKind::Str));
     let expression = Expr::parse(text, &scope);
     let condition = Predicate::parse(text, &scope);
-    let update = Update::parse(text, &SCHEMA, Some(KeyKind::Str));
+    let update = Update::parse(text, &SCHEMA, Some(KeyKind::Str), Default::default());
     let key = KeyRef::Str("{a}b");
     for row in ROWS.iter().map(|row| RowRef::new(&SCHEMA, row).expect("a row")) {
         let steps = StepBudget::for_row();

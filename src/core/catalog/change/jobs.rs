@@ -90,6 +90,7 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         map: map.id,
         map_name: map.name.clone(),
         task,
+        started_at: at,
         state: JobState::Running,
         reason: None,
         rows,

@@ -47,6 +47,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
         kind,
         when_full: file.when_full,
         rolling: file.rolling.clone(),
+        expiry: file.expiry,
     };
     let schema = map.schema().map(|schema| schema.id());
     catalog.map_ids.insert(map.name.clone(), id);
@@ -72,6 +73,7 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
         return Err(Error::conflict(format!("{place} has another `when_full`"))
             .hint("drop the map to define it anew"));
     }
+    check_same_expiry(map, file).map_err(|error| error.within(&place))?;
     let (schemas, asked) = match (&map.kind, &file.schema) {
         (MapKind::Plain, None) => {
             return Ok((Response::Map { id: map.id, schema: None, changed: false }, false));
@@ -129,6 +131,14 @@ fn evolve_rolling(present: Option<&Rolling>, asked: Option<&Rolling>) -> Result<
     }
     let added = asked.features.iter().filter(|feature| !present.features.contains(feature));
     Ok(Some(Rolling { features: present.features.iter().chain(added).cloned().collect(), ..asked.clone() }))
+}
+
+fn check_same_expiry(map: &Map, file: &MapFile) -> Result<()> {
+    if map.expiry == file.expiry {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("the expiry is `{}`, not `{}`", map.expiry, file.expiry))
+        .hint("keep `ttl` and `max_idle` as they are, or drop the map to define it anew"))
 }
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {

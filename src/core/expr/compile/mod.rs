@@ -2,6 +2,7 @@
 
 mod condition;
 mod operand;
+mod time;
 
 use std::cell::Cell;
 
@@ -62,6 +63,7 @@ impl Compiler<'_> {
                 Some(Target::Timestamp) => timestamp_literal(&typed.value),
                 _ => Err(unsupported(tree)),
             },
+            Expr::Interval(interval) => time::interval(interval),
             Expr::UnaryOp { op, expr } => self.unary(*op, expr, depth),
             Expr::BinaryOp { left, op, right } => match op {
                 BinaryOperator::And | BinaryOperator::Or => self.junction(tree, op, depth),
@@ -233,6 +235,7 @@ fn start(mut tree: &Expr) -> Location {
                 let name = function.name.0.first().and_then(|part| part.as_ident());
                 return name.map_or(Location::empty(), |name| name.span.start);
             }
+            Expr::Interval(interval) => &interval.value,
             Expr::Case { case_token, .. } => return case_token.0.span.start,
             Expr::BinaryOp { left: inner, .. }
             | Expr::Nested(inner)

@@ -175,6 +175,8 @@ impl Compiler<'_> {
                 joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
             }
             (Callee::Coalesce | Callee::Extreme { .. }, _) => Err(wrong("one value at least")),
+            (Callee::Now, 0) => self.now(place),
+            (Callee::Now, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
                 let [of, equals] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
                 let ((of, value_type), (equals, _)) = comparable(of, equals)?;

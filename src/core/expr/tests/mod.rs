@@ -4,6 +4,7 @@ mod bounds;
 mod hostile;
 mod reference;
 mod refusals;
+mod time;
 mod updates;
 mod values;
 

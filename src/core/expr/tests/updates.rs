@@ -15,8 +15,7 @@ fn updates_see_the_row_as_it_was() {
     let update = Update::parse(
         "SET small = big / big + small, big = small, name = NULL, at = '2024-01-01T00:00:00Z', absent = __key",
         &schema,
-        Some(KeyKind::I64),
-    )
+        Some(KeyKind::I64), Default::default())
     .unwrap();
     let updated = update.apply(row, KeyRef::I64(42)).unwrap();
     let after = RowRef::new(&schema, &updated).unwrap();
@@ -41,7 +40,7 @@ fn updates_see_the_row_as_it_was() {
 fn updates_are_refused_with_the_place() {
     let schema = schema();
     let bytes = row(&schema);
-    let refusal = |text: &str| match Update::parse(text, &schema, None) {
+    let refusal = |text: &str| match Update::parse(text, &schema, None, Default::default()) {
         Err(error) => error.to_string(),
         Ok(update) => {
             update.apply(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(1)).unwrap_err().to_string()

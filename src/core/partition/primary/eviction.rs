@@ -54,7 +54,7 @@ impl Operations<'_> {
     }
 
     /// The latest version of a row, unless it is removed already or an operation holds its key.
-    fn evictable(&self, map: MapId, candidate: &Record) -> Option<Record> {
+    pub(super) fn evictable(&self, map: MapId, candidate: &Record) -> Option<Record> {
         let hash = self.log.state.store.hash(candidate.key());
         let is_free = self.table.locks.is_free(MapKeyHash::of(map, hash));
         self.log.latest(map, hash, candidate.key()).filter(|_| is_free)

@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{Key, MapId, Timestamp},
 };
 
-use super::{backfills::Journals, idle_entities::Sweeps};
+use super::{backfills::Journals, idle_entities::Sweeps, idle_rows::IdleRows};
 use crate::{
     partition::{
         Change,
@@ -26,6 +26,7 @@ use crate::{
 pub(in crate::partition) struct Maintenance {
     pub(super) rescoring: RescoreQueue,
     pub(super) expiry: ExpiryQueue,
+    pub(super) idle_rows: IdleRows,
     pub(super) sweeps: Sweeps,
     pub(super) journals: Journals,
 }
@@ -37,6 +38,7 @@ impl Maintenance {
         let mut queues = Maintenance {
             rescoring: RescoreQueue::new(context.limits.rescoring),
             expiry: ExpiryQueue::default(),
+            idle_rows: IdleRows::default(),
             sweeps: Sweeps::default(),
             journals: Journals::default(),
         };

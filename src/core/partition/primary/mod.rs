@@ -20,6 +20,7 @@ mod events;
 mod eviction;
 mod expiration;
 mod idle_entities;
+mod idle_rows;
 mod jobs;
 mod log_writer;
 mod maintenance;
@@ -145,6 +146,7 @@ impl PrimaryState {
         [expiry, operation, self.maintenance.rescoring.next_due_us(), self.maintenance.sweeps.next_due_us()]
             .into_iter()
             .flatten()
+            .chain(self.maintenance.idle_rows.next_due_us(context.now.mono_us))
             .min()
     }
 }
@@ -189,6 +191,7 @@ impl Primary<'_> {
             Input::Tick if self.is_serving() => {
                 self.requests().time_out(effects);
                 self.expiration().expire_due(effects);
+                idle_rows::IdleRows::sweep(&mut self.operations(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
             }
             Input::View(_) => self.cut_over(effects),

@@ -172,7 +172,11 @@ impl<'a> Requests<'a> {
             ))));
         };
         let current = log.latest(*map, op.hash, key.packed());
-        match decide(&op.request.op, current.as_ref()) {
+        if view.map.expiry.max_idle_ms.is_some() && !op.request.op.is_read() {
+            // Also a write that is not applied has read the row.
+            log.state.store.touch(*map, op.hash);
+        }
+        match decide(&op.request.op, current.as_ref(), view) {
             Decision::Answer(answer) => Step::Complete(Completion::Answer(answer)),
             Decision::Write(value, lifetime) => match check_schema(view, value) {
                 Ok(()) => self.write(op, view, current, value, lifetime),

@@ -213,3 +213,24 @@ fn the_reply_waits_for_the_backups_and_so_does_an_empty_batch() {
         ]
     );
 }
+
+#[test]
+fn a_row_that_was_scored_since_it_was_read_is_not_removed_as_unchanged() {
+    let removal = |bench: &Bench| {
+        let row = bench.read(SCORED, "a").unwrap();
+        let (version, value_hash) = (row.row_version(), xxhash_rust::xxh3::xxh3_64(row.value()));
+        op(9, SCORED, "a", Op::RemoveUnchanged { version, value_hash })
+    };
+    let mut bench = Bench::new();
+    bench.request(card(1, "a", 1.0));
+    let before_write = removal(&bench);
+    bench.request(card(2, "a", 2.0));
+    let before_score = removal(&bench);
+    bench.bind("risk", "");
+    bench.cut_over();
+    bench.input(Input::Job(bench.scored_by_job(1, "risk", &[("a", 0.5)])));
+    assert_eq!(bench.request(before_write), ["reply 9 not applied v3"]);
+    assert_eq!(bench.request(before_score), ["reply 9 not applied v3"]);
+    assert_eq!(bench.request(removal(&bench))[0], "reply 9 applied");
+    assert_eq!(bench.row(SCORED, "a"), "none");
+}

@@ -243,7 +243,7 @@ fn an_update_computes_the_row_from_what_it_is_and_triggers_its_binding() {
     let mut bench = Bench::bound("");
     let update = |bench: &Bench, text: &str| {
         let map = bench.catalog.map("cards").unwrap();
-        Op::Update(Update::parse(text, map.schema().unwrap(), None).unwrap().into())
+        Op::Update(Update::parse(text, map.schema().unwrap(), None, Default::default()).unwrap().into())
     };
     let more = update(&bench, "SET amount = amount + 1");
     assert_eq!(
@@ -260,7 +260,9 @@ fn an_update_computes_the_row_from_what_it_is_and_triggers_its_binding() {
             "publish 4 [put a=1/0.1/-@3 by 1:1 -> a=2/0.2/-@4 by 1:1]"
         ]
     );
-    let foreign = Op::Update(Update::parse("SET amount = 1.0", &cards(SchemaId(9)), None).unwrap().into());
+    let foreign = Op::Update(
+        Update::parse("SET amount = 1.0", &cards(SchemaId(9)), None, Default::default()).unwrap().into(),
+    );
     assert_eq!(
         bench.request(op(4, SCORED, "a", foreign)),
         ["reply 4 unavailable: the map `cards` has got another schema meanwhile"]

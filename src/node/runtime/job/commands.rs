@@ -17,7 +17,7 @@ impl Grid {
         rows: u64,
     ) -> Result<JobId> {
         let catalog = self.catalog();
-        RowFilter::compile(catalog.map(map)?, condition)?;
+        RowFilter::compile_at(catalog.map(map)?, condition, self.time_of_day())?;
         let command = Command::StartJob {
             map: map.to_owned(),
             binding: binding.to_owned(),

@@ -35,7 +35,7 @@ pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> R
     let target = Target::new(&grid, job.map, partition)?;
     match &job.task {
         JobTask::Score { binding, condition, .. } => {
-            score(Work::prepare(target, job.id, *binding, condition.as_deref())?).await
+            score(Work::prepare(target, &job, *binding, condition.as_deref())?).await
         }
         JobTask::Backfill { features } => backfill(target, features).await,
     }

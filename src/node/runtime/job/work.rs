@@ -6,6 +6,7 @@ use crate::runtime::{Grid, connection::answered, shared::Shared};
 use embergrid_base::types::{BindingId, Error, JobId, MapId, PartitionId, Result};
 use embergrid_core::{
     binding::Compiled,
+    catalog::Job,
     filter::RowFilter,
     partition::{JobBatch, JobWork, MapView, Outcome, ScoredRow},
     store::Reader,
@@ -55,14 +56,15 @@ pub(super) struct Work {
 impl Work {
     pub(super) fn prepare(
         target: Target,
-        job: JobId,
+        job: &Job,
         binding: BindingId,
         condition: Option<&str>,
     ) -> Result<Self> {
         let behind = || Error::unavailable("this node is yet to learn of the binding");
         let binding =
             target.map.bindings.iter().find(|bound| bound.id == binding).ok_or_else(behind)?.clone();
-        Ok(Work { filter: RowFilter::compile(&target.map.map, condition)?, target, job, binding })
+        let filter = RowFilter::compile_at(&target.map.map, condition, job.started_at)?;
+        Ok(Work { filter, target, job: job.id, binding })
     }
 
     /// Hands rows to the partition's core.

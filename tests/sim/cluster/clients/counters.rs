@@ -32,7 +32,7 @@ impl Work for Counters {
         }
         let key = Key::from(desk.dice.below(COUNTERS) as i64);
         let schema = grid::schema(desk.view, map).unwrap();
-        let update = Update::parse("SET amount = amount + 1", schema, None).unwrap();
+        let update = Update::parse("SET amount = amount + 1", schema, None, Default::default()).unwrap();
         desk.oracles.once.asked(&key);
         Some(Deed::Write(map, key, Op::Update(Arc::new(update))))
     }

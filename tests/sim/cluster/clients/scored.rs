@@ -32,7 +32,9 @@ impl Work for Scored {
         let schema = grid::schema(desk.view, map).unwrap();
         let op = match dice.below(10) {
             0 => Op::Remove { expected: None, want_old: true },
-            1 => Op::Update(Arc::new(Update::parse("SET amount = amount + 1", schema, None).unwrap())),
+            1 => Op::Update(Arc::new(
+                Update::parse("SET amount = amount + 1", schema, None, Default::default()).unwrap(),
+            )),
             _ => {
                 let value = grid::value(desk.view, map, dice.below(1_000) as i64).into();
                 // Often so short that the row's time is over while the next write waits for its score.

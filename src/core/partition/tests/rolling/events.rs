@@ -22,7 +22,7 @@ fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
     map.pay("a2", 1);
     let first = map.record("a1").row_version();
     assert_eq!(map.request(map.payment("a1", 5, 70.0)), ["a1 n=0 sum=0"]);
-    let update = Update::parse("SET amount = amount + n", map.schema(), None).unwrap();
+    let update = Update::parse("SET amount = amount + n", map.schema(), None, Default::default()).unwrap();
     assert_eq!(map.request(about("a2", Op::Update(Arc::new(update)))), ["a2 n=1 sum=1"]);
     assert_eq!(map.pay("a3", 9), ["a3 n=2 sum=2"]);
     assert_eq!(map.integer("a1", CREATED), Some(first.0 as i64));
@@ -32,7 +32,7 @@ fn an_overwrite_and_an_update_keep_the_features_and_do_not_count() {
 fn an_update_sets_neither_a_feature_nor_the_entity() {
     let map = Payments::new();
     for update in ["SET n = 1", "SET __created = 1", "SET card = 'b'"] {
-        assert!(Update::parse(update, map.schema(), None).is_err(), "{update}");
+        assert!(Update::parse(update, map.schema(), None, Default::default()).is_err(), "{update}");
     }
 }
 

@@ -12,6 +12,7 @@ mod frames;
 mod handover;
 mod history;
 mod host;
+mod idle_rows;
 mod jobs;
 mod leases;
 mod promotion;

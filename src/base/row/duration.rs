@@ -1,0 +1,25 @@
+//! Durations as schema files write them: `24h`.
+
+use crate::types::{Error, Result, shown_name};
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+const UNITS: [(&str, i64); 6] =
+    [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", DAY_MS), ("w", 7 * DAY_MS)];
+
+/// Reads a duration as milliseconds.
+pub(super) fn parse(text: &str, max_days: i64) -> Result<i64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_ms = UNITS.iter().find(|(name, _)| *name == unit || text == "0").map(|(_, ms)| *ms);
+    let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));
+    ms.filter(|ms| *ms <= max_days * DAY_MS).ok_or_else(|| {
+        Error::invalid(format!("`{}` is not a length of time of at most {max_days} days", shown_name(text)))
+            .hint("write a whole number and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")
+    })
+}
+
+/// Writes milliseconds in the largest unit that divides them, up to days.
+pub(super) fn format(ms: i64) -> String {
+    let fits = |(_, unit_ms): &(&str, i64)| *unit_ms <= DAY_MS && ms % unit_ms == 0;
+    let (unit, unit_ms) = UNITS.into_iter().rfind(fits).unwrap_or(UNITS[0]);
+    format!("{}{unit}", ms / unit_ms)
+}

@@ -1,0 +1,45 @@
+//! `NOW()` and intervals. Both compile to constants.
+
+use jiff::{Span, SpanRelativeTo};
+use sqlparser::ast::{Expr, Interval, Value as Literal};
+
+use super::{Compiler, Typed, at};
+use crate::expr::{
+    node::Node,
+    value::{Type, Value},
+};
+use embergrid_base::types::{Error, Result};
+
+impl Compiler<'_> {
+    pub(super) fn now(&self, place: &str) -> Result<Typed> {
+        let now = self.scope.now.ok_or_else(|| {
+            Error::invalid(format!("now(){place} would change the result while the row stays the same")).hint(
+                "subscriptions, rolling features and bindings cannot use it: take a timestamp column or a fixed time",
+            )
+        })?;
+        Ok((Node::Constant(Value::Timestamp(now)), Type::Timestamp))
+    }
+}
+
+/// An interval is an integer of milliseconds, as the difference of two timestamps is.
+pub(super) fn interval(interval: &Interval) -> Result<Typed> {
+    let ms = text(interval).and_then(|text| milliseconds(&text)).ok_or_else(|| {
+        Error::invalid(format!("this interval is not supported{}", at(&interval.value))).hint(
+            "write INTERVAL '30 days' or INTERVAL '30' DAY, in units from milliseconds to weeks: months and years have no fixed length",
+        )
+    })?;
+    Ok((Node::Constant(Value::Int(ms)), Type::Int))
+}
+
+/// The literal, followed by its unit if that stands outside of the quotes.
+fn text(interval: &Interval) -> Option<String> {
+    let (Expr::Value(literal), None) = (&*interval.value, &interval.last_field) else { return None };
+    let (Literal::SingleQuotedString(text) | Literal::Number(text, _)) = &literal.value else { return None };
+    let unit = interval.leading_field.as_ref().map(ToString::to_string).unwrap_or_default();
+    Some(format!("{text} {unit}").trim().to_lowercase())
+}
+
+fn milliseconds(text: &str) -> Option<i64> {
+    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(duration.as_millis()).ok().filter(|_| duration.subsec_nanos() % 1_000_000 == 0)
+}

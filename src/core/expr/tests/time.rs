@@ -1,0 +1,40 @@
+//! `NOW()` and intervals.
+
+use super::*;
+
+#[test]
+fn intervals_are_milliseconds() {
+    for (text, expected) in [
+        ("INTERVAL '1 day 12 hours'", "129600000"),
+        ("INTERVAL '2' WEEK", "1209600000"),
+        ("interval 5 minutes", "300000"),
+        ("INTERVAL '-1.5 Seconds'", "-1500"),
+        ("small * INTERVAL '1ms'", "7"),
+        ("at + INTERVAL '1' DAY", "2024-03-01T23:59:58.25Z"),
+        ("at - TIMESTAMP '2024-02-29T00:00:00Z' > INTERVAL '23 hours'", "true"),
+    ] {
+        assert_eq!(value(text), expected, "{text}");
+    }
+}
+
+#[test]
+fn intervals_without_a_fixed_length_are_refused() {
+    let too_long = "'99999999999999999999 days'";
+    for text in ["'1 month'", "'1' YEAR", "'5'", "''", "small DAY", "'1' DAY TO HOUR", "'1us'", too_long] {
+        let refusal = value(&format!("INTERVAL {text}"));
+        assert!(refusal.starts_with("this interval is not supported at column 10"), "{text}: {refusal}");
+    }
+}
+
+#[test]
+fn now_is_an_argument() {
+    let scope = Scope::plain(None).with_now(Some(Timestamp(5_000)));
+    let expr = Expr::parse("NOW() - INTERVAL '2 seconds'", &scope).unwrap();
+    let steps = StepBudget::for_row();
+    assert_eq!(
+        expr.eval(&Source::plain(&[], KeyRef::I64(1), &steps)),
+        Ok(Value::Timestamp(Timestamp(3_000)))
+    );
+    assert!(value("at < now()").starts_with("now() at column 6 would change the result"));
+    assert!(value("now(3)").starts_with("now takes no arguments"));
+}
