@@ -230,6 +230,7 @@ fn catalog() -> Catalog {
         name: "one".into(),
         address: "127.0.0.1:1".into(),
         peer_address: "127.0.0.1:2".into(),
+        ..Node::default()
     };
     let mut catalog = Catalog::default();
     for command in [

@@ -64,7 +64,7 @@ tests:
               summary: 271 partitions cannot be read or written
               description: >-
                 The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
-                restarting those that still run: rows are in memory. `embergrid cluster status --partitions` shows which are
+                restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are
                 missing.
       - eval_time: 2m
         alertname: EmbergridNoControlLeader
@@ -89,8 +89,8 @@ tests:
             exp_annotations:
               summary: 9 partitions are lost
               description: >-
-                Every node that had their rows has restarted, and each access to them is an error. Load the rows again after
-                `embergrid cluster reset-lost --yes`, which begins these partitions anew, empty.
+                Every node that had their rows has restarted without them, and each access to them is an error. Load the rows again after
+                `embergrid cluster reset-lost --yes`, which goes on with what is left on disk.
       - eval_time: 2m
         alertname: EmbergridReplicasDiffer
         exp_alerts:
@@ -108,3 +108,17 @@ tests:
             exp_annotations:
               summary: no node answers
               description: Prometheus reads the metrics of no node.
+
+  - name: a disk fills up
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_storage_full{job="grid", instance="a"}', values: 0x4 1x4 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridDiskFull, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridDiskFull
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: the disk of a is full or has failed
+              description: Writes to its partitions are refused. Free some space in its data folder, and see its log.

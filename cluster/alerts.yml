@@ -9,8 +9,8 @@ groups:
         annotations:
           summary: "{{ $value }} partitions are lost"
           description: >-
-            Every node that had their rows has restarted, and each access to them is an error. Load the rows again after
-            `embergrid cluster reset-lost --yes`, which begins these partitions anew, empty.
+            Every node that had their rows has restarted without them, and each access to them is an error. Load the rows again after
+            `embergrid cluster reset-lost --yes`, which goes on with what is left on disk.
 
       - alert: EmbergridPartitionsUnavailable
         expr: max by (job) (embergrid_partitions{health="unavailable"}) > 0
@@ -20,7 +20,7 @@ groups:
           summary: "{{ $value }} partitions cannot be read or written"
           description: >-
             The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
-            restarting those that still run: rows are in memory. `embergrid cluster status --partitions` shows which are missing.
+            restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are missing.
 
       - alert: EmbergridPartitionsUnderReplicated
         expr: max by (job) (embergrid_partitions{health="under_replicated"}) > 0
@@ -58,6 +58,13 @@ groups:
           summary: "replicas hold different rows"
           description: >-
             Too few replicas are left to tell which rows are right. `embergrid cluster status --partitions` shows the partition.
+
+      - alert: EmbergridDiskFull
+        expr: embergrid_storage_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is full or has failed"
+          description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
 
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)

@@ -22,6 +22,7 @@
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, binding, store, catalog, partition, filter, feed |
+//! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row |
 //! | | `client` | the SDK | base, wire |
@@ -68,6 +69,10 @@ pub mod docs {
     #[doc = include_str!("docs/rolling.md")]
     pub mod rolling {}
 
+    #[doc = include_str!("docs/durability.md")]
+    pub mod durability {}
+
+    /// [durability]: durability
     /// [settings]: reference::settings
     /// [metrics]: reference::metrics
     /// [limits]: reference::limits

@@ -233,6 +233,32 @@ mutants! {
     ReadsBeforeBackfill,
     /// Rule 36: a rebuilt history lacks the events since its rows were read.
     BackfillMissesEvents,
+
+    // Durability.
+    /// Rule 37: a primary commits what its own log does not have yet.
+    CommitsUnlogged,
+    /// Rule 37: a backup acknowledges what its log does not have yet.
+    AcknowledgesUnlogged,
+    /// Rule 37: entries after the commit point are applied at the start.
+    AppliesRecoveredTail,
+    /// Rule 38: a learner is admitted before its disk has the copy.
+    AdmitsUnsaved,
+    /// Rule 38: a snapshot counts before it is synced.
+    CountsUnsyncedSnapshot,
+    /// Rule 38: the log is deleted once a snapshot is begun.
+    DeletesLogEarly,
+    /// Rule 39: a node that starts leaves the in-sync set although its disk is complete.
+    RestartIsDeparture,
+    /// Rule 39: a replica counts as complete after a loss of power.
+    TrustsUnsynced,
+    /// Rule 39: damage in the log is taken for its end.
+    IgnoresDamage,
+    /// Rule 41: a recovery does not wait for holders that were removed for their silence.
+    RecoversWithoutSilent,
+    /// Rule 41: a recovery takes the oldest copy.
+    RecoversOldest,
+    /// Rule 42: a recovery goes on with the next seq.
+    ReusesVersions,
 }
 
 impl Mutant {

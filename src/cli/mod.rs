@@ -3,6 +3,7 @@
 //! stdout is data; progress, hints and logs go to stderr. A command returns what it prints through [`Output`] and
 //! how it failed as a [`Failure`], which decides the exit code.
 
+mod backup;
 mod bench;
 mod binding;
 mod clock;
@@ -25,6 +26,7 @@ mod output;
 pub mod payments;
 #[cfg(test)]
 mod reference;
+mod restore;
 mod rows;
 mod running;
 mod shape;
@@ -97,6 +99,8 @@ enum Command {
     Subscribe(subscribe::Subscribe),
     Execute(execute::Execute),
     Cluster(cluster::Cluster),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
     User(user::User),
     Health(health::Health),
     Bench(bench::Bench),
@@ -131,6 +135,8 @@ impl Command {
             Command::Subscribe(command) => context.block_on(command.run(context)),
             Command::Execute(command) => context.block_on(command.run(context)),
             Command::Cluster(command) => context.block_on(command.run(context)),
+            Command::Backup(command) => context.block_on(command.run(context)),
+            Command::Restore(command) => context.block_on(command.run(context)),
             Command::User(command) => context.block_on(command.run(context)),
             Command::Health(command) => context.block_on(command.run(context)),
             Command::Bench(command) => command.run(context),

@@ -57,17 +57,22 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     settings.server.connections = settings.server.connections.min(files.saturating_sub(OWN_FILES).max(1));
     let address = server.address()?;
     settings.listening_at(address);
-    let data_dir = settings.node.data_dir.clone();
+    let (data_dir, durability) = (settings.node.data_dir.clone(), settings.node.durability());
     let mut running = tokio::select! {
         running = Running::start(server, settings.node, settings.server, settings.exposure) => running?,
         () = interrupt.wait() => return Ok(()),
     };
     let cluster = running.grid().cluster();
     let kept = match &data_dir {
-        Some(folder) => format!("definitions and models are kept in {}", folder.display()),
-        None => "nothing is kept: no --data-dir".to_owned(),
+        Some(folder) if durability == runtime::Durability::Off => {
+            format!("rows are in memory only, definitions and models are kept in {}", folder.display())
+        }
+        Some(folder) => {
+            format!("everything is kept in {} (durability {})", folder.display(), durability.name())
+        }
+        None => "rows are in memory, nothing is kept: no --data-dir".to_owned(),
     };
-    let text = format!("cluster {cluster:016x}: clients at {address}; rows are in memory, {kept}");
+    let text = format!("cluster {cluster:016x}: clients at {address}; {kept}");
     let object =
         json!({ "addr": address.to_string(), "cluster": format!("{cluster:016x}"), "data_dir": data_dir });
     match context.output.answer(&object, text).map_err(Failure::from) {

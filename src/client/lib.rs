@@ -6,6 +6,7 @@
 //! takes effect at most once.
 
 mod admin;
+mod backup;
 mod calls;
 mod channel;
 mod cluster;

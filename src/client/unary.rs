@@ -36,6 +36,11 @@ impl UnaryChannel {
         Ok(UnaryChannel(Mutex::new(Current { generation: 0, address, channel })))
     }
 
+    /// The present channel, for a call that cannot be repeated.
+    pub(super) fn channel(&self) -> Channel {
+        self.0.lock().channel.clone()
+    }
+
     /// Names the present channel.
     pub(super) fn generation(&self) -> u64 {
         self.0.lock().generation

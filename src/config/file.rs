@@ -16,6 +16,8 @@ pub struct Config {
     pub node: NodeSection,
     /// Encryption of clients' connections.
     pub tls: TlsSection,
+    /// Rows on disk.
+    pub storage: StorageSection,
     /// Limits of one partition.
     pub partition: PartitionSection,
     /// How models run.
@@ -32,7 +34,7 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSection {
-    /// Folder for maps, models, bindings and the node's id. Without it they end with the process. Rows are never written.
+    /// Folder for rows, maps, models, bindings and the node's id. Without it they end with the process.
     pub data_dir: Option<PathBuf>,
     /// Name of the node; by default it is derived from the id.
     pub name: Option<String>,
@@ -86,6 +88,29 @@ pub struct TlsSection {
     pub client_ca: Option<PathBuf>,
 }
 
+/// Rows on disk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StorageSection {
+    /// What an acknowledged write survives. `off`: no restart of all its nodes. `async`: any crash of processes; a loss of power
+    /// may take the last second. `sync`: a loss of power too. By default `async` with a `node.data_dir`, and `off` without.
+    pub durability: Option<runtime::Durability>,
+    /// How far back the token of a subscription reaches, also across restarts: `90s`, `1h`, `7d`.
+    pub retain: String,
+    /// Length of the log beyond which nothing is kept for subscriptions.
+    pub retain_bytes: usize,
+}
+
+impl Default for StorageSection {
+    fn default() -> Self {
+        StorageSection {
+            durability: None,
+            retain: "1h".to_owned(),
+            retain_bytes: runtime::Options::default().retain_bytes as usize,
+        }
+    }
+}
+
 /// Whether clients must use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -106,7 +131,7 @@ pub struct PartitionSection {
     pub operation_bytes: usize,
     /// Client sessions whose replies are kept for retries.
     pub sessions: usize,
-    /// Log entries kept for subscriptions that resume.
+    /// Log entries kept in memory for subscriptions that resume.
     pub retained_entries: usize,
     /// Bytes of the log entries kept for subscriptions that resume. Those of all partitions take an eighth of the memory limit
     /// at most.

@@ -13,9 +13,12 @@ pub struct Flags {
     /// A TOML file with the node's settings.
     #[arg(long, value_name = "FILE", env = "EMBERGRID_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Keeps maps, models, bindings and the node's id here; without it they go with the process.
+    /// Keeps rows, maps, models, bindings and the node's id here; without it they go with the process.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// When a write is acknowledged: at once, when the system has it, or when the disk has it [default: async with a data folder].
+    #[arg(long, value_name = "MODE", value_parser = ["off", "async", "sync"])]
+    pub durability: Option<String>,
     /// Listens for clients here [default: 127.0.0.1:7700].
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
@@ -59,6 +62,7 @@ impl Flags {
         let list = |list: &Vec<String>| Value::Array(list.iter().map(text).collect());
         let given = [
             ("node", "data_dir", self.data_dir.as_ref().map(path)),
+            ("storage", "durability", self.durability.as_ref().map(text)),
             ("node", "listen", self.listen.as_ref().map(text)),
             ("node", "peer_listen", self.peer_listen.as_ref().map(text)),
             ("node", "advertise", self.advertise.as_ref().map(text)),

@@ -66,6 +66,9 @@ impl Settings {
         let exposure = Exposure::of(&config.node);
         let mut node = runtime::Options {
             data_dir: config.node.data_dir.clone(),
+            durability: durability(&config)?,
+            retain: retain(&config.storage.retain)?,
+            retain_bytes: config.storage.retain_bytes as u64,
             name: config.node.name.clone(),
             advertise: config.node.advertise.clone().unwrap_or_else(|| config.node.listen.clone()),
             peer_listen: config.node.peer_listen.clone(),
@@ -137,6 +140,25 @@ impl Settings {
     pub fn to_toml(&self) -> Result<String> {
         toml::to_string(&self.config).map_err(|error| Error::internal(format!("the settings: {error}")))
     }
+}
+
+fn durability(config: &Config) -> Result<runtime::Durability> {
+    match config.storage.durability {
+        Some(asked) if asked != runtime::Durability::Off && config.node.data_dir.is_none() => Err(
+            Error::invalid(format!("storage.durability is `{}`, and there is no data folder", asked.name()))
+                .hint("give one: `--data-dir DIR`"),
+        ),
+        asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
+    }
+}
+
+fn retain(text: &str) -> Result<Duration> {
+    let span = text
+        .parse::<jiff::Span>()
+        .and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()));
+    span.and_then(Duration::try_from).map_err(|_| {
+        Error::invalid(format!("storage.retain = `{text}` is no duration")).hint("write `90s`, `1h` or `7d`")
+    })
 }
 
 fn tls(section: &TlsSection, exposure: Exposure) -> Result<server::TlsOptions> {

@@ -10,5 +10,6 @@ pub mod feed;
 pub mod filter;
 pub mod partition;
 pub mod rolling;
+pub mod storage;
 pub mod store;
 pub mod worker;

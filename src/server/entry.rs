@@ -34,6 +34,8 @@ use embergrid_node::runtime::{Clock, ReceiveBudget};
 
 /// A session's client may be silent for as long as it likes, and what it sends is bounded by the session's credit.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
+/// A restore is as long as its backup, and is read only as fast as it is stored.
+const RESTORE: &str = "/embergrid.v1.Admin/Restore";
 /// What a connection may ask for that is one too many.
 const HEALTH: [&str; 2] = ["/health/", "/v2/health/"];
 
@@ -101,13 +103,14 @@ impl Admission {
     async fn answer(&self, request: Request) -> Result<Response> {
         let (refuse, refused) = oneshot::channel();
         let share = Arc::new(self.budget.share());
-        let request = match request.uri().path() == SESSION || request.body().is_end_stream() {
-            true => request,
-            false => {
-                let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
-                request.map(|body| receiving.pass_on(body))
-            }
-        };
+        let request =
+            match [SESSION, RESTORE].contains(&request.uri().path()) || request.body().is_end_stream() {
+                true => request,
+                false => {
+                    let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
+                    request.map(|body| receiving.pass_on(body))
+                }
+            };
         let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
         tokio::select! {
             answered = answering => answered.map(|Ok(response)| response).map_err(|_| fault()),

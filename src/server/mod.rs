@@ -3,7 +3,7 @@
 //! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, everything else is HTTP. Both only translate:
 //!
 //! - [`pipeline`] executes operations on single rows, whichever protocol they came by;
-//! - [`query`], [`size`], [`replication`] and [`memory`] read all partitions of a map or of the cluster;
+//! - [`query`], [`size`], [`replication`], [`backup`] and [`memory`] read all partitions of a map or of the cluster;
 //! - [`inference`] is the Open Inference Protocol, which runs models on tensors;
 //! - [`peers`] answers the same requests for other nodes.
 //!
@@ -16,6 +16,7 @@
 mod access;
 mod audit;
 mod backfill;
+mod backup;
 mod connections;
 mod cross_site;
 mod entry;

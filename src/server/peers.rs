@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::backup;
 use super::{Limits, memory, pipeline, query, replication, size};
 use embergrid_node::runtime::Grid;
 
@@ -14,6 +15,7 @@ pub(super) fn serve(grid: &Grid, limits: Limits) {
     pipeline::serve(grid, net);
     query::serve(grid, net);
     size::serve(grid, net);
+    backup::serve(grid, net);
     replication::serve(grid, net);
     memory::serve(grid, net);
     grid.answer_deploys(limits.model_bytes);

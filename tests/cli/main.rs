@@ -12,6 +12,7 @@ mod memory;
 mod node;
 mod process;
 mod removal;
+mod storage;
 mod texts;
 mod tour;
 mod usage;

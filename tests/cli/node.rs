@@ -58,7 +58,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn definitions_survive_a_restart_and_the_folder_has_one_node() {
+fn rows_survive_a_restart_and_the_folder_has_one_node() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     let node = Node::start(&["--data-dir", data]);
@@ -73,7 +73,7 @@ fn definitions_survive_a_restart_and_the_folder_has_one_node() {
     let again = Node::start(&["--data-dir", data]);
     let maps = again.run(&["map", "list"]).json();
     assert_eq!(maps["maps"][0]["map"], "notes");
-    assert_eq!(again.run(&["map", "size", "notes"]).json(), json!({ "size": 0 }));
+    assert_eq!(again.run(&["map", "size", "notes"]).json(), json!({ "size": 1 }));
 }
 
 #[test]

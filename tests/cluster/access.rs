@@ -180,6 +180,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/CancelJob", v1::CancelJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/Status", v1::StatusRequest::default().encode_to_vec(), "monitor operator"),
         ("Admin/ResetLost", v1::ResetLostRequest::default().encode_to_vec(), "operator"),
+        ("Admin/Backup", v1::BackupRequest {}.encode_to_vec(), "operator"),
+        ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
         ("Admin/DrainNode", v1::DrainNodeRequest { node: name() }.encode_to_vec(), "operator"),
         ("Admin/AddUser", v1::AddUserRequest { name: name(), grants: vec![] }.encode_to_vec(), "operator"),
         ("Admin/ListUsers", v1::ListUsersRequest {}.encode_to_vec(), "operator"),

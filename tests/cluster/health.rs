@@ -18,7 +18,11 @@ const ROWS: i64 = 100;
 
 /// Three nodes with a backup of each partition.
 async fn cluster() -> Cluster {
-    let cluster = Cluster::found_with(3, runtime::Options { backup_count: 1, ..options() }).await;
+    let cluster = Cluster::found_with(
+        3,
+        runtime::Options { backup_count: 1, durability: runtime::Durability::Off, ..options() },
+    )
+    .await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let map = client.map("payments").await.unwrap();

@@ -20,7 +20,11 @@ fn lost(grid: &Grid) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
-    let alone = embergrid_node::runtime::Options { backup_count: 0, ..options() };
+    let alone = embergrid_node::runtime::Options {
+        backup_count: 0,
+        durability: embergrid_node::runtime::Durability::Off,
+        ..options()
+    };
     let mut cluster = Cluster::found_with(3, alone).await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();

@@ -9,6 +9,7 @@ mod bounds;
 mod burn;
 mod doors;
 mod drain;
+mod durability;
 mod failover;
 mod forwarding;
 mod grpc;

@@ -91,10 +91,28 @@ impl Cluster {
 
     /// Starts a killed node again, with its folder and its addresses.
     pub(crate) async fn restart(&mut self, node: usize) {
-        let Member { address, peer_address, .. } = &self.nodes[node];
-        let folder = self.folder.path().join(node.to_string());
-        let start = Member::start(self.options.clone(), folder, peer_address.clone(), Some(address.clone()));
-        self.nodes[node] = soon(tokio::spawn(start)).await.expect("no panic");
+        self.restart_together(&[node]).await;
+    }
+
+    /// The same for several: none starts without a majority.
+    pub(crate) async fn restart_together(&mut self, nodes: &[usize]) {
+        let start = |node: &usize| {
+            let Member { address, peer_address, .. } = &self.nodes[*node];
+            tokio::spawn(Member::start(
+                self.options.clone(),
+                self.folder(*node),
+                peer_address.clone(),
+                Some(address.clone()),
+            ))
+        };
+        for (node, starting) in nodes.iter().zip(nodes.iter().map(start).collect::<Vec<_>>()) {
+            self.nodes[*node] = soon(starting).await.expect("no panic");
+        }
+    }
+
+    /// A node's data folder.
+    pub(crate) fn folder(&self, node: usize) -> PathBuf {
+        self.folder.path().join(node.to_string())
     }
 
     /// A living node.

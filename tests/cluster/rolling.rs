@@ -8,9 +8,9 @@ use crate::{
     nodes::{Cluster, soon},
 };
 
-const CARDS: i64 = 20;
+pub(crate) const CARDS: i64 = 20;
 
-fn schema(added: &str) -> String {
+pub(crate) fn schema(added: &str) -> String {
     format!(
         r#"format = 1
 map = "payments"
@@ -27,13 +27,13 @@ fn payment(card: i64, time: Timestamp) -> Value {
     json!({ "card": card, "time": time.to_string(), "amount": 2.0 })
 }
 
-fn number(row: &Row, column: &str) -> Option<i64> {
+pub(crate) fn number(row: &Row, column: &str) -> Option<i64> {
     let row = row.columns().unwrap();
     row.i64(row.schema().column(column).unwrap())
 }
 
 /// Five payments of each card in each round, all at the same time.
-async fn pay(map: &Map, rounds: std::ops::Range<i64>, time: Timestamp) {
+pub(crate) async fn pay(map: &Map, rounds: std::ops::Range<i64>, time: Timestamp) {
     for round in rounds {
         let ids = 5 * CARDS * round..5 * CARDS * (round + 1);
         let puts = soon(map.put_all(ids.map(|id| (id, payment(id % CARDS, time))))).await.unwrap();

@@ -15,6 +15,8 @@ pub(crate) struct Arguments {
     moves: bool,
     /// The clients write events to a map with rolling features.
     rolling: bool,
+    /// Nodes keep their rows on disks.
+    durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
     only: Option<Vec<u32>>,
     /// How long things go wrong, in milliseconds of virtual time.
@@ -72,6 +74,7 @@ impl Arguments {
                 "--short" => read.short = true,
                 "--moves" => read.moves = true,
                 "--rolling" => read.rolling = true,
+                "--durable" => read.durable = true,
                 "--json" => read.json = true,
                 "--list" => read.list = true,
                 "--mutants" => read.mutants = true,
@@ -95,6 +98,7 @@ impl Arguments {
             storm_us,
             only_moves: self.moves,
             rolling: self.rolling,
+            durable: self.durable,
             only: self.only.clone(),
             chance: self.chance,
             is_told: self.tell,

@@ -18,7 +18,7 @@ type Verdict = Result<(), String>;
 type Case = fn() -> Verdict;
 
 /// By name.
-pub(crate) const ALL: [(&str, Case); 15] = [
+pub(crate) const ALL: [(&str, Case); 16] = [
     ("the_search_for_an_order_refuses_what_cannot_be", the_search_for_an_order_refuses_what_cannot_be),
     ("the_search_for_an_order_finds_one_where_one_is", the_search_for_an_order_finds_one_where_one_is),
     ("the_promises_hold", the_promises_hold),
@@ -29,6 +29,7 @@ pub(crate) const ALL: [(&str, Case); 15] = [
     ("a_seed_that_fails_is_cut_down", a_seed_that_fails_is_cut_down),
     ("three_nodes_keep_the_promises", three_nodes_keep_the_promises),
     ("rolling_features_count_what_is_committed", rolling_features_count_what_is_committed),
+    ("rows_survive_on_disks", rows_survive_on_disks),
     ("moves_refuse_no_write", moves_refuse_no_write),
     ("a_seed_of_three_nodes_replays_to_the_same_trace", a_seed_of_three_nodes_replays_to_the_same_trace),
     (
@@ -115,6 +116,14 @@ fn rolling_features_count_what_is_committed() -> Verdict {
         SEEDS / 5,
         &Plan { rolling: true, ..Plan::short() },
         &floors::ROLLING.map(|(name, _)| name),
+    )
+}
+
+fn rows_survive_on_disks() -> Verdict {
+    pass_and_reach(
+        SEEDS / 2,
+        &Plan { durable: true, ..Plan::short() },
+        &["blackouts", "snapshots", "caught_up", "recoveries"],
     )
 }
 

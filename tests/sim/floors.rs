@@ -56,6 +56,17 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("backfilled", 15_000),
 ];
 
+/// The same where nodes have disks. The last two need a loss, which is not risked where clients write events.
+pub(crate) const DURABLE: [(&str, u64); 7] = [
+    ("blackouts", 100),
+    ("snapshots", 1_000),
+    ("caught_up", 500),
+    ("disk_reads", 100),
+    ("handed_over", 300),
+    ("recoveries", 50),
+    ("damaged", 10),
+];
+
 /// What happens so often that a few short seeds are sure to have it.
 pub(crate) fn common() -> impl Iterator<Item = &'static str> {
     TABLE.into_iter().filter(|(_, least)| *least >= 150).map(|(name, _)| name)
@@ -90,6 +101,11 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let counts = seen.each();
     let count = |name: &str| counts.iter().find(|(of, _)| *of == name).map_or(0, |(_, count)| **count);
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
-    let table = if plan.rolling { &ROLLING[..] } else { &TABLE };
+    let table = match (plan.durable, plan.rolling) {
+        (true, true) => &DURABLE[..5],
+        (true, false) => &DURABLE,
+        (false, true) => &ROLLING,
+        (false, false) => &TABLE,
+    };
     table.iter().copied().map(floor).collect()
 }

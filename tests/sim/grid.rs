@@ -46,6 +46,7 @@ fn commands() -> Vec<Command> {
         name: "one".into(),
         address: "127.0.0.1:7700".into(),
         peer_address: "127.0.0.1:7701".into(),
+        ..Node::default()
     };
     let alias = || Some("champion".to_owned());
     vec![

@@ -9,6 +9,7 @@
 //! - `--only 3,8`, `--storm-ms 2500` and `--chance 2` run it so: with these troubles alone, in a storm as short, and with
 //!   another throw of all that is left to chance;
 //! - `--rolling` has clients that write events to a map with rolling features, in place of the usual ones;
+//! - `--durable` gives the nodes disks that lose, tear, flip, fill up and fail, and has all of them down at once;
 //! - `--short` is for seeds as the cases run them, `--tell` tells on stderr what happens.
 //!
 //! `cargo test --release -p embergrid-core --features mutants --test sim -- --mutants [NAME..] [--rotate DAY] [--most SEEDS] [--json]` switches known

@@ -41,7 +41,9 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     // A mutant may well make the product panic: that is a way to be caught.
     std::panic::set_hook(Box::new(|_| {}));
-    if let Some(Caught { seed, words }) = hunt(CLEAN, false).or_else(|| hunt(CLEAN / 4, true)) {
+    if let Some(Caught { seed, words }) =
+        hunt(CLEAN, plan).or_else(|| hunt(CLEAN / 4, rolling)).or_else(|| hunt(CLEAN / 4, durable))
+    {
         eprintln!("without a mutant, seed {seed} fails: {words}");
         return ExitCode::FAILURE;
     }
@@ -79,7 +81,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<Mutant>, String> {
 /// Runs seeds with a mutant until one fails, and says so.
 fn judge(mutant: Mutant, most: u64, is_quiet: bool) -> Option<Caught> {
     switch(Some(mutant));
-    let caught = hunt(most, is_about_rolling(mutant));
+    let caught = hunt(most, plans_for(mutant));
     switch(None);
     let (name, rule) = (mutant.name(), mutant.rule());
     let line = match &caught {
@@ -104,9 +106,22 @@ fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value
     })
 }
 
-/// Whether it breaks a rule of rolling features, and so shows only where clients write events.
-fn is_about_rolling(mutant: Mutant) -> bool {
-    (27..=36).any(|rule| mutant.rule().starts_with(&format!("Rule {rule}:")))
+/// A fault of rolling features shows only where clients write events, one of durability only where nodes have disks.
+fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
+    let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
+    match (27..=43).find(|rule| breaks(*rule)) {
+        Some(..=36) => rolling,
+        Some(_) => durable,
+        None => plan,
+    }
+}
+
+fn rolling(seed: u64) -> Plan {
+    Plan { rolling: true, ..plan(seed) }
+}
+
+fn durable(_: u64) -> Plan {
+    Plan { durable: true, ..Plan::full() }
 }
 
 /// Short and long storms, and moves alone, in turn: some faults show in one of them only.
@@ -119,7 +134,7 @@ fn plan(seed: u64) -> Plan {
 }
 
 /// The first of the seeds that fails, whichever processor is quicker.
-fn hunt(seeds: u64, rolling: bool) -> Option<Caught> {
+fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<Caught> {
     let (next, failed) = (AtomicU64::new(0), AtomicU64::new(seeds));
     let work = || {
         loop {
@@ -127,7 +142,7 @@ fn hunt(seeds: u64, rolling: bool) -> Option<Caught> {
             if seed >= failed.load(Ordering::Relaxed) {
                 return None;
             }
-            if let Err(words) = storm(seed, &Plan { rolling, ..plan(seed) }) {
+            if let Err(words) = storm(seed, &plan(seed)) {
                 failed.fetch_min(seed, Ordering::Relaxed);
                 return Some(Caught { seed, words: shortened(&words) });
             }

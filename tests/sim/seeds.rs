@@ -141,5 +141,5 @@ fn twice(seed: u64, plan: &Plan) -> Result<Seen, String> {
 /// The command that runs a seed again.
 pub(crate) fn again(seed: u64, plan: &Plan) -> String {
     let arguments = plan.arguments();
-    format!("cargo test --release --no-default-features --test sim -- --seeds 1 --from {seed}{arguments}")
+    format!("cargo test --release -p embergrid-core --test sim -- --seeds 1 --from {seed}{arguments}")
 }

@@ -6,10 +6,11 @@ use serde_json::json;
 use crate::cli::{confirm::confirm, context::Context, failure::Result};
 use embergrid_base::types::Error;
 
-/// Give up the rows of lost partitions: they begin anew, empty.
+/// Let lost partitions go on with what is left: the newest copy on the disk of a node that is up, or nothing.
 ///
-/// A partition is lost when every node that had its rows has restarted. Until it is reset it answers every access with an
-/// error. Maps, models and bindings are kept; all maps share the partitions, so each loses the rows that were there.
+/// A partition is lost when every node that had its rows has restarted without them, or with damaged files. Until it is
+/// reset it answers every access with an error. A recovery that waits for a node which is down goes on without it.
+/// Maps, models and bindings are kept; all maps share the partitions, so each loses the rows that are missing.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-lost --yes")]
 pub(super) struct ResetLost {
@@ -26,7 +27,7 @@ pub(super) struct ResetLost {
 
 impl ResetLost {
     pub(super) async fn run(self, context: &Context) -> Result {
-        confirm(context.output, self.yes, "this gives up the rows of lost partitions for good")?;
+        confirm(context.output, self.yes, "this gives up the missing rows of lost partitions for good")?;
         let client = context.connect().await?;
         if let Some(map) = &self.map {
             client.map(map).await?;
@@ -42,8 +43,8 @@ impl ResetLost {
         let partitions = client.reset_lost(self.unavailable).await?;
         let text = match partitions {
             0 => "no partition is lost".to_owned(),
-            1 => "one partition begins anew, empty".to_owned(),
-            many => format!("{many} partitions begin anew, empty"),
+            1 => "one partition begins anew, with what is left on disk".to_owned(),
+            many => format!("{many} partitions begin anew, with what is left on disk"),
         };
         Ok(context.output.answer(&json!({ "partitions": partitions }), text)?)
     }

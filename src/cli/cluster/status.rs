@@ -29,6 +29,7 @@ impl Status {
         let totals = status.totals.unwrap_or_default();
         let mut object = json!({
             "cluster": status.cluster,
+            "format": status.format,
             "leader": (!status.leader.is_empty()).then_some(&status.leader),
             "nodes": status.nodes.iter().map(node).collect::<Value>(),
             "partitions": {
@@ -58,6 +59,10 @@ fn node(node: &NodeStatus) -> Value {
         "backups": node.backups,
         "learners": node.learners,
         "memory": node.memory.as_ref().map(memory),
+        "durability": node.durability,
+        "disk": { "used": node.disk_bytes, "full": node.disk_full },
+        "format": node.format,
+        "awaited_by": node.awaited_by,
     })
 }
 
@@ -134,12 +139,25 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     }
     if *lost > 0 {
         text.push_str(&format!(
-            "\n{lost} partitions are lost: every node that had their rows has restarted; `embergrid cluster \
-             reset-lost --yes` begins them anew, empty"
+            "\n{lost} partitions are lost: every node that had their rows has restarted without all of them; `embergrid cluster \
+             reset-lost --yes` goes on with what is left"
         ));
     }
     text.push_str(&room(status, *under_replicated));
+    text.extend(status.nodes.iter().filter_map(disk_notice));
     text
+}
+
+/// What waits for a node's disk.
+fn disk_notice(node: &NodeStatus) -> Option<String> {
+    let NodeStatus { name, awaited_by, .. } = node;
+    if *awaited_by > 0 {
+        return Some(format!(
+            "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \
+             without it by `embergrid cluster reset-lost --yes`"
+        ));
+    }
+    node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
 }
 
 /// What the memory limits of nodes keep from being done.
@@ -178,6 +196,7 @@ fn nodes(status: &StatusReply) -> Table {
         "BACKUPS",
         "LEARNERS",
         "MEMORY",
+        "DISK",
         "CONTROL",
     ]);
     for node in &status.nodes {
@@ -192,6 +211,11 @@ fn nodes(status: &StatusReply) -> Table {
             count(node.backups),
             count(node.learners),
             node.memory.as_ref().map(used).unwrap_or_default(),
+            if node.disk_bytes == 0 {
+                node.durability.clone()
+            } else {
+                format!("{}, {}", node.durability, bytes(node.disk_bytes))
+            },
             control.to_owned(),
         ]);
     }

@@ -43,8 +43,13 @@ impl Nodes {
         let mut starting = Vec::new();
         for (number, peer_listen) in ports.into_iter().enumerate() {
             let data_dir = Some(folder.path().join(name(number)));
-            let options =
-                runtime::Options { data_dir, name: Some(name(number)), peer_listen, ..options.clone() };
+            let options = runtime::Options {
+                data_dir,
+                durability: runtime::Durability::Off,
+                name: Some(name(number)),
+                peer_listen,
+                ..options.clone()
+            };
             starting.push(tokio::spawn(DemoNode::start(options)));
         }
         let mut nodes = Vec::new();

@@ -52,8 +52,13 @@ impl Trial {
             inputs,
             outputs,
         };
-        let node =
-            Node { id: NodeId(1), name: "trial".into(), address: "a:1".into(), peer_address: "a:2".into() };
+        let node = Node {
+            id: NodeId(1),
+            name: "trial".into(),
+            address: "a:1".into(),
+            peer_address: "a:2".into(),
+            ..Node::default()
+        };
         let mut catalog = Catalog::default();
         for command in [
             Command::Found(Founding::alone(1, 1, node)),

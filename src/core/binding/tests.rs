@@ -444,7 +444,13 @@ fn a_row_of_another_schema_is_not_read() {
 
 fn cluster() -> Catalog {
     let mut catalog = Catalog::default();
-    let node = Node { id: NodeId(1), name: "n1".into(), address: "a".into(), peer_address: "b".into() };
+    let node = Node {
+        id: NodeId(1),
+        name: "n1".into(),
+        address: "a".into(),
+        peer_address: "b".into(),
+        ..Node::default()
+    };
     let schema = Schema::new(SchemaId(0), columns()).unwrap();
     let payments = MapFile { schema: Some(schema), ..MapFile::plain("payments") };
     let version = |version, feature| ModelVersion {

@@ -129,7 +129,13 @@ mod tests {
     use embergrid_base::types::Incarnation;
 
     fn node(id: u64) -> Node {
-        Node { id: NodeId(id), name: format!("n{id}"), address: String::new(), peer_address: String::new() }
+        Node {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            address: String::new(),
+            peer_address: String::new(),
+            ..Node::default()
+        }
     }
 
     /// Three nodes with six partitions, each with one backup.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, BindingFile, ConfigurationChange, Founding, Grant, JobPart, JobState, MapFile, ModelVersion,
-    Node,
+    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState,
+    MapFile, ModelVersion, Node, RestoreStep,
 };
 use embergrid_base::types::{
     BindingId, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SchemaId, SessionId, SupervisorTerm,
@@ -19,8 +19,8 @@ use embergrid_base::types::{
 pub enum Command {
     /// Founds (bootstraps) the cluster.
     Found(Founding),
-    /// A node has started and becomes a member. If it was one before, its rows are lost, and it leaves all
-    /// its partitions.
+    /// A node has started and becomes a member. If it was one before, it leaves the partitions of which its disk
+    /// has no complete replica.
     StartNode {
         /// The node.
         node: Node,
@@ -28,6 +28,9 @@ pub enum Command {
         /// a member yet. None: unconditional.
         #[serde(default)]
         after: Option<Incarnation>,
+        /// What it has found on its disk; none if it kept no rows.
+        #[serde(default)]
+        found: Option<Inventory>,
     },
     /// A node has failed: it leaves all partitions that have another in-sync replica.
     FailNode {
@@ -56,7 +59,14 @@ pub enum Command {
     Lead,
     /// Changes the configurations of partitions. Each change succeeds or fails on its own, in order.
     Configure(Vec<ConfigurationChange>),
-    /// Resets every lost partition: it begins a new generation, empty.
+    /// Puts a format in force that all nodes know.
+    Upgrade(Format),
+    /// Changes nothing. The release before cannot read it, which is what a test of upgrades needs.
+    #[cfg(feature = "next-release")]
+    Canary,
+    /// A step of a restore.
+    Restore(RestoreStep),
+    /// Resets every lost partition: it begins a new generation, with the best copy that a former holder offers, or empty.
     ResetLost {
         /// Also resets every partition whose holders are all down, and discards the rows that they bring
         /// back. This waives a guarantee: a holder that only seems to be down may answer clients until its
@@ -205,6 +215,8 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Response {
+    /// The command has taken effect.
+    Done,
     /// The cluster is founded, or a node has started.
     Started {
         /// The node's incarnation.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{FormerHolder, GenerationStart, Offer};
 use embergrid_base::{
     mutant::Mutant,
     types::{Epoch, Generation, JoinId, NodeId, PartitionId, SupervisorTerm},
@@ -38,6 +39,15 @@ pub struct Configuration {
     /// primary went on all the time, whatever configurations there were in between.
     #[serde(default)]
     pub tenure: u64,
+    /// Nodes that keep an older copy.
+    #[serde(default)]
+    pub former: Vec<FormerHolder>,
+    /// No replica is in sync, and the best copy of the former holders will begin the next generation.
+    #[serde(default)]
+    pub is_recovering: bool,
+    /// How the generation began.
+    #[serde(default)]
+    pub start: GenerationStart,
 }
 
 /// One replica of a partition.
@@ -112,6 +122,13 @@ pub enum Step {
         /// The supervisor's term in which they have run out.
         term: SupervisorTerm,
     },
+    /// Tells what a former holder has of a partition without in-sync replicas. Proposed by that node.
+    Offer {
+        /// The node.
+        node: NodeId,
+        /// Its copy.
+        offer: Offer,
+    },
 }
 
 impl Configuration {
@@ -127,6 +144,9 @@ impl Configuration {
             successor: None,
             handed_over: false,
             tenure: 0,
+            former: Vec::new(),
+            is_recovering: false,
+            start: GenerationStart::default(),
         }
     }
 
@@ -145,7 +165,7 @@ impl Configuration {
         self.successor.and_then(|join| self.node_in_sync(join))
     }
 
-    fn node_in_sync(&self, join: JoinId) -> Option<NodeId> {
+    pub(super) fn node_in_sync(&self, join: JoinId) -> Option<NodeId> {
         self.in_sync.iter().find(|replica| replica.join == join).map(|replica| replica.node)
     }
 
@@ -172,6 +192,16 @@ impl Configuration {
         self.replicas().find(|replica| replica.node == node)
     }
 
+    /// Removes the replica on `node`. The rows are lost if no other one has them all.
+    pub(super) fn remove_node(&mut self, node: NodeId) {
+        for role in [&mut self.in_sync, &mut self.learners, &mut self.eligible] {
+            role.retain(|replica| replica.node != node);
+        }
+        if self.in_sync.is_empty() && self.eligible.is_empty() {
+            self.lose();
+        }
+    }
+
     /// Removes all replicas, because the rows are lost.
     pub(super) fn lose(&mut self) {
         self.primary = JoinId::NOBODY;
@@ -185,6 +215,7 @@ impl Configuration {
     pub(super) fn promote(&mut self, node: NodeId) {
         self.handed_over &= Mutant::StaysHandedOver.is_on();
         self.tenure += 1;
+        self.forget(node);
         self.successor = None;
         if let Some(successor) = self.in_sync.iter().find(|replica| replica.node == node) {
             self.primary = successor.join;

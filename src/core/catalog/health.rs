@@ -15,7 +15,7 @@ pub enum Health {
     UnderReplicated,
     /// It takes no writes until nodes come back: those with the rows are down, or too few replicas are in sync.
     Unavailable,
-    /// All nodes that had the rows have restarted, so the rows are lost.
+    /// All nodes that had the rows have restarted without them.
     Lost,
 }
 
@@ -40,7 +40,7 @@ impl Catalog {
     /// [`ClusterHealth`](super::ClusterHealth) for what a node finds.
     pub fn health(&self, configuration: &Configuration) -> Health {
         let in_sync = configuration.in_sync.len();
-        if configuration.is_lost() {
+        if configuration.is_lost() && !configuration.is_recovering {
             Health::Lost
         } else if in_sync < usize::from(self.min_in_sync) || !self.has_primary_up(configuration) {
             Health::Unavailable

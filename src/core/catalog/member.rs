@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{Durability, Format};
 use embergrid_base::types::{Incarnation, NodeId};
 
 /// A node, as it registers at its start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// Its id: chosen at random at its first start, and kept in its data folder.
     pub id: NodeId,
@@ -15,6 +16,12 @@ pub struct Node {
     pub address: String,
     /// Its address for other nodes.
     pub peer_address: String,
+    /// What its acknowledgements mean.
+    #[serde(default)]
+    pub durability: Durability,
+    /// The latest format that its release knows.
+    #[serde(default)]
+    pub format: Format,
 }
 
 /// A member of the cluster.
@@ -47,6 +54,11 @@ impl Member {
     /// A member that has just started.
     pub(super) fn started(node: &Node, incarnation: Incarnation) -> Self {
         Member { node: node.clone(), incarnation, state: MemberState::Up, draining: false }
+    }
+
+    /// Whether it keeps its rows on disk.
+    pub fn is_durable(&self) -> bool {
+        self.node.durability != Durability::Off
     }
 
     /// Whether it is up.

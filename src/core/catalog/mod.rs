@@ -7,12 +7,15 @@
 
 mod adaptive_timeout;
 mod authority;
+mod backup;
 mod balance;
 mod binding;
 mod change;
 mod cluster_health;
 mod command;
 mod configuration;
+mod durability;
+mod format;
 mod founding;
 mod grant;
 mod health;
@@ -26,6 +29,7 @@ mod member;
 mod model;
 mod model_changes;
 mod name;
+mod recovery;
 #[cfg(test)]
 mod reference;
 mod state;
@@ -34,11 +38,14 @@ mod user;
 
 pub(crate) use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
+pub use backup::{Metadata, RestoreStep};
 pub use binding::{Binding, BindingFile, Mode, ModelReference, Nan, OnDeadline, Target};
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};
+pub use durability::{Durability, FoundReplica, Integrity, Inventory};
 pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
+pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use grant::{Grant, NamePattern};
 pub use health::Health;
@@ -48,6 +55,7 @@ pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy, OutputSignature};
+pub use recovery::{FormerHolder, GenerationStart, Offer};
 pub use state::Catalog;
 pub use user::{Action, PreviousToken, User};
 

@@ -8,7 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, Binding, ClusterKey, Command, Configuration, Job, Map, Member, Model, ModelReference,
+    Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
     ModelVersion, Response, Target, User,
     founding::{default_backup_count, default_min_in_sync},
     name::missing,
@@ -46,6 +46,12 @@ pub struct Catalog {
     /// The supervisor's term. Every new control leader increases it.
     #[serde(default)]
     pub term: SupervisorTerm,
+    /// The format in force.
+    #[serde(default)]
+    pub format: Format,
+    /// The id of the backup that is being restored.
+    #[serde(default)]
+    pub restoring: Option<u64>,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,

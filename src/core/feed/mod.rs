@@ -13,9 +13,10 @@
 //! - A message about changes covers a range `(after, upto]` that begins where the last one ended, so a filtered
 //!   stream proves that it has no gap.
 //! - `added` and `removed` mean entering and leaving the predicate, whatever happened to the row.
-//! - Nothing is kept for a subscriber but the rows of one scanned shard.
+//! - Nothing is kept for a subscriber but the rows of one scanned shard, or one page of entries from disk.
 //! - Conditions run in the thread that writes rows. So a turn of the feed has a step budget, and goes on in the next one.
 
+mod backlog;
 mod event;
 mod filter;
 mod reading;
@@ -25,7 +26,7 @@ mod subscriber;
 mod tests;
 mod token;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +36,7 @@ pub use token::{MAX_TOKEN_BYTES, Token, TokenKey};
 use crate::{
     expr::StepBudget,
     filter::RowFilter,
-    partition::{Log, View},
+    partition::{Entry, Log, LogRange, View},
     store::Reader,
 };
 use embergrid_base::types::{Error, Position};
@@ -81,6 +82,15 @@ pub enum Input {
     Cancel {
         /// Its name.
         id: SubscriberId,
+    },
+    /// The result of a read from [`Feed::take_reads`].
+    LogRead {
+        /// The subscriber.
+        id: SubscriberId,
+        /// The position before the entries.
+        after: Position,
+        /// As many of them as the disk has.
+        entries: Vec<Arc<Entry>>,
     },
     /// Time to tell idle subscribers how far they are.
     Bookmark,
@@ -130,9 +140,23 @@ pub struct Feed {
     subscribers: BTreeMap<SubscriberId, Subscriber>,
     /// Where the next turn begins, if the last one was too short for everybody.
     next: Option<SubscriberId>,
+    /// Older entries may be on disk.
+    is_durable: bool,
 }
 
 impl Feed {
+    /// For a replica that keeps its log on disk too, or does not.
+    pub fn new(is_durable: bool) -> Self {
+        Feed { is_durable, ..Feed::default() }
+    }
+
+    /// The entries that have to be read from disk for subscribers that are behind.
+    pub fn take_reads(&mut self) -> impl Iterator<Item = (SubscriberId, LogRange)> {
+        self.subscribers
+            .iter_mut()
+            .filter_map(|(id, subscriber)| Some((*id, subscriber.backlog.as_mut()?.take_wanted()?)))
+    }
+
     /// Takes one input.
     pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
         match input {
@@ -147,12 +171,20 @@ impl Feed {
                     let message = Message::Changes { after, upto, events: Vec::new() };
                     effects.push(Effect::Deliver { to: id, message });
                 }
-                self.subscribers.insert(id, Subscriber::new(filter, start, credits, source));
+                self.subscribers.insert(id, Subscriber::new(filter, start, credits, self.is_durable, source));
                 self.serve(id, source, effects);
             }
             Input::Credit { id, credits } => {
                 if let Some(subscriber) = self.subscribers.get_mut(&id) {
                     subscriber.credit(credits);
+                    self.serve(id, source, effects);
+                }
+            }
+            Input::LogRead { id, after, entries } => {
+                if let Some(backlog) =
+                    self.subscribers.get_mut(&id).and_then(|subscriber| subscriber.backlog.as_mut())
+                {
+                    backlog.fill(after, entries);
                     self.serve(id, source, effects);
                 }
             }

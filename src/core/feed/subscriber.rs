@@ -4,6 +4,7 @@ use std::{mem, vec};
 
 use super::{
     Message, Source, Start,
+    backlog::Backlog,
     reading::{Batch, Partial, Reading},
     scan::Scan,
 };
@@ -26,6 +27,8 @@ pub(super) struct Subscriber {
     phase: Phase,
     /// Of the entry after those that are read.
     partial: Partial,
+    /// None if the replica keeps nothing on disk.
+    pub(super) backlog: Option<Backlog>,
 }
 
 /// Where it is.
@@ -49,19 +52,33 @@ pub(super) struct Served {
 }
 
 impl Subscriber {
-    pub(super) fn new(filter: RowFilter, start: Start, credits: u32, source: &Source<'_>) -> Self {
+    pub(super) fn new(
+        filter: RowFilter,
+        start: Start,
+        credits: u32,
+        is_durable: bool,
+        source: &Source<'_>,
+    ) -> Self {
         let head = source.log.last();
         let phase = match start {
             Start::Snapshot => Phase::Beginning { overrun: false },
             Start::Now => Phase::Following { told: head, read: head },
-            Start::After(position) if source.log.after(position).is_ok() => {
+            Start::After(position) if is_durable || source.log.after(position).is_ok() => {
                 let is_early = Mutant::ResumesTooEarly.is_on();
                 let read = if is_early { source.log.floor() } else { position };
                 Phase::Following { told: position, read }
             }
             Start::After(_) => Phase::Beginning { overrun: true },
         };
-        Subscriber { filter, credits, window: credits, is_asked: false, phase, partial: Partial::default() }
+        Subscriber {
+            filter,
+            credits,
+            window: credits,
+            is_asked: false,
+            phase,
+            partial: Partial::default(),
+            backlog: is_durable.then(Backlog::default),
+        }
     }
 
     pub(super) fn credit(&mut self, credits: u32) {
@@ -121,6 +138,9 @@ impl Subscriber {
         if *read == source.log.last() {
             return Ok(false);
         }
+        let log = self.backlog.as_mut().map_or(Some(source.log), |backlog| backlog.log(*read, source.log));
+        let Some(log) = log else { return Ok(false) };
+        let source = &Source { log, ..*source };
         let mut batch = Batch::new(self.credits, source.steps);
         let reading = batch.read(&mut self.filter, &mut self.partial, source, *read, |_| true);
         let after = *told;

@@ -29,6 +29,8 @@ pub(super) struct Context {
     pub(super) control_lease_us: u64,
     /// The nodes that have no room for more rows.
     pub(super) full: Arc<BTreeSet<NodeId>>,
+    /// The nodes whose disks are full.
+    pub(super) full_disks: Arc<BTreeSet<NodeId>>,
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.
     pub(super) fenced: u64,
     /// The time of the present input.

@@ -1,10 +1,11 @@
 //! The state machine of one replica: inputs and the time in, effects out.
 
+mod durable;
 mod prefetch;
 
 use std::sync::Arc;
 
-use embergrid_base::types::{Epoch, JoinId, Now, PartitionId, Position, Seq};
+use embergrid_base::types::{JoinId, Now, PartitionId, Position};
 
 use super::{
     Effect, Input, Limits, Log, View,
@@ -35,6 +36,14 @@ pub struct Setup {
     pub seed: u64,
 }
 
+impl Setup {
+    /// All replicas of a generation begin at the same position, whenever they begin.
+    fn empty_state(&self) -> ReplicaState {
+        let store = Writer::new(self.me, self.configuration.epoch, self.seed);
+        ReplicaState::new(self.configuration.first_position(), store, &self.limits)
+    }
+}
+
 /// One replica of one partition.
 ///
 /// It starts empty, at catalog version 0 and without a lease. Hand it an [`Input::View`] at first and after
@@ -48,13 +57,19 @@ pub struct Core {
 }
 
 impl Core {
-    /// An empty replica.
+    /// An empty replica that keeps nothing on disk.
     pub fn new(setup: Setup) -> Self {
-        let Setup { partition, configuration, me, limits, timing, seed } = setup;
-        let Configuration { generation, epoch, .. } = *configuration;
-        // All replicas of a generation begin at the same position, whenever they begin.
-        let start = Position { generation, epoch: Epoch(0), seq: Seq(0) };
-        let mut state = ReplicaState::new(start, Writer::new(me, epoch, seed), &limits);
+        let state = setup.empty_state();
+        let mut core = Core::with_state(setup, state, 0);
+        if let Some(mut primary) = core.primary() {
+            // There is nothing to commit and no previous primary, so this has no effects.
+            primary.take_over(&mut Vec::new());
+        }
+        core
+    }
+
+    fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
+        let Setup { partition, configuration, me, limits, timing, .. } = setup;
         let place = Place::of(&configuration, me);
         let context = Context {
             partition,
@@ -63,24 +78,20 @@ impl Core {
             limits,
             timing,
             latest: Arc::default(),
-            granted_until_us: 0,
+            granted_until_us,
             control_lease_us: 0,
             full: Arc::default(),
+            full_disks: Arc::default(),
             fenced: 0,
             now: Now::default(),
         };
         let role = match place {
             Place::Primary => Role::Primary(Box::new(PrimaryState::begin(&context, &mut state))),
-            Place::Backup => Role::Backup(Follower::new(start.seq)),
+            Place::Backup => Role::Backup(Follower::new(state.committed().seq)),
             Place::Learner => Role::Learner(Learner::new()),
             Place::Outside => Role::Outside,
         };
-        let mut core = Core { context, state, role };
-        if let Some(mut primary) = core.primary() {
-            // There is nothing to commit and no previous primary, so this has no effects.
-            primary.take_over(&mut Vec::new());
-        }
-        core
+        Core { context, state, role }
     }
 
     /// Handles one input. Appends the effects, in order.
@@ -92,6 +103,14 @@ impl Core {
             Input::Full(nodes) => {
                 self.context.full = nodes;
                 return;
+            }
+            Input::FullDisks(nodes) => {
+                self.context.full_disks = nodes;
+                return;
+            }
+            Input::Written(receipt) => {
+                self.state.persistence.confirm(receipt);
+                Input::Written(receipt)
             }
             Input::View(view) => {
                 if view.version <= self.context.latest.version {
@@ -118,8 +137,8 @@ impl Core {
         let Core { context, state, role } = self;
         match role {
             Role::Primary(primary) => Primary { context, state, primary }.flush(effects),
-            Role::Backup(follower) => follower.flush(context, effects),
-            Role::Learner(learner) => learner.follower.flush(context, effects),
+            Role::Backup(follower) => follower.flush(context, state, effects),
+            Role::Learner(learner) => learner.flush(context, state, effects),
             Role::Outside => {}
         }
     }
@@ -129,7 +148,7 @@ impl Core {
         match &self.role {
             Role::Primary(primary) => !primary.peers.all.is_empty(),
             Role::Backup(follower) => follower.has_to_flush(),
-            Role::Learner(learner) => learner.follower.has_to_flush(),
+            Role::Learner(learner) => learner.has_to_flush(),
             Role::Outside => false,
         }
     }
@@ -137,6 +156,7 @@ impl Core {
     /// When to hand in [`Input::Tick`] and to flush at the latest, on the clock of `mono_us`.
     pub fn next_deadline(&self) -> Option<u64> {
         match &self.role {
+            _ if self.state.persistence.has_writes() => Some(0),
             Role::Primary(primary) => primary.next_deadline(&self.context),
             _ => None,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Frame, MapView, Origin, Proposal, Request};
+use super::{Entry, Frame, LogRange, MapView, Origin, Proposal, Request};
 use crate::{
     binding::Compiled,
     catalog::{Map, Replica},
@@ -58,6 +58,13 @@ pub enum Effect {
         epoch: Epoch,
         /// The change.
         change: Proposal,
+    },
+    /// Read entries from disk, and hand them back as [`super::Input::LogRead`]: as many as are there.
+    ReadLog {
+        /// The learner that has missed them.
+        learner: JoinId,
+        /// The entries.
+        range: LogRange,
     },
     /// Alert the operator: the replicas hold different rows, and nobody can say which are right.
     Differ(Difference),

@@ -38,13 +38,17 @@ pub enum HistoryChange {
     Backfill(Record),
     /// The history is dropped.
     Drop(Record),
+    /// This history, from a backup, takes its place.
+    Restore(Record),
 }
 
 impl HistoryChange {
     /// The entity, and what it gets.
     pub fn record(&self) -> &Record {
-        let (HistoryChange::Event(record) | HistoryChange::Backfill(record) | HistoryChange::Drop(record)) =
-            self;
+        let (HistoryChange::Event(record)
+        | HistoryChange::Backfill(record)
+        | HistoryChange::Drop(record)
+        | HistoryChange::Restore(record)) = self;
         record
     }
 
@@ -55,6 +59,7 @@ impl HistoryChange {
             HistoryChange::Event(event) => history.fold(layout, Event(event.value())),
             HistoryChange::Backfill(rebuilt) => history.backfill(layout, *ready, History(rebuilt.value())),
             HistoryChange::Drop(_) => Vec::new(),
+            HistoryChange::Restore(history) => history.value().to_vec(),
         }
     }
 }

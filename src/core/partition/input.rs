@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Frame, JobBatch, Ticket, View};
+use super::{Entry, Frame, JobBatch, Receipt, Ticket, View};
 use crate::{binding::Scores, catalog::Configuration, expr::Update};
 use embergrid_base::types::{
     Epoch, Error, JoinId, Key, MapId, NodeId, RequestId, RowVersion, SessionId, Timestamp,
@@ -39,6 +39,17 @@ pub enum Input {
     /// These nodes have no room for more rows, and all others have. A primary refuses writes that add bytes
     /// at one that has to keep them.
     Full(Arc<BTreeSet<NodeId>>),
+    /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
+    FullDisks(Arc<BTreeSet<NodeId>>),
+    /// A [`super::DiskWrite`] is done.
+    Written(Receipt),
+    /// The result of an [`super::Effect::ReadLog`].
+    LogRead {
+        /// The learner.
+        learner: JoinId,
+        /// The entries.
+        entries: Vec<Arc<Entry>>,
+    },
     /// A session is over: the answers that are kept for its retries may be dropped.
     EndSession(SessionId),
     /// The node keeps too many answers for retries. The primary drops those of idle sessions.

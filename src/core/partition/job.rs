@@ -47,6 +47,10 @@ pub enum JobWork {
     },
     /// A step of a backfill.
     Backfill(BackfillStep),
+    /// Rows of a backup, which keep their versions. Those that are there already are skipped.
+    RestoreRows(Vec<Record>),
+    /// Histories of a backup.
+    RestoreHistories(Vec<Record>),
 }
 
 /// A row as it was read, and with its scores.

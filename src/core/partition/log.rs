@@ -29,6 +29,17 @@ pub struct Log {
 #[error("the entries after this position are gone")]
 pub struct Gone;
 
+/// Committed entries that are to be read from disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogRange {
+    /// The position before the first of them.
+    pub after: Position,
+    /// The last of them.
+    pub upto: Seq,
+    /// Reading stops after about so many bytes.
+    pub max_bytes: usize,
+}
+
 impl Log {
     /// An empty log that begins after `start`, where this catalog was in effect.
     pub(super) fn new(start: Position, catalog: CatalogVersion, limits: &Limits) -> Self {
@@ -43,6 +54,24 @@ impl Log {
             max_held_bytes: limits.held_bytes,
             held_after: None,
         }
+    }
+
+    /// A piece of an older log: entries that were read from disk. None if they do not follow `after`.
+    pub fn page(after: Position, entries: Vec<Arc<Entry>>) -> Option<Self> {
+        let last = entries.last().filter(|_| is_unbroken(after.seq, &entries))?;
+        let (last, empty) = (last.position, Log::new(after, last.view, &Limits::default()));
+        Some(Log { entries: entries.into(), last, ..empty })
+    }
+
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        (self.max_entries, self.max_bytes, self.max_held_bytes) =
+            (limits.log_entries, limits.log_bytes, limits.held_bytes);
+    }
+
+    /// The entries between a committed position and the retained ones, if there are any.
+    pub fn missing_after(&self, after: Position, max_bytes: usize) -> Option<LogRange> {
+        let is_older = after.generation == self.floor.generation && after.seq < self.floor.seq;
+        is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes })
     }
 
     /// The position after which every committed entry is retained.

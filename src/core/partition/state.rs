@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use super::{
-    Change, Cutover, Definitions, Entry, Limits, Log, histories::Histories, sessions::Sessions, tail::Tail,
+    Change, Cutover, Definitions, Entry, Limits, Log, Snapshot,
+    histories::Histories,
+    persistence::{Mode, Persistence},
+    sessions::Sessions,
+    tail::Tail,
 };
 use crate::store::Writer;
-use embergrid_base::types::{CatalogVersion, Position, Seq, SessionId, Timestamp};
+use embergrid_base::types::{CatalogVersion, JoinId, Position, Seq, SessionId, Timestamp};
 
 /// One replica's copy of the partition. Store, log and sessions are as of the last committed entry.
 pub(super) struct ReplicaState {
@@ -19,6 +23,7 @@ pub(super) struct ReplicaState {
     pub(super) histories: Histories,
     /// Partition time as of the last committed entry.
     pub(super) time: Timestamp,
+    pub(super) persistence: Persistence,
 }
 
 impl ReplicaState {
@@ -31,6 +36,7 @@ impl ReplicaState {
             sessions: Sessions::new(limits),
             histories: Histories::default(),
             time: Timestamp(i64::MIN),
+            persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
         }
     }
 
@@ -44,6 +50,7 @@ impl ReplicaState {
         definitions: Definitions,
         limits: &Limits,
     ) {
+        self.persistence.discard();
         self.store.clear();
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.histories = Histories::awaiting_copy(definitions, &mut self.store);
@@ -85,6 +92,27 @@ impl ReplicaState {
     pub(super) fn leave_session(&mut self, session: SessionId) {
         if self.sessions.knows(session) || !self.tail.is_empty() {
             self.sessions.leave(session);
+        }
+    }
+
+    /// Has the disk get the state of a learner that is complete.
+    pub(super) fn save(&mut self) {
+        match self.persistence.mode {
+            Mode::Volatile => {}
+            Mode::Partial | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Logging | Mode::Inheriting => self.persistence.sync(),
+        }
+    }
+
+    pub(super) fn replace_on_disk(&mut self, mode: Mode) {
+        let history = self.log.upto(self.committed().seq).chain(self.tail.iter()).cloned().collect();
+        self.persistence.replace(history, Snapshot::of(self), self.end().seq, mode);
+    }
+
+    /// Applies the entries up to the commit point without publishing them.
+    pub(super) fn apply_tail(&mut self, commit_point: Seq) {
+        while let Some(entry) = self.tail.pop(commit_point) {
+            self.apply(&entry);
         }
     }
 

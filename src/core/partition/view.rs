@@ -26,6 +26,8 @@ pub struct View {
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
+    /// A backup is being restored: decisions and features would rest on a part of its rows.
+    pub is_restoring: bool,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -74,7 +76,14 @@ impl View {
         let layouts =
             maps.iter().filter_map(|(id, map)| Some((*id, map.rolling.as_ref()?.layout.clone()))).collect();
         let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
-        Ok(View { version: catalog.version, maps, layouts, max_idle_ms })
+
+        Ok(View {
+            version: catalog.version,
+            maps,
+            layouts,
+            max_idle_ms,
+            is_restoring: catalog.restoring.is_some(),
+        })
     }
 
     /// The cut-over of a partition that has these maps, by id.

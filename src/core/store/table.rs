@@ -20,6 +20,8 @@ use embergrid_base::types::MapId;
 /// The shards of a table. Few, because there is a table for every map and partition.
 pub(crate) const SHARDS: usize = 4;
 
+/// Smaller shards grow when they are full.
+const STAGGERED_BUCKETS: usize = 64;
 /// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take longer.
 const SAMPLES: usize = 5;
 /// Random places that are looked at for them. One in ten has a row; fewer, where many rows were removed.
@@ -189,11 +191,22 @@ impl Table {
         match shard.get_mut(hash.0, |(stored, _)| stored.key() == record.key()) {
             Some((stored, _)) => Some(std::mem::replace(stored, record)),
             None => {
-                let seed = self.seed;
-                shard.insert(hash.0, (record, SharedValue::new(())), |(stored, _)| seed.hash(stored.key()).0);
+                let rehash = |(stored, _): &(Record, _)| self.seed.hash(stored.key()).0;
+                if let Some(more) = self.due_growth(shard.len(), shard.buckets()) {
+                    shard.reserve(more, rehash);
+                }
+                shard.insert(hash.0, (record, SharedValue::new(())), rehash);
                 None
             }
         }
+    }
+
+    /// Staggered growth: the room to reserve now, if any. Partitions fill evenly, so all would rehash at the same moment and stop the
+    /// node for seconds. Instead each grows at its own load, between three quarters of its capacity and all of it.
+    fn due_growth(&self, rows: usize, buckets: usize) -> Option<usize> {
+        let capacity = buckets / 8 * 7;
+        let early = capacity * usize::from((self.seed.0 as u8).reverse_bits()) / 1_024;
+        (buckets >= STAGGERED_BUCKETS && rows + early >= capacity).then(|| capacity + 1 - rows)
     }
 
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {

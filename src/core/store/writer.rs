@@ -46,9 +46,15 @@ impl Writer {
     /// Begins a new tenure. The previous lease ends for ever, and with it the readers that have it.
     /// Rows may have been read at another primary meanwhile, so their ages are reset.
     pub fn begin_tenure(&mut self, epoch: Epoch) {
+        self.rejoin(self.lease.join, epoch);
+    }
+
+    /// The same, as the store of another replica.
+    pub fn rejoin(&mut self, join: JoinId, epoch: Epoch) {
         self.lease.set(0);
-        self.lease = Arc::new(Lease::new(self.lease.join, epoch));
+
         self.tables.values().filter_map(|table| table.ages()).for_each(|ages| ages.reset_all());
+        self.lease = Arc::new(Lease::new(join, epoch));
     }
 
     /// The key's hash, for the calls that follow.

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Proposed;
+use super::{LogRead, Proposed};
 use crate::{
     catalog::Map,
     feed,
-    partition::{Core, Difference, Entry, Origin, Outcome, Request, ScoreTask},
+    partition::{Difference, Dormant, Entry, Origin, Outcome, Request, ScoreTask},
     rolling::Untimely,
     store::Reader,
 };
@@ -36,7 +36,9 @@ pub enum Effect {
     Committed(PartitionId, Arc<Entry>),
     /// Drop a replica that this node holds no longer. To free its rows takes milliseconds, and many may go at once: done in the
     /// worker's turn, it would delay heartbeats until the node is taken for dead.
-    Free(Box<Core>),
+    Free(Box<Dormant>),
+    /// Read entries from disk, and hand them back as [`Input::LogRead`](super::Input::LogRead).
+    ReadLog(LogRead),
     /// Tell the operator: replicas hold different rows, and nobody can say which are right.
     Differ(Difference),
     /// Count an event of this map that is out of order.

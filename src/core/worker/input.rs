@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::Refused;
+use super::{LogRead, Refused};
 use crate::{
     binding::Scores,
     catalog::Catalog,
     feed,
-    partition::{Frame, JobBatch, Request, Ticket, View},
+    partition::{Entry, Frame, JobBatch, Receipt, Request, Ticket, View},
 };
 use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 
@@ -37,6 +37,12 @@ pub enum Input {
     /// These nodes have no room for more rows, by their heartbeats. What this node says of itself does not count: see
     /// [`Input::RowLimit`].
     Full(Arc<BTreeSet<NodeId>>),
+    /// The disks of these nodes are full, by their heartbeats.
+    FullDisks(Arc<BTreeSet<NodeId>>),
+    /// A write to disk is done.
+    Written(PartitionId, Receipt),
+    /// The result of an [`Effect::ReadLog`](super::Effect::ReadLog): as many of the entries as the disk has.
+    LogRead(LogRead, Vec<Arc<Entry>>),
     /// The rows of this worker may take so many bytes; beyond that the node has no room for more.
     RowLimit(u64),
     /// A client session is over.

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::{
     Effect, Forward, Input, Primaries, Proposed, Refused, Traffic,
+    durable::{LogRead, LogReader},
     frames::Frames,
     per_unit::BytesPerUnit,
     room::FullNodes,
@@ -18,7 +19,7 @@ use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{self, Account, Core, Frame, Limits, Origin, Request, Timing, View},
+    partition::{self, Account, Core, DiskWrite, Frame, Limits, Origin, Request, Timing, View},
     store::PREFETCH_BATCH,
 };
 use embergrid_base::types::{Error, NodeId, Now, PartitionId};
@@ -59,9 +60,13 @@ pub struct Worker {
     /// The bytes of the answers that are kept for retries. A backup has as many as its primary, which has a limit of its own: it
     /// counts as none.
     pub(super) answers: BytesPerUnit,
+    /// Its replicas log their entries.
+    pub(super) is_durable: bool,
+    /// The writes of units that have lost their replica.
+    pub(super) writes: Vec<(PartitionId, DiskWrite)>,
     frames: Frames,
     /// Units whose cores took an input in this tick.
-    touched: Vec<usize>,
+    pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
     published: VecDeque<usize>,
     /// What is left of `feed_steps` in this tick.
@@ -88,6 +93,8 @@ impl Worker {
             view: Arc::default(),
             placement: Arc::default(),
             full: FullNodes::default(),
+            is_durable: false,
+            writes: Vec::new(),
             frames: Frames::default(),
             touched: Vec::new(),
             published: VecDeque::new(),
@@ -122,6 +129,12 @@ impl Worker {
                 self.tell_all(now, || partition::Input::Lease { until_us }, effects);
             }
             Input::Full(nodes) => self.tell_full(now, BTreeSet::clone(&nodes), effects),
+            Input::FullDisks(nodes) => {
+                self.full.disks = nodes.clone();
+                self.tell_all(now, || partition::Input::FullDisks(nodes.clone()), effects);
+            }
+            Input::Written(partition, receipt) => self.confirm(now, partition, receipt, effects),
+            Input::LogRead(read, entries) => self.take_read(now, read, entries, effects),
             Input::RowLimit(bytes) => self.limit_rows(now, bytes, effects),
             Input::EndSession(session) => {
                 self.tell_all(now, || partition::Input::EndSession(session), effects);
@@ -220,7 +233,7 @@ impl Worker {
     }
 
     /// The unit of a partition; none for another worker's.
-    fn unit(&self, partition: PartitionId) -> Option<usize> {
+    pub(super) fn unit(&self, partition: PartitionId) -> Option<usize> {
         let unit = usize::from(partition.0) / self.setup.workers;
         self.units.get(unit).is_some_and(|unit| unit.partition == partition).then_some(unit)
     }
@@ -241,7 +254,13 @@ impl Worker {
     }
 
     /// Hands a core what concerns nobody if there is none.
-    fn tell(&mut self, now: Now, partition: PartitionId, input: partition::Input, effects: &mut Vec<Effect>) {
+    pub(super) fn tell(
+        &mut self,
+        now: Now,
+        partition: PartitionId,
+        input: partition::Input,
+        effects: &mut Vec<Effect>,
+    ) {
         if let Some(unit) = self.unit(partition) {
             self.feed_core(now, unit, input, effects);
         }
@@ -270,8 +289,13 @@ impl Worker {
     /// Wakes the cores whose deadline has come.
     fn wake(&mut self, now: Now, effects: &mut Vec<Effect>) {
         for unit in 0..self.units.len() {
-            if self.due_us[unit] <= now.mono_us {
+            if self.due_us[unit] > now.mono_us {
+                continue;
+            }
+            if self.units[unit].replica.is_some() {
                 self.feed_core(now, unit, partition::Input::Tick, effects);
+            } else if let Some(held) = self.placement.clone().configuration(self.units[unit].partition) {
+                self.tend_dormant(now, unit, held, effects);
             }
         }
     }
@@ -315,13 +339,16 @@ impl Worker {
                 partition::Effect::Propose { partition, generation, epoch, change } => {
                     Effect::Propose(Proposed { partition, generation, epoch, change })
                 }
+                partition::Effect::ReadLog { learner, range } => {
+                    Effect::ReadLog(LogRead { partition, range, reader: LogReader::Learner(learner) })
+                }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
             });
         }
     }
 
-    fn handle_feed(
+    pub(super) fn handle_feed(
         &mut self,
         now: Now,
         partition: PartitionId,
@@ -366,6 +393,13 @@ impl Worker {
     fn pass_events(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
         effects.extend(self.events.drain(..).map(|event| Effect::Feed(*partition, event)));
+        for (id, range) in replica.iter_mut().flat_map(|replica| replica.feed.take_reads()) {
+            effects.push(Effect::ReadLog(LogRead {
+                partition: *partition,
+                range,
+                reader: LogReader::Subscriber(id),
+            }));
+        }
         if replica.as_mut().is_some_and(Replica::publish_rest) {
             self.published.push_back(unit);
         }

@@ -46,7 +46,7 @@ impl MemoryGauge {
         if let Some(limit) = self.limit {
             self.room = room(limit, used, self.room);
         }
-        MemoryUse { used, limit: self.limit, room: self.room }
+        MemoryUse { used, limit: self.limit, room: self.room, ..MemoryUse::default() }
     }
 
     fn used(&mut self, sample: Sample) -> u64 {

@@ -11,15 +11,18 @@
 //! One tick of a worker:
 //!
 //! 1. [`Worker::handle`], once for each message; scores that are there at once are handed back before the tick ends;
+//!    so are the receipts for [`Worker::take_writes`];
 //! 2. [`Worker::flush`]: the cores that took part append what they have to send;
 //! 3. [`Worker::send_frames`]: one message for each node, where it fits;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
 //! Architecture invariants:
-//! - A replica lives exactly as long as the placement names it on this node, under one join id.
+//! - A replica lives exactly as long as the placement names it on this node, under one join id. Its rows outlive it while
+//!   the node is a former holder.
 //! - A placement reaches the workers before any lease that was granted by it.
 //! - Nothing here waits: what is lost on its way is repeated by the cores.
 
+mod durable;
 mod effect;
 mod frames;
 mod input;
@@ -35,6 +38,7 @@ pub mod supervision;
 mod tests;
 mod unit;
 
+pub use durable::LogRead;
 pub use effect::{Effect, Forward};
 pub use frames::Traffic;
 pub use input::Input;

@@ -16,6 +16,9 @@ impl Worker {
         for unit in 0..self.units.len() {
             if let Some(configuration) = catalog.configuration(self.units[unit].partition) {
                 self.configure(now, unit, configuration, effects);
+                if self.units[unit].replica.is_none() {
+                    self.tend_dormant(now, unit, configuration, effects);
+                }
             }
         }
     }
@@ -46,7 +49,7 @@ impl Worker {
         self.publish_reader(unit, effects);
     }
 
-    /// A replica starts, empty.
+    /// A replica starts.
     fn start_replica(
         &mut self,
         now: Now,
@@ -56,15 +59,18 @@ impl Worker {
         effects: &mut Vec<Effect>,
     ) {
         let partition = self.units[unit].partition;
-        let core = Core::new(Setup {
+        let setup = Setup {
             partition,
             configuration,
             me: join,
             limits: self.setup.limits,
             timing: self.setup.timing,
             seed: self.setup.seed ^ u64::from(partition.0),
-        });
-        self.units[unit].replica = Some(Replica::new(join, core));
+        };
+        let core =
+            if self.is_durable { self.durable_core(now, unit, setup, effects) } else { Core::new(setup) };
+        self.units[unit].replica = Some(Replica::new(join, core, self.is_durable));
+        self.feed_core(now, unit, Input::FullDisks(self.full.disks.clone()), effects);
         self.feed_core(now, unit, Input::Full(self.full.nodes().clone()), effects);
         self.feed_core(now, unit, Input::View(self.view.clone()), effects);
     }
@@ -72,7 +78,7 @@ impl Worker {
     fn drop_replica(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         self.close_feed(unit, effects);
         if let Some(replica) = self.units[unit].replica.take() {
-            effects.push(Effect::Free(Box::new(replica.core)));
+            self.retain(unit, Box::new(replica.core.into_dormant()), effects);
         }
         self.due_us[unit] = u64::MAX;
         self.rows.note(unit, 0);

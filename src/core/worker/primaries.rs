@@ -42,8 +42,8 @@ impl Primaries {
                 Error::new(Class::NotPrimary, format!("partition {partition} has its primary elsewhere"))
                     .hint(format!("it is on node {node}"))
             }
-            None => Error::unavailable(format!("partition {partition} is lost: nobody has its rows"))
-                .hint("`embergrid cluster status` shows it, `embergrid cluster reset-lost` begins it anew"),
+            None => Error::unavailable(format!("partition {partition} is lost or being recovered: no node has all its rows"))
+                .hint("`embergrid cluster status` tells which; `embergrid cluster reset-lost` goes on with what is left"),
         }
     }
 }

@@ -12,6 +12,8 @@ pub(super) struct FullNodes {
     /// The limit that this worker's rows have reached; this node is one of them then.
     reached: Option<u64>,
     nodes: Arc<BTreeSet<NodeId>>,
+    /// Those whose disks are full.
+    pub(super) disks: Arc<BTreeSet<NodeId>>,
 }
 
 impl FullNodes {

@@ -60,6 +60,8 @@ pub enum Effect {
     },
     /// Tell every worker which nodes have no room for more rows.
     Full(Arc<BTreeSet<NodeId>>),
+    /// Tell every worker whose disks are full.
+    FullDisks(Arc<BTreeSet<NodeId>>),
     /// Send a message to another node. It may be lost.
     Send {
         /// The node.
@@ -204,9 +206,15 @@ impl Supervision {
         }
         let before = self.memory.insert(beacon.from, beacon.memory).unwrap_or_default();
         if beacon.memory.is_full() != before.is_full() {
-            let full = self.memory.iter().filter(|(_, memory)| memory.is_full());
-            effects.push(Effect::Full(Arc::new(full.map(|(node, _)| *node).collect())));
+            effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full)));
         }
+        if beacon.memory.disk.is_full != before.disk.is_full {
+            effects.push(Effect::FullDisks(self.nodes_where(|memory| memory.disk.is_full)));
+        }
+    }
+
+    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> Arc<BTreeSet<NodeId>> {
+        Arc::new(self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect())
     }
 
     /// The placement first: what follows from the catalog may be decided by it.

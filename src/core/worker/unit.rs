@@ -3,7 +3,7 @@
 use crate::{
     expr::StepBudget,
     feed::{self, Feed, Source},
-    partition::Core,
+    partition::{Core, Dormant},
 };
 use embergrid_base::types::{Error, JoinId, PartitionId};
 
@@ -11,6 +11,10 @@ use embergrid_base::types::{Error, JoinId, PartitionId};
 pub(super) struct Unit {
     pub(super) partition: PartitionId,
     pub(super) replica: Option<Replica>,
+    /// The copy that the node keeps without a replica.
+    pub(super) dormant: Option<Box<Dormant>>,
+    /// The disk may have something of the partition.
+    pub(super) is_on_disk: bool,
     /// Its core took an input in this tick.
     pub(super) is_touched: bool,
 }
@@ -19,14 +23,14 @@ pub(super) struct Unit {
 pub(super) struct Replica {
     pub(super) join: JoinId,
     pub(super) core: Core,
-    feed: Feed,
+    pub(super) feed: Feed,
     /// Entries were committed that the feed has not seen.
     is_published: bool,
 }
 
 impl Replica {
-    pub(super) fn new(join: JoinId, core: Core) -> Self {
-        Replica { join, core, feed: Feed::default(), is_published: false }
+    pub(super) fn new(join: JoinId, core: Core, is_durable: bool) -> Self {
+        Replica { join, core, feed: Feed::new(is_durable), is_published: false }
     }
 
     /// An entry was committed; true if the feed is to be served for it, and was not to be before.
@@ -85,6 +89,6 @@ impl Replica {
 
 impl Unit {
     pub(super) fn empty(partition: PartitionId) -> Self {
-        Unit { partition, replica: None, is_touched: false }
+        Unit { partition, replica: None, dormant: None, is_on_disk: false, is_touched: false }
     }
 }

@@ -176,7 +176,7 @@ fn sum_of(format: u32, node: &str, is_new: bool) -> String {
 }
 
 /// Opens files that only this user may read: a data folder has models and schemas.
-pub(super) fn private() -> OpenOptions {
+pub(crate) fn private() -> OpenOptions {
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
@@ -184,7 +184,7 @@ pub(super) fn private() -> OpenOptions {
 }
 
 /// Creates a folder that is still there after a crash, and that only this user may look into.
-pub(super) fn create(folder: &Path) -> io::Result<()> {
+pub(crate) fn create(folder: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
     }

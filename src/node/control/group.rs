@@ -17,6 +17,7 @@ use super::{
 };
 use crate::net::{Call, Net, Peer};
 use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_core::catalog::Inventory;
 use embergrid_core::catalog::{Catalog, Command, Node};
 
 /// Decides whether a command may be proposed, at the leader and with no other in between.
@@ -52,6 +53,8 @@ impl fmt::Debug for Admission {
 /// The control group on this node, as its tasks and the calls of its peers see it.
 pub(super) struct Group {
     pub(super) me: Node,
+    /// What this node has found on its disk.
+    pub(super) found: Option<Inventory>,
     /// Tells this start of the node from others, before the control group has numbered it.
     pub(super) start: u64,
     pub(super) raft: Raft,

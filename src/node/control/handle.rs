@@ -40,6 +40,7 @@ use super::{
 use crate::net::Net;
 use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::{Catalog, Command, Node, Response};
+use embergrid_core::catalog::{Durability, Format, Inventory};
 
 /// What the control group of a node needs.
 #[derive(Clone, Debug)]
@@ -61,6 +62,10 @@ pub struct Options {
     pub address: String,
     /// Where peers reach the node.
     pub peer_address: String,
+    /// What its acknowledgements mean.
+    pub durability: Durability,
+    /// What it has found on its disk.
+    pub found: Option<Inventory>,
     /// A voter that is silent for so long is replaced by another node.
     pub dead_after: Duration,
     /// What the catalog cannot judge by itself.
@@ -284,10 +289,13 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         name: options.name.clone().unwrap_or_else(|| format!("node-{:04x}", node.0 >> 48)),
         address: options.address.clone(),
         peer_address: options.peer_address.clone(),
+        durability: options.durability,
+        format: Format::LATEST,
     };
     let start = random();
     let group = Arc::new(Group {
         me,
+        found: options.found.clone(),
         start,
         raft,
         catalog,

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::net::{Call, Net};
 use embergrid_base::types::{Class, Error, Incarnation, NodeId, Result};
+use embergrid_core::catalog::Inventory;
 use embergrid_core::catalog::{Command, Node, Response};
 
 /// How long the leader may take: it has an entry of the log decided for the new member, and one for the start.
@@ -25,6 +26,7 @@ pub(super) struct Join {
     /// The last start that the node knows of, zero for none: the one recorded follows it, or nothing is recorded. So a
     /// request that comes late does no harm.
     pub(super) after: Incarnation,
+    pub(super) found: Option<Inventory>,
 }
 
 /// What became of the request.
@@ -69,6 +71,7 @@ impl Group {
         if !catalog.is_founded() {
             return Err(Error::unavailable("the cluster is being founded"));
         }
+        catalog.check_release(&join.node.name, join.node.format)?;
         self.add_learner(&join.node).await?;
         let last = catalog.member(join.node.id).map_or(Incarnation(0), |member| member.incarnation);
         if last == Incarnation(1) && self.named.lock().get(&join.node.id) == Some(&join.start) {
@@ -79,7 +82,7 @@ impl Group {
             return Ok(Joined::At(last));
         }
         let id = join.node.id;
-        let command = Command::StartNode { node: join.node, after: Some(join.after) };
+        let command = Command::StartNode { node: join.node, after: Some(join.after), found: join.found };
         match self.decide(command).await {
             Outcome::Applied { index, response: Ok(Response::Started { incarnation, new_generation }) } => {
                 Ok(Joined::Recorded { incarnation, new_generation, index })

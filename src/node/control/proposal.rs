@@ -109,6 +109,10 @@ impl Group {
         if let Err(fatal) = &self.raft.metrics().borrow().running_state {
             return Outcome::Refused(failed(fatal));
         }
+        // Not even the leader may be able to read it.
+        if let Err(error) = self.catalog().check_format(&command) {
+            return Outcome::Refused(error);
+        }
         if self.leads() {
             return self.decide(command).await;
         }
@@ -277,13 +281,17 @@ fn is_metadata(command: &Command) -> bool {
         | Command::RemoveModel { .. }
         | Command::DropModel { .. }
         | Command::ApplyBinding(_)
-        | Command::DeleteBinding { .. } => true,
+        | Command::DeleteBinding { .. }
+        | Command::Restore(_) => true,
+        #[cfg(feature = "next-release")]
+        Command::Canary => false,
         Command::Found(_)
         | Command::StartNode { .. }
         | Command::FailNode { .. }
         | Command::ReturnNode { .. }
         | Command::DrainNode { .. }
         | Command::Lead
+        | Command::Upgrade(_)
         | Command::Configure(_)
         | Command::ResetLost { .. }
         | Command::StartJob { .. }

@@ -125,7 +125,7 @@ impl Group {
     }
 
     fn join(&self, after: Incarnation) -> Join {
-        Join { node: self.me.clone(), start: self.start, after }
+        Join { node: self.me.clone(), start: self.start, after, found: self.found.clone() }
     }
 
     /// The last start of this node that its catalog tells of.

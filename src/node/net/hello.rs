@@ -9,8 +9,11 @@ use super::{
 };
 use embergrid_base::types::{Incarnation, NodeId};
 
-/// The version of the peer protocol. Every incompatible change increases it.
-pub(super) const VERSION: u16 = 3;
+/// The version of the peer protocol. Every change increases it. A release talks to its neighbours: the newer node sends what only
+/// it knows once the cluster's format says that all nodes do (protocol rule 44).
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 5 } else { 4 };
+/// The first version that was made for this.
+const FIRST_COMPATIBLE: u16 = 4;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.
@@ -55,13 +58,13 @@ impl Hello {
         codec::encode_into(self, out).map_err(Refusal::protocol)
     }
 
-    /// Decodes a hello; refuses other versions.
+    /// Decodes a hello; refuses versions that are no neighbours.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         let Some((version, rest)) = bytes.split_first_chunk() else {
             return Err(Refusal::protocol("a hello without a version"));
         };
         let version = u16::from_le_bytes(*version);
-        if version != VERSION {
+        if version.abs_diff(VERSION) > 1 || version < FIRST_COMPATIBLE {
             let text = format!("versions {VERSION} and {version} of the peer protocol are incompatible");
             return Err(Refusal::new(Reason::Version, text));
         }

@@ -42,6 +42,7 @@ mod tests {
             name: format!("n{id}"),
             address: "a:1".into(),
             peer_address: "a:2".into(),
+            ..Node::default()
         };
         let mut catalog = Catalog::default();
         let founding = Founding { others: vec![node(5)], ..Founding::alone(9, 3, node(8)) };

@@ -87,8 +87,13 @@ mod tests {
     "#;
 
     fn founded() -> Catalog {
-        let node =
-            Node { id: NodeId(1), name: "n1".into(), address: "a:1".into(), peer_address: "a:2".into() };
+        let node = Node {
+            id: NodeId(1),
+            name: "n1".into(),
+            address: "a:1".into(),
+            peer_address: "a:2".into(),
+            ..Node::default()
+        };
         let mut catalog = Catalog::default();
         catalog.apply(&Command::Found(Founding::alone(9, 3, node))).expect("a founding");
         catalog

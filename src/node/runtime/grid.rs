@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use tokio::sync::{oneshot, watch};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::backup::OpenSnapshots;
 use super::{
     connection::{Outbox, Reply, answered},
     cutover,
@@ -63,6 +64,7 @@ pub(super) struct Inner {
     pub(super) sessions: Sessions,
     pub(super) options: Options,
     pub(super) deploys: Deploys,
+    pub(super) backups: OpenSnapshots,
     pub(super) inference: InferenceQueue,
     pub(super) receiving: ReceiveBudget,
 }

@@ -5,6 +5,7 @@
 //! and delivers replies, frames and events when the tick is over.
 
 mod authority;
+mod backup;
 mod call;
 mod clock;
 mod combiner;
@@ -34,6 +35,7 @@ mod retry_budget;
 mod sessions;
 mod shared;
 mod start;
+mod storage;
 mod subscription;
 mod supervision;
 #[cfg(test)]
@@ -42,6 +44,7 @@ mod threads;
 mod upkeep;
 mod users;
 
+pub use backup::{BackupCursor, BackupPage, Block};
 pub use clock::Clock;
 pub use connection::Reply;
 pub use deploy::{Deployed, IncomingFiles, Package};
@@ -58,4 +61,4 @@ pub use start::Node;
 pub use subscription::{Notice, Subscription};
 pub use threads::runtime;
 
-pub use embergrid_core::worker::Primaries;
+pub use embergrid_core::{catalog::Durability, worker::Primaries};

@@ -35,7 +35,7 @@ async fn load(
     engine: &embergrid_engine::Options,
     version: &ModelVersion,
 ) -> Result<Loaded> {
-    let bytes = control.fetch(version.digest).await?;
+    let bytes = control.fetch_sized(version.digest, version.bytes).await?;
     let (engine, format) = (*engine, format_of(version.kind));
     let model = tokio::task::spawn_blocking(move || Model::load(&bytes, format, &engine))
         .await

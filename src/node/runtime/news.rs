@@ -20,12 +20,14 @@ pub(super) enum News<'a> {
     Took(usize),
     /// So many partitions are lost.
     Lost(usize),
+    /// So many partitions go on from a copy that may lack the last writes.
+    Recovered(usize),
 }
 
 impl News<'_> {
     /// Whether an operator should look after it.
     pub(super) fn is_bad(&self) -> bool {
-        matches!(self, News::Down(_) | News::Lost(_))
+        matches!(self, News::Down(_) | News::Lost(_) | News::Recovered(_))
     }
 }
 
@@ -37,9 +39,13 @@ impl fmt::Display for News<'_> {
             News::Left(node) => write!(f, "{} ({}) has left: it was drained", node.name, node.id),
             News::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
             News::Took(partitions) => write!(f, "this node is the primary of {partitions} more partitions"),
+            News::Recovered(partitions) => write!(
+                f,
+                "{partitions} partitions go on from the newest copy on disk: their last writes may be missing"
+            ),
             News::Lost(partitions) => write!(
                 f,
-                "{partitions} partitions are lost: nobody has their rows; `embergrid cluster reset-lost` begins them anew"
+                "{partitions} partitions are lost: nobody has all their rows; `embergrid cluster reset-lost` goes on with what is left"
             ),
         }
     }
@@ -67,7 +73,9 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     };
     // What is handed over from hand to hand is nothing to tell.
     let took = begun(&|held| held.primary_node() == Some(me) && !held.handed_over);
-    let lost = begun(&Configuration::is_lost);
+    let lost = begun(&|held| held.is_lost() && !held.is_recovering);
+    let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());
+    news.extend((recovered > 0).then_some(News::Recovered(recovered)));
     news.extend((took > 0).then_some(News::Took(took)));
     news.extend((lost > 0).then_some(News::Lost(lost)));
     news
@@ -81,7 +89,13 @@ mod tests {
     use embergrid_core::catalog::{Command, Founding};
 
     fn node(id: u64) -> Node {
-        Node { id: NodeId(id), name: format!("n{id}"), address: "a:1".into(), peer_address: "a:2".into() }
+        Node {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            address: "a:1".into(),
+            peer_address: "a:2".into(),
+            ..Node::default()
+        }
     }
 
     fn after(catalog: &Catalog, command: Command) -> Catalog {
@@ -102,7 +116,7 @@ mod tests {
         let founding = Founding { others: vec![node(2)], ..alone };
         let founded = after(&Catalog::default(), Command::Found(founding));
         let theirs = led_by(NodeId(2), &founded);
-        let again = Command::StartNode { node: node(2), after: Some(Incarnation(1)) };
+        let again = Command::StartNode { node: node(2), after: Some(Incarnation(1)), found: None };
         let restarted = after(&founded, again);
         assert_eq!(news(NodeId(1), &founded, &restarted), [News::Lost(theirs)]);
         assert!(News::Lost(theirs).is_bad());
@@ -137,7 +151,7 @@ mod tests {
         let returned = after(&failed, back);
         assert_eq!(news(NodeId(1), &failed, &returned), [News::Up(&node(2))]);
 
-        let joined = after(&returned, Command::StartNode { node: node(3), after: None });
+        let joined = after(&returned, Command::StartNode { node: node(3), after: None, found: None });
         assert_eq!(news(NodeId(1), &returned, &joined), [News::Joined(&node(3))]);
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     control::{self, FirstAdministrator},
     net::Net,
 };
+use embergrid_core::catalog::{Durability, Inventory};
 use embergrid_core::{
     binding,
     catalog::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, supervisor::Settings},
@@ -16,8 +17,14 @@ use embergrid_core::{
 /// How a node runs.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where definitions, models and the node's identity are kept; none: nowhere, they go with the process.
+    /// Where rows, definitions, models and the node's identity are kept; none: nowhere, they go with the process.
     pub data_dir: Option<PathBuf>,
+    /// What an acknowledgement means for the data folder, if there is one.
+    pub durability: Durability,
+    /// How long the log is kept on disk for subscriptions that resume.
+    pub retain: Duration,
+    /// The bytes of it that are kept for them at most.
+    pub retain_bytes: u64,
     /// What people call the node; none: a name from its id.
     pub name: Option<String>,
     /// Where clients reach it, as told to them.
@@ -68,6 +75,9 @@ impl Default for Options {
     fn default() -> Self {
         Options {
             data_dir: None,
+            durability: Durability::Async,
+            retain: Duration::from_secs(3_600),
+            retain_bytes: 1 << 30,
             name: None,
             advertise: "127.0.0.1:7700".to_owned(),
             peer_listen: "127.0.0.1:7701".to_owned(),
@@ -94,6 +104,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// What an acknowledgement means at this node.
+    pub fn durability(&self) -> Durability {
+        if self.data_dir.is_some() { self.durability } else { Durability::Off }
+    }
+
     /// How patient the replicas of a partition are with each other.
     pub(super) fn timing(&self) -> Timing {
         Timing { failure_us: self.failure_timeout_us(), ..Timing::default() }
@@ -115,7 +130,7 @@ impl Options {
     }
 
     /// What the control group of this node needs.
-    pub(super) fn control(&self, net: Option<&Net>) -> control::Options {
+    pub(super) fn control(&self, net: Option<&Net>, found: Option<Inventory>) -> control::Options {
         let listening = net.map_or_else(|| self.peer_listen.clone(), |net| net.listening_at().to_string());
         control::Options {
             partition_count: self.partition_count,
@@ -126,6 +141,8 @@ impl Options {
             name: self.name.clone(),
             address: self.advertise.clone(),
             peer_address: self.peer_advertise.clone().unwrap_or(listening),
+            durability: self.durability(),
+            found,
             dead_after: control::DEAD_AFTER,
             admission: control::Admission::new(|catalog, command| binding::admit(catalog, command).map(drop)),
             administrator: self.administrator.clone(),

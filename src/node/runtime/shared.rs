@@ -16,6 +16,7 @@ use tokio::{
     sync::{Notify, mpsc, watch},
 };
 
+use super::storage::StorageHandle;
 use super::{
     clock::Clock,
     combiner::Combiner,
@@ -77,6 +78,8 @@ pub(super) struct Shared {
     pub(super) metrics: Arc<Metrics>,
     pub(super) meters: Meters,
     pub(super) pool: Pool,
+    /// None if rows are in memory only.
+    pub(super) storage: Option<StorageHandle>,
     pub(super) inline_us: u64,
     pub(super) token_key: TokenKey,
     /// By worker.

@@ -15,6 +15,10 @@ use tokio::{
 };
 
 use super::{
+    backup::OpenSnapshots,
+    storage::{self, DiskThreads, Recovered, StorageHandle},
+};
+use super::{
     clock::Clock,
     combiner::Combiner,
     connection::Connections,
@@ -46,6 +50,7 @@ use crate::{
     telemetry::Metrics,
 };
 use embergrid_base::types::{Error, Result};
+use embergrid_core::storage::{Journal, Replayed};
 use embergrid_core::{
     expr::TURN_STEPS,
     feed::TokenKey,
@@ -70,8 +75,10 @@ const SUBSCRIBER_BYTES: usize = 128 << 20;
 
 /// A running node.
 pub struct Node {
-    grid: Grid,
     tasks: JoinSet<()>,
+    /// Dropped before the grid, which holds the lock of the data folder.
+    disk_threads: DiskThreads,
+    grid: Grid,
 }
 
 impl Node {
@@ -79,8 +86,10 @@ impl Node {
     pub async fn start(options: Options) -> Result<Node> {
         let metrics = Arc::new(Metrics::new());
         let opened = Control::open(options.data_dir.clone()).await?;
+        let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
+        let recovered = blocking(move || storage::recover(&settings, node, cluster)).await?;
         let net = start_net(&options, &opened, &metrics).await?;
-        let started = Node::join(options, opened, net.clone(), metrics).await;
+        let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
         if let (Err(_), Some(net)) = (&started, net) {
             net.shutdown().await;
         }
@@ -90,11 +99,14 @@ impl Node {
     pub(super) async fn join(
         options: Options,
         opened: Opened,
+        recovered: Option<Recovered>,
         net: Option<Net>,
         metrics: Arc<Metrics>,
     ) -> Result<Node> {
-        let control = Arc::new(Control::start(opened, options.control(net.as_ref()), net.clone()).await?);
-        let started = start_workers(options, control.clone(), net, metrics).await;
+        let found = recovered.as_ref().and_then(Recovered::inventory);
+        let control =
+            Arc::new(Control::start(opened, options.control(net.as_ref(), found), net.clone()).await?);
+        let started = start_workers(options, control.clone(), recovered, net, metrics).await;
         if started.is_err() {
             control.shutdown().await;
         }
@@ -113,6 +125,7 @@ impl Node {
         tokio::select! {
             error = inner.control.failed() => error,
             error = task_failed(&mut self.tasks) => error,
+            error = disk_failed(&self.grid) => error,
             Ok(_) = is_broken.wait_for(|is_broken| *is_broken) => {
                 Error::internal("there is a fault in the node, which makes its rows unreliable")
                     .hint("its log has more; please report it")
@@ -120,11 +133,12 @@ impl Node {
         }
     }
 
-    /// Ends the node's tasks and threads. Rows were in memory and go with it.
+    /// Ends the node's tasks and threads. Its log is synced.
     pub async fn shutdown(mut self) {
         self.tasks.shutdown().await;
         let shared = &self.grid.inner.shared;
         shared.pool.stop();
+        drop(self.disk_threads);
         self.grid.inner.control.shutdown().await;
         if let Some(net) = &shared.net {
             net.shutdown().await;
@@ -141,6 +155,23 @@ async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
             None => return pending().await,
         }
     }
+}
+
+/// Returns when the disk has failed and other nodes can take over. A node that is alone goes on serving reads, and backups.
+async fn disk_failed(grid: &Grid) -> Error {
+    let Some(handle) = &grid.inner.shared.storage else { return pending().await };
+    loop {
+        match handle.storage.failure() {
+            Some(error) if !grid.others().is_empty() => return error.clone(),
+            _ => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+/// Runs what waits for the disk.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Error::internal(format!("the start has failed: {error}")))?
 }
 
 /// Listens for peers, if there is a secret by which to know them.
@@ -171,9 +202,16 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
 async fn start_workers(
     options: Options,
     control: Arc<Control>,
+    recovered: Option<Recovered>,
     net: Option<Net>,
     metrics: Arc<Metrics>,
 ) -> Result<Node> {
+    let (storage, replayed) = match recovered {
+        Some(Recovered { recovery, replayed }) => {
+            blocking(move || Ok((Some(StorageHandle::new(recovery.finish(&replayed)?)), replayed))).await?
+        }
+        None => (None, Replayed::default()),
+    };
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
@@ -216,6 +254,7 @@ async fn start_workers(
         metrics,
         pool: Pool::start(options.score_threads.unwrap_or_else(|| processors().saturating_sub(1)))
             .map_err(|error| Error::internal(format!("the score pool did not start: {error}")))?,
+        storage,
         inline_us: options.inline_us,
         token_key: TokenKey::derive(first.cluster, &first.derive_key(TOKENS, &options.secret)),
         status: (0..workers).map(|_| WorkerStatus::default()).collect(),
@@ -230,7 +269,8 @@ async fn start_workers(
         is_broken: watch::Sender::new(false),
         workers: OnceLock::new(),
     });
-    share_out(&shared, setup);
+    share_out(&shared, setup, replayed);
+    let disk_threads = DiskThreads::start(&shared)?;
     let settings = options.supervision();
     let (view_sender, view) = watch::channel(Arc::new(View::default()));
     let inner = Inner {
@@ -242,6 +282,7 @@ async fn start_workers(
         receiving: ReceiveBudget::new(within(memory_limit, RECEIVE_PART, options.receive_bytes)),
         options,
         deploys: Deploys::default(),
+        backups: OpenSnapshots::default(),
         inference: InferenceQueue::new(shared.pool.threads()),
     };
     let grid = Grid { inner: Arc::new(inner) };
@@ -265,8 +306,10 @@ async fn start_workers(
     tasks.spawn(upkeep::bookmark(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
+    #[cfg(feature = "next-release")]
+    tasks.spawn(upkeep::propose_canary(grid.clone()));
     wait_until_settled(&grid).await;
-    Ok(Node { grid, tasks })
+    Ok(Node { grid, tasks, disk_threads })
 }
 
 /// Waits until what this node holds as primary is served.
@@ -288,10 +331,14 @@ pub(super) fn processors() -> usize {
 }
 
 /// Starts the workers, which share the partitions.
-fn share_out(shared: &Arc<Shared>, setup: worker::Setup) {
+fn share_out(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
+    let mut found: Vec<_> = replayed.into_states().collect();
     let worker = |number| {
-        let worker = Worker::new(worker::Setup { number, ..setup });
-        Combiner::new(Driver::new(number, worker, Arc::downgrade(shared)), shared.clock)
+        let setup = worker::Setup { number, ..setup };
+        let own = found.extract_if(.., |(partition, _)| shared.worker_of(*partition) == number);
+        let journal = shared.storage.as_ref().map(|handle| Journal::new(handle.storage.clone()));
+        let worker = if journal.is_some() { Worker::durable(setup, own) } else { Worker::new(setup) };
+        Combiner::new(Driver::new(number, worker, journal, Arc::downgrade(shared)), shared.clock)
     };
     // Set once: this is the only place.
     let _ = shared.workers.set((0..setup.workers).map(worker).collect());

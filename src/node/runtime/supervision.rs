@@ -239,6 +239,7 @@ impl Supervision {
             }
             Effect::Lease { until_us } => self.shared.broadcast(|| worker::Input::Lease { until_us }),
             Effect::Full(nodes) => self.shared.broadcast(|| worker::Input::Full(nodes.clone())),
+            Effect::FullDisks(nodes) => self.shared.broadcast(|| worker::Input::FullDisks(nodes.clone())),
             Effect::Send { to, message } => {
                 if let Some(net) = &self.shared.net {
                     net.send(to, Lane::Control, 0, &message);

@@ -184,7 +184,7 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_alone_serves_rows_and_new_clients_while_its_disk_is_full() {
     let (opened, is_full) = opened_on_small_disk(NodeId(7));
-    let node = Node::join(Options::default(), opened, None, Arc::new(Metrics::new())).await.unwrap();
+    let node = Node::join(Options::default(), opened, None, None, Arc::new(Metrics::new())).await.unwrap();
     let (node, grid, map) = with_plain_map(node).await;
     grid.open_session().await.unwrap();
 

@@ -41,7 +41,18 @@ pub(super) async fn bookmark(grid: Grid) {
         }
         expire_lent(shared);
         grid.expire_uploads();
+        grid.inner.backups.expire(grid.mono_us());
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);
         shared.metrics.sessions().set(grid.inner.sessions.len() as u64);
     }
+}
+
+/// Proposes what the release before cannot read, until it is taken.
+#[cfg(feature = "next-release")]
+pub(super) async fn propose_canary(grid: Grid) {
+    while let Err(error) = grid.inner.control.propose(embergrid_core::catalog::Command::Canary).await {
+        tracing::debug!(%error, "the canary waits");
+        tokio::time::sleep(BOOKMARK_EVERY).await;
+    }
+    tracing::info!("the canary is applied");
 }

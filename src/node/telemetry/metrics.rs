@@ -87,6 +87,9 @@ pub struct Metrics {
     map_bytes: Family<Gauge>,
     memory_used: Family<Gauge>,
     memory_limit: Family<Gauge>,
+    storage_bytes: Family<Gauge>,
+    storage_full: Family<Gauge>,
+    logged_bytes: Family<Counter>,
     cluster: Cluster,
     peers: Peers,
 }
@@ -264,6 +267,19 @@ impl Metrics {
                 &[],
                 gauge,
             ),
+            storage_bytes: Family::new("embergrid_storage_bytes", "Log and snapshots on disk.", &[], gauge),
+            storage_full: Family::new(
+                "embergrid_storage_full",
+                "1 while writes of rows are refused, because the disk is full or has failed.",
+                &[],
+                gauge,
+            ),
+            logged_bytes: Family::new(
+                "embergrid_storage_logged_bytes_total",
+                "Written to the log.",
+                &[],
+                counter,
+            ),
             memory_limit: Family::new(
                 "embergrid_memory_limit_bytes",
                 "Memory in use at which writes that add bytes are refused.",
@@ -346,6 +362,13 @@ impl Metrics {
         self.peers.refused(reason)
     }
 
+    /// The bytes on disk, whether there is room for more, and the bytes logged since the last call.
+    pub fn storage(&self, used: u64, is_full: bool, logged: u64) {
+        self.storage_bytes.with(&[]).set(used);
+        self.storage_full.with(&[]).set(is_full.into());
+        self.logged_bytes.with(&[]).add(logged);
+    }
+
     /// The memory of this process: what it uses, and what it may use.
     pub fn memory(&self, used: u64, limit: Option<u64>) {
         self.memory_used.with(&[]).set(used);
@@ -403,6 +426,9 @@ impl Metrics {
         self.map_bytes.write(out)?;
         self.memory_used.write(out)?;
         self.memory_limit.write(out)?;
+        self.storage_bytes.write(out)?;
+        self.storage_full.write(out)?;
+        self.logged_bytes.write(out)?;
         self.cluster.write(out)?;
         self.peers.write(out)
     }

@@ -136,7 +136,8 @@ mod tests {
 
     fn founded() -> Catalog {
         let (name, address) = ("n1".to_owned(), "127.0.0.1:1".to_owned());
-        let node = Node { id: NodeId(1), name, address: address.clone(), peer_address: address };
+        let node =
+            Node { id: NodeId(1), name, address: address.clone(), peer_address: address, ..Node::default() };
         let mut catalog = Catalog::default();
         catalog.apply(&Command::Found(Founding::alone(9, 1, node))).unwrap();
         catalog

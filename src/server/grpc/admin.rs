@@ -4,20 +4,27 @@ use std::time::Duration;
 
 use tonic::{Request, Streaming};
 
+use super::streaming;
 use super::{deploy, describe, jobs, response::Reply};
+use crate::server::backup::{Backup, Restore};
 use crate::server::{memory, replication, service::Service, size};
 use embergrid_base::{
     row::schema_file::{self, MapFile},
     types::{Error, JobId, NodeId, Result},
 };
+use embergrid_client::wire::from_status;
 use embergrid_client::wire::{
     to_status,
     v1::{self, admin_server::Admin},
 };
 use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command};
+use futures_util::stream::try_unfold;
+use tonic::codegen::BoxStream;
 
 #[tonic::async_trait]
 impl Admin for Service {
+    type BackupStream = BoxStream<v1::BackupPiece>;
+
     async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
         self.respond(request, async |request, _| {
             let file = map_file(&request)?;
@@ -202,6 +209,25 @@ impl Admin for Service {
         .await
     }
 
+    async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {
+        self.respond(request, async |_, caller| {
+            let pieces = try_unfold(Backup::begin(self.grid.clone())?, Backup::next);
+            Ok(streaming(pieces, async move { caller.ended().await }))
+        })
+        .await
+    }
+
+    async fn restore(&self, request: Request<Streaming<v1::BackupPiece>>) -> Reply<v1::RestoreReply> {
+        self.respond(request, async |mut pieces, _| {
+            let mut restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
+            while let Some(piece) = pieces.message().await.map_err(from_status)? {
+                restore.take(piece).await?;
+            }
+            Ok(v1::RestoreReply { rows: restore.finish().await? })
+        })
+        .await
+    }
+
     async fn reset_lost(&self, request: Request<v1::ResetLostRequest>) -> Reply<v1::ResetLostReply> {
         self.respond(request, async |v1::ResetLostRequest { unavailable }, _| {
             match self.grid.propose(Command::ResetLost { unavailable }).await? {
@@ -330,7 +356,7 @@ mod tests {
 
     fn node(id: u64, name: &str) -> Node {
         let (name, address) = (name.to_owned(), format!("127.0.0.1:{id}"));
-        Node { id: NodeId(id), name, address: address.clone(), peer_address: address }
+        Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 
     #[test]

@@ -109,6 +109,7 @@ pub(super) fn status(
         totals: Some(totals(health)),
         partitions: if partitions { each.collect() } else { Vec::new() },
         maps: Vec::new(),
+        format: catalog.format.0.into(),
     }
 }
 
@@ -131,6 +132,15 @@ fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeS
         backups: backups as u32,
         learners: catalog.configurations().iter().filter(is_filled).count() as u32,
         memory: None,
+        durability: member.node.durability.name().to_owned(),
+        disk_bytes: 0,
+        disk_full: false,
+        format: member.node.format.0.into(),
+        awaited_by: catalog
+            .configurations()
+            .iter()
+            .filter(|held| held.is_recovering && held.awaits_offer(id))
+            .count() as u32,
     }
 }
 
@@ -142,6 +152,8 @@ pub(super) fn add_memory(
     maps: &BTreeMap<MapId, u64>,
 ) {
     for (member, node) in catalog.members().zip(&mut status.nodes) {
+        let disk = nodes.get(&member.node.id).map(|memory| memory.disk).unwrap_or_default();
+        (node.disk_bytes, node.disk_full) = (disk.used, disk.is_full);
         node.memory = nodes.get(&member.node.id).map(|memory| v1::MemoryStatus {
             used: memory.used,
             limit: memory.limit,
@@ -222,7 +234,7 @@ mod tests {
 
     fn named(id: u64) -> Node {
         let (name, address) = (format!("n{id}"), format!("127.0.0.1:{id}"));
-        Node { id: NodeId(id), name, address: address.clone(), peer_address: address }
+        Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 
     /// Three nodes that found a cluster of a few partitions, each with one backup.
@@ -282,7 +294,7 @@ mod tests {
     fn a_replica_that_is_filled_is_a_learner_and_then_a_backup() {
         let mut catalog = Catalog::default();
         catalog.apply(&Command::Found(Founding::alone(9, 1, named(1)))).unwrap();
-        catalog.apply(&Command::StartNode { node: named(2), after: None }).unwrap();
+        catalog.apply(&Command::StartNode { node: named(2), after: None, found: None }).unwrap();
         let step = |catalog: &mut Catalog, step: Step| {
             let held = &catalog.configurations()[0];
             let (generation, epoch) = (held.generation, held.epoch);

@@ -65,7 +65,13 @@ mod tests {
 
     fn node(id: u64) -> Node {
         let address = |port: u16| format!("10.0.0.{id}:{port}");
-        Node { id: NodeId(id), name: format!("n{id}"), address: address(7700), peer_address: address(7701) }
+        Node {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            address: address(7700),
+            peer_address: address(7701),
+            ..Node::default()
+        }
     }
 
     #[test]

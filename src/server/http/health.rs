@@ -50,7 +50,9 @@ pub(in crate::server) fn not_ready(reason: &str) -> Response {
 pub(super) fn safe_to_stop(service: &Service) -> Response {
     let (catalog, health) = (service.grid.catalog(), service.grid.health());
     let (me, has_leader) = (service.grid.me(), service.grid.leader().is_some());
-    let alone = held_alone(&catalog, &health, me);
+    // A cluster of one node comes back with what its disk has, and has nobody to wait for.
+    let is_kept = catalog.members().all(|member| member.node.id == me && member.is_durable());
+    let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
     let reason = match rows(service, &alone) {
         Ok(0) => match vote_is_needed(&catalog, &health, me, has_leader) {
             None => return Json(json!({ "safe_to_stop": true })).into_response(),
@@ -136,7 +138,7 @@ mod tests {
 
     fn named(id: u64) -> Node {
         let (name, address) = (format!("n{id}"), format!("127.0.0.1:{id}"));
-        Node { id: NodeId(id), name, address: address.clone(), peer_address: address }
+        Node { id: NodeId(id), name, address: address.clone(), peer_address: address, ..Node::default() }
     }
 
     /// Two nodes, each with a replica of all five partitions.

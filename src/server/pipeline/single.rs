@@ -218,7 +218,13 @@ mod tests {
 
     fn view() -> View {
         let address = String::from("127.0.0.1:1");
-        let node = Node { id: NodeId(1), name: "a".into(), address: address.clone(), peer_address: address };
+        let node = Node {
+            id: NodeId(1),
+            name: "a".into(),
+            address: address.clone(),
+            peer_address: address,
+            ..Node::default()
+        };
         let mut catalog = Catalog::default();
         for command in [Command::Found(Founding::alone(9, 3, node)), Command::CreateMap(MapFile::plain("m"))]
         {

@@ -337,6 +337,7 @@ impl<'p> World<'p> {
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
                 | Effect::Untimely(..)
+                | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {
                     return Err(format!("it is alone, and yet: {other:?}"));
                 }

@@ -63,6 +63,8 @@ pub(crate) enum Event {
         b: NodeId,
         for_us: u64,
     },
+    /// A full disk has room again.
+    FreeDisk(NodeId),
     /// Cuts end.
     Mend,
     /// A link that flaps changes.
@@ -118,6 +120,10 @@ pub(crate) enum Inner {
     SupervisorTick(u64),
     Beat,
     Bookmark,
+    /// The threads of the storage have a turn.
+    Disk,
+    /// The sync ends that the worker waits for.
+    Synced,
     Post(Message),
     /// The row is looked up.
     Look {

@@ -3,12 +3,20 @@
 use embergrid_base::types::{Incarnation, NodeId};
 
 use super::clock::Clock;
+use super::disk::FaultyDisk;
 use super::process::Process;
+use embergrid_core::storage::{Recovery, Replayed};
+use std::sync::Arc;
 
 /// One machine.
 pub(crate) struct Machine {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
+    pub(crate) disk: Arc<FaultyDisk>,
+    /// It has lost power since its node last started, and the durability allows that to lose entries.
+    pub(crate) is_unsynced: bool,
+    /// What the process has read from the disk, until its start is recorded.
+    pub(crate) recovered: Option<(Recovery, Replayed)>,
     /// Whether its node belongs to the cluster, or is about to join.
     pub(crate) is_member: bool,
     /// Whether the process runs; its node may have yet to start.
@@ -31,6 +39,9 @@ impl Machine {
         Machine {
             node,
             clock,
+            disk: Arc::default(),
+            is_unsynced: false,
+            recovered: None,
             is_member: true,
             is_on: true,
             life: 1,
@@ -60,6 +71,8 @@ impl Machine {
     pub(crate) fn crash(&mut self) {
         self.is_on = false;
         self.process = None;
+        self.recovered = None;
+        self.disk.0.lock().fuse.take_if(|left| *left == 0);
         self.paused_until_us = 0;
         self.is_work_due = false;
         self.wake_us = None;

@@ -3,7 +3,7 @@
 //! clients and trouble.
 //!
 //! - [`world`]: what happens, when, to whom; `events` says what can happen;
-//! - `machine`, `clock`, `process`: a machine, its clocks, and the node that runs on it;
+//! - `machine`, `clock`, `disk`, `process`: a machine, its clocks, its disk, and the node that runs on it;
 //! - `network`, `control`: what lies between them;
 //! - `clients`, `subscriber`: who uses the cluster;
 //! - `connection`, `stream`, `draft`: how clients do;
@@ -16,6 +16,7 @@ mod clients;
 mod clock;
 mod connection;
 mod control;
+mod disk;
 mod draft;
 mod events;
 mod faults;

@@ -79,6 +79,18 @@ pub(crate) struct Seen {
     pub(crate) backfills: u64,
     pub(crate) backfills_cut: u64,
     pub(crate) backfilled: u64,
+    /// Times that all nodes were down.
+    pub(crate) blackouts: u64,
+    /// Generations that began from the copy of a former holder.
+    pub(crate) recoveries: u64,
+    /// Starts that found a file damaged or missing.
+    pub(crate) damaged: u64,
+    /// Snapshots that were renewed.
+    pub(crate) snapshots: u64,
+    /// Learners that were sent only what they had missed.
+    pub(crate) caught_up: u64,
+    /// Reads of older entries from disk.
+    pub(crate) disk_reads: u64,
 }
 
 impl Seen {
@@ -89,7 +101,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 48] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 54] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -139,6 +151,12 @@ impl Seen {
             ("backfills", &mut self.backfills),
             ("backfills_cut", &mut self.backfills_cut),
             ("backfilled", &mut self.backfilled),
+            ("blackouts", &mut self.blackouts),
+            ("recoveries", &mut self.recoveries),
+            ("damaged", &mut self.damaged),
+            ("snapshots", &mut self.snapshots),
+            ("caught_up", &mut self.caught_up),
+            ("disk_reads", &mut self.disk_reads),
         ]
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Change, bump_placement, reset::fresh_replica};
+use super::{Change, bump_placement, recovery, reset::fresh_replica};
 use crate::catalog::{
-    Catalog, Configuration, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Replica, Response, Step,
+    Catalog, Configuration, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Member, Replica, Response, Step,
 };
 use embergrid_base::{
     mutant::Mutant,
@@ -43,6 +43,7 @@ fn change_one(catalog: &mut Catalog, change: &ConfigurationChange) -> Result<Epo
         Step::Retire { join } => retire(catalog, &mut next, join),
         Step::Appoint { join } => appoint(catalog, &mut next, join),
         Step::HandOver { join } => hand_over(catalog, &mut next, join),
+        Step::Offer { node, offer } => recovery::offer(&mut next, node, offer),
         Step::Expel { join } => expel(&mut next, join),
         Step::Promote { join, term } => promote(catalog, &mut next, join, term),
     };
@@ -78,6 +79,9 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
         taken(learners, join).or_else(|| taken(eligible, join)).ok_or_else(|| no_such_role(join))?;
     check_up(catalog, replica.node)?;
     next.in_sync.push(replica);
+    next.forget(replica.node);
+    // The primary has outlived those that were removed before.
+    next.former.iter_mut().for_each(|former| former.is_awaited = false);
     if next.in_sync.len() >= usize::from(catalog.min_in_sync) && !Mutant::KeepsEligible.is_on() {
         next.eligible.clear();
     }
@@ -91,13 +95,15 @@ fn remove(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<(
     if join == next.primary {
         return Err(Error::conflict(format!("replica {join} is the primary")));
     }
-    if taken(&mut next.learners, join).is_some() {
+    if let Some(learner) = taken(&mut next.learners, join) {
+        next.forget(learner.node);
         return Ok(());
     }
-    if !next.in_sync.iter().any(|replica| replica.join == join) {
-        return Err(no_such_role(join));
-    }
+    let node = next.node_in_sync(join).ok_or_else(|| no_such_role(join))?;
     next.take_out(join, usize::from(catalog.min_in_sync));
+    if catalog.member(node).is_some_and(Member::is_durable) {
+        next.remember(node);
+    }
     Ok(())
 }
 

@@ -5,21 +5,29 @@ use std::{
     sync::Arc,
 };
 
-use crate::catalog::{Catalog, Configuration, Replica};
-use embergrid_base::{mutant::Mutant, topology::share, types::NodeId};
+use super::recovery;
+use crate::catalog::{Catalog, Configuration, Inventory, Member, Replica};
+use embergrid_base::{
+    mutant::Mutant,
+    topology::share,
+    types::{NodeId, PartitionId},
+};
 
 /// Why a node leaves its partitions.
 #[derive(Clone, Copy)]
-pub(super) enum Cause {
+pub(super) enum Cause<'a> {
     /// It does not respond, but may still have its rows.
     Unresponsive,
     /// It has restarted, and its rows are lost.
     Restarted,
+    /// It has restarted, and found this on its disk. It stays where its replica is complete.
+    Recovered(&'a Inventory),
 }
 
 /// Removes a node from all partitions. Where it was the primary, a backup is promoted, chosen so that
 /// primaries are spread as evenly over the nodes as the in-sync sets allow.
-pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause) {
+pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause<'_>) {
+    let is_durable = catalog.member(node).is_some_and(Member::is_durable);
     let min_in_sync = usize::from(catalog.min_in_sync);
     let (up, staying) = (catalog.up(), catalog.staying());
     let (mut orphaned, mut candidates) = (Vec::new(), Vec::new());
@@ -27,7 +35,10 @@ pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause) {
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for (partition, configuration) in configurations.iter_mut().enumerate() {
         let left = match cause {
-            Cause::Unresponsive => remove_unresponsive(configuration, node, min_in_sync),
+            Cause::Unresponsive => remove_unresponsive(configuration, node, min_in_sync, is_durable),
+            Cause::Recovered(found) => {
+                recovery::restart(configuration, node, found.of(PartitionId(partition as u16)))
+            }
             Cause::Restarted => remove_restarted(configuration, node),
         };
         if left {
@@ -49,7 +60,12 @@ pub(super) fn fail_over(catalog: &mut Catalog, node: NodeId, cause: Cause) {
 }
 
 /// Removes an unresponsive node. Returns whether anything changed.
-fn remove_unresponsive(configuration: &mut Configuration, node: NodeId, min_in_sync: usize) -> bool {
+fn remove_unresponsive(
+    configuration: &mut Configuration,
+    node: NodeId,
+    min_in_sync: usize,
+    is_durable: bool,
+) -> bool {
     let learners = configuration.learners.len();
     configuration.learners.retain(|learner| learner.node != node);
     let left = configuration.learners.len() != learners;
@@ -62,6 +78,9 @@ fn remove_unresponsive(configuration: &mut Configuration, node: NodeId, min_in_s
         }
         Some(replica) if configuration.in_sync.len() > 1 => {
             configuration.take_out(replica.join, min_in_sync);
+            if is_durable {
+                configuration.remember(node);
+            }
             true
         }
         _ => left,
@@ -75,14 +94,9 @@ fn remove_restarted(configuration: &mut Configuration, node: NodeId) -> bool {
     if fault.is_on() {
         return false;
     }
-    let held = configuration.replica_at(node).is_some();
-    let Configuration { in_sync, learners, eligible, .. } = &mut *configuration;
-    for role in [in_sync, learners, eligible] {
-        role.retain(|replica| replica.node != node);
-    }
-    if configuration.in_sync.is_empty() && configuration.eligible.is_empty() {
-        configuration.lose();
-    }
+    let held = configuration.replica_at(node).is_some() || configuration.former_holder(node).is_some();
+    configuration.remove_node(node);
+    configuration.forget(node);
     held
 }
 

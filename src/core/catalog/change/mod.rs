@@ -8,7 +8,9 @@ mod jobs;
 mod maps;
 mod models;
 mod nodes;
+mod recovery;
 mod reset;
+mod restore;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -26,7 +28,11 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     }
     let (response, changed) = match command {
         Command::Found(founding) => nodes::found(catalog, founding),
-        Command::StartNode { node, after } => nodes::start(catalog, node, *after),
+        Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),
+        Command::Upgrade(format) => nodes::upgrade(catalog, *format),
+        #[cfg(feature = "next-release")]
+        Command::Canary => Ok((Response::Done, false)),
+        Command::Restore(step) => restore::take(catalog, step),
         Command::FailNode { node, incarnation } => nodes::fail(catalog, *node, *incarnation),
         Command::ReturnNode { node, incarnation } => nodes::restore(catalog, *node, *incarnation),
         Command::DrainNode { node, incarnation } => nodes::drain(catalog, *node, *incarnation),
@@ -68,7 +74,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
 }
 
 /// Increases the placement version, after a change of members, configurations or the supervisor's term.
+/// Any of these may be what a recovery has waited for.
 fn bump_placement(catalog: &mut Catalog) {
+    recovery::decide(catalog);
     catalog.placement = PlacementVersion(catalog.placement.0 + 1);
 }
 

@@ -9,8 +9,8 @@ use super::{
     users,
 };
 use crate::catalog::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Founding, Grant, MAX_NODES, Member, MemberState, Node,
-    Response, check_name,
+    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
+    MemberState, Node, Response, check_name,
 };
 use embergrid_base::{
     topology::Loads,
@@ -30,6 +30,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     catalog.partition_count = founding.partition_count;
     catalog.backup_count = founding.backup_count;
     catalog.min_in_sync = founding.min_in_sync;
+    catalog.format = founding.nodes().map(|node| node.format).min().unwrap_or_default();
     let incarnation = Incarnation(1);
     let members = founding.nodes().map(|node| (node.id, Member::started(node, incarnation)));
     catalog.members = members.collect();
@@ -56,8 +57,14 @@ fn place(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configura
     placed
 }
 
-pub(super) fn start(catalog: &mut Catalog, node: &Node, after: Option<Incarnation>) -> Change {
+pub(super) fn start(
+    catalog: &mut Catalog,
+    node: &Node,
+    after: Option<Incarnation>,
+    found: Option<&Inventory>,
+) -> Change {
     check_name("node", &node.name)?;
+    catalog.check_release(&node.name, node.format)?;
     let last = catalog.members.get(&node.id).map_or(Incarnation(0), |member| member.incarnation);
     if let Some(after) = after
         && after != last
@@ -72,11 +79,11 @@ pub(super) fn start(catalog: &mut Catalog, node: &Node, after: Option<Incarnatio
     *member = Member::started(node, incarnation);
     // No other node can have the rows, and an operator could only confirm the loss: all partitions are reset
     // (rule 22).
-    let new_generation = catalog.members.len() == 1;
+    let new_generation = catalog.members.len() == 1 && found.is_none();
     if new_generation {
         begin_generation(catalog, node.id);
     } else {
-        fail_over(catalog, node.id, Cause::Restarted);
+        fail_over(catalog, node.id, found.map_or(Cause::Restarted, Cause::Recovered));
     }
     bump_placement(catalog);
     Ok((Response::Started { incarnation, new_generation }, false))
@@ -168,4 +175,13 @@ pub(super) fn lead(catalog: &mut Catalog) -> Change {
     catalog.term = SupervisorTerm(catalog.term.0 + 1);
     bump_placement(catalog);
     Ok((Response::Leads { term: catalog.term }, false))
+}
+
+pub(super) fn upgrade(catalog: &mut Catalog, format: Format) -> Change {
+    if let Some(old) = catalog.members().find(|member| member.is_up() && member.node.format < format) {
+        return Err(Error::conflict(format!("the node `{}` does not know format {format}", old.node.name)));
+    }
+    catalog.format = catalog.format.max(format);
+    bump_placement(catalog);
+    Ok((Response::Done, false))
 }

@@ -1,6 +1,6 @@
-//! Resets lost partitions: they begin a new generation, empty.
+//! Resets lost partitions: they begin a new generation, with the best copy that is left, or empty.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, bump_placement};
 use crate::catalog::{Catalog, Configuration, Replica, Response};
@@ -20,10 +20,14 @@ pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
         return Ok((Response::Reset { partitions: 0 }, false));
     }
     let staying = catalog.staying();
-    let mut loads = catalog.loads(if staying.is_empty() { up } else { staying });
+    let mut loads = catalog.loads(if staying.is_empty() { up.clone() } else { staying });
     let next_join = &mut catalog.next.join;
     let configurations = Arc::make_mut(&mut catalog.configurations);
     for partition in &partitions {
+        if configurations[*partition].former.iter().any(|former| up.contains(&former.node)) {
+            recover_among(&mut configurations[*partition], &up);
+            continue;
+        }
         let node = loads
             .next_primary()
             .ok_or_else(|| Error::unavailable("no node is up that could hold a partition"))?;
@@ -33,6 +37,14 @@ pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
     bump_placement(catalog);
     // It fits: a cluster has at most 4,096 partitions.
     Ok((Response::Reset { partitions: partitions.len() as u16 }, false))
+}
+
+/// Has a partition recovered from the former holders that are up, without waiting for others.
+fn recover_among(held: &mut Configuration, up: &BTreeSet<NodeId>) {
+    held.lose();
+    held.former.retain(|former| up.contains(&former.node));
+    held.is_recovering = true;
+    held.begin_epoch();
 }
 
 /// The next generation of a partition, held by one empty replica.

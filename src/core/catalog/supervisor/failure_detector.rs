@@ -148,7 +148,9 @@ impl FailureDetector {
     /// Whether a node has room for more replicas, as it said last.
     pub(super) fn has_room(&self, node: NodeId) -> bool {
         let last = self.nodes.get(&node).and_then(|record| record.beacon);
-        last.is_none_or(|received| received.beacon.memory.room == Room::Replicas)
+        last.is_none_or(|received| {
+            received.beacon.memory.room == Room::Replicas && !received.beacon.memory.disk.is_full
+        })
     }
 
     /// Whether a node has sent heartbeats without interruption for the whole failure timeout, and still does.

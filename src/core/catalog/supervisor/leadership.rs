@@ -7,13 +7,17 @@ use super::{
     lease_table::LeaseTable,
     moves, promotions,
     proposals::{Kind, Proposals},
+    returns,
     transfer_budget::TransferBudget,
 };
-use crate::catalog::{Command, Member, Response};
+use crate::catalog::{Command, Format, Member, Response};
 use embergrid_base::{
     mutant::Mutant,
     types::{NodeId, PartitionId, Result, SupervisorTerm},
 };
+
+/// An upgrade waits so long for a node of the older release that is down. Then the node has to be upgraded to return.
+const UPGRADE_WAIT_US: u64 = 600_000_000;
 
 /// The time from an election of this node until it is deposed.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub(super) struct Leadership {
     leases: LeaseTable,
     /// Nodes whose partitions are being given to others. They get no lease meanwhile.
     moving: BTreeSet<NodeId>,
+    /// When a node was last up that does not know the next format.
+    outdated_us: u64,
 }
 
 /// The term that this leader has begun.
@@ -53,6 +59,7 @@ impl Leadership {
             proposals: Proposals::default(),
             leases: LeaseTable::default(),
             moving: BTreeSet::new(),
+            outdated_us: now_us,
         }
     }
 
@@ -133,6 +140,7 @@ impl Leadership {
         self.fail_one(context, next, effects);
         self.restore_one(context, next, effects);
         self.configure(context, next, effects);
+        self.upgrade(context, next, effects);
         if self.present_term(context).is_some() {
             self.leases.ask(context, &self.moving, next, effects);
         }
@@ -173,12 +181,26 @@ impl Leadership {
                 _ => Vec::new(),
             };
             let mut budget = TransferBudget::of(context);
+            changes.extend(returns::due(context, &mut budget));
             changes.extend(fills::due(context, &mut budget));
             let changed: BTreeSet<PartitionId> = changes.iter().map(|change| change.partition).collect();
             let moves = moves::due(context, &mut budget);
             changes.extend(moves.into_iter().filter(|change| !changed.contains(&change.partition)));
             (!changes.is_empty()).then_some(Command::Configure(changes))
         });
+    }
+
+    /// Puts the next format in force once every node knows it (rule 44).
+    fn upgrade(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        let catalog = context.placement.catalog();
+        if catalog.outdated().any(|member| member.is_up() || member.node.id == context.me) {
+            self.outdated_us = context.now_us;
+        } else if catalog.outdated().next().is_none() || self.outdated_us + UPGRADE_WAIT_US <= context.now_us
+        {
+            self.propose(Kind::Upgrade, context, next, effects, |_| {
+                Some(Command::Upgrade(Format(catalog.format.0 + 1)))
+            });
+        }
     }
 
     fn propose(

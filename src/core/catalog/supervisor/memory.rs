@@ -11,6 +11,17 @@ pub struct MemoryUse {
     pub limit: Option<u64>,
     /// What there is room for.
     pub room: Room,
+    /// What its rows take on disk.
+    pub disk: DiskUse,
+}
+
+/// What a node's log and snapshots take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUse {
+    /// Their bytes.
+    pub used: u64,
+    /// The disk is full or has failed: writes of rows are refused.
+    pub is_full: bool,
 }
 
 /// What a node has room for.

@@ -22,6 +22,7 @@ mod moves;
 mod placement_index;
 mod promotions;
 mod proposals;
+mod returns;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,7 @@ mod transfer_budget;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-pub use memory::{MemoryUse, Room};
+pub use memory::{DiskUse, MemoryUse, Room};
 pub use message::{Beacon, Effect, Grant, Input, ProposalId};
 pub use settings::Settings;
 

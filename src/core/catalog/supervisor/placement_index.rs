@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use super::returns;
 use crate::catalog::{Catalog, Configuration, Member};
 use embergrid_base::{
     topology::Move,
@@ -23,6 +24,8 @@ pub(super) struct PlacementIndex {
     /// Partitions with too few replicas and a primary that can fill one, those with the fewest in-sync
     /// replicas first.
     pub(super) lacking: Vec<PartitionId>,
+    /// Partitions that a former holder can return to.
+    pub(super) returning: Vec<(PartitionId, NodeId)>,
     /// Partitions whose in-sync replicas are all down, while an eligible one is up.
     pub(super) orphaned: Vec<PartitionId>,
     /// Nodes that have no memory for more replicas.
@@ -44,6 +47,7 @@ impl PlacementIndex {
             held.in_sync.len() + held.learners.len() < catalog.replicas_wanted()
                 && catalog.has_primary_up(held)
                 && !is_being_handed_over(&catalog, held)
+                && returns::candidate(&catalog, held).is_none()
         });
         lacking.sort_by_key(|partition| catalog.configuration(*partition).map(|held| held.in_sync.len()));
         let orphaned = choose(&|held| {
@@ -52,7 +56,10 @@ impl PlacementIndex {
                 && held.eligible.iter().any(|replica| catalog.is_up(replica.node))
         });
         let (crowded, moves) = (BTreeSet::new(), OnceLock::new());
-        PlacementIndex { needed, sole, lacking, orphaned, crowded, moves, catalog }
+        let returning = held()
+            .filter_map(|(partition, held)| Some((partition, returns::candidate(&catalog, held)?)))
+            .collect();
+        PlacementIndex { needed, sole, returning, lacking, orphaned, crowded, moves, catalog }
     }
 
     /// The same for a later catalog. Who is crowded stays so until it says otherwise.

@@ -12,6 +12,7 @@ pub(super) enum Kind {
     Fail,
     Return,
     Configure,
+    Upgrade,
 }
 
 /// The proposals in flight, and the kinds that pause after a failure.

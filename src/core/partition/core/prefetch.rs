@@ -6,12 +6,12 @@ use smallvec::SmallVec;
 
 use super::Core;
 use crate::{
-    partition::{Entry, Request, histories::entity_of},
+    partition::{Entry, Request},
     store::{PREFETCH_BATCH, PrefetchGuard, Record},
 };
 
 impl Core {
-    /// Prefetches the rows and histories of requests to these cores, and the entries that their logs are about to drop.
+    /// Prefetches the rows of requests to these cores, and the entries that their logs are about to drop.
     pub fn prefetch(requests: &[(&Core, &Request)]) {
         for requests in requests.chunks(PREFETCH_BATCH) {
             let places: SmallVec<[_; PREFETCH_BATCH]> =
@@ -26,19 +26,7 @@ impl Core {
                 touch(*row) + touch(old) + new.map_or(0, Record::size)
             });
             black_box(touched.sum::<usize>());
-            Core::prefetch_histories(requests);
         }
-    }
-
-    fn prefetch_histories(requests: &[(&Core, &Request)]) {
-        let events = requests.iter().filter(|(core, _)| !core.state.histories.definitions.is_empty());
-        let places = events.filter_map(|(core, request)| {
-            let store = &core.state.store;
-            store.prefetch(request.map.histories(), store.hash(entity_of(&request.key).ok()?.packed()))
-        });
-        let places: SmallVec<[_; PREFETCH_BATCH]> = places.collect();
-        let histories: SmallVec<[_; PREFETCH_BATCH]> = places.iter().filter_map(PrefetchGuard::row).collect();
-        black_box(histories.into_iter().map(Record::touch).sum::<usize>());
     }
 
     fn prefetch_places(&self, request: &Request) -> (Option<PrefetchGuard<'_>>, Option<&Entry>) {

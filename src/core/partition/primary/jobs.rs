@@ -5,9 +5,11 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{backfills::Backfill, events::no_features, log_writer::NewEntry, operations::Operations};
 use crate::partition::{
-    Change, Effect, JobBatch, JobWork, MapView, Outcome, ScoredRow, View, key_locks::MapKeyHash,
-    pending::PendingReply,
+    Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow, View,
+    key_locks::MapKeyHash, pending::PendingReply,
 };
+
+use crate::store::Record;
 
 /// Stores what jobs have computed.
 pub(in crate::partition) struct JobResults<'a> {
@@ -48,11 +50,13 @@ impl JobResults<'_> {
     fn check(&self, map: &MapView, work: &JobWork) -> Result<()> {
         let log = &self.operations.log;
         log.check_serving()?;
+        log.check_disks()?;
         let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => {
                 view.scores_like(map) && view.bindings.iter().any(|bound| bound.id == *binding)
             }
             JobWork::Backfill(_) => view.map == map.map,
+            JobWork::RestoreRows(_) | JobWork::RestoreHistories(_) => self.view.is_restoring,
         });
         if !is_current {
             return Err(Error::conflict("the map or its bindings are not what was scored"));
@@ -71,11 +75,27 @@ impl JobResults<'_> {
                 let is_complete = changes.len() == row_count;
                 Ok(Stored::new(changes, is_complete))
             }
+            JobWork::RestoreRows(rows) => self.restored(map, rows),
+            JobWork::RestoreHistories(histories) => {
+                let restore = |history| Change::History { map, change: HistoryChange::Restore(history) };
+                Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
+            }
             JobWork::Backfill(step) => {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
                 Backfill { operations: &mut self.operations, map, plan }.take(step)
             }
         }
+    }
+
+    fn restored(&self, map: MapId, rows: Vec<Record>) -> Result<Stored> {
+        let log = &self.operations.log;
+        if rows.iter().any(|row| row.row_version().0 >= log.next_seq().0) {
+            return Err(Error::invalid("a row has a later version than its backup"));
+        }
+        let missing = rows
+            .into_iter()
+            .filter(|row| log.latest(map, log.state.store.hash(row.key()), row.key()).is_none());
+        Ok(Stored::new(missing.map(|new| Change::Put { map, old: None, new }).collect(), true))
     }
 
     /// The change that stores a row's scores; none if the row has changed, or an operation holds its key.

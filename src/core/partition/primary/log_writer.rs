@@ -1,6 +1,6 @@
 //! The write path of the replicated log: append, replicate, commit, apply, reply.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -123,12 +123,31 @@ impl LogWriter<'_> {
     /// A node that has to keep the bytes that a write adds, and has no room for them (rule 12). An expiry or a
     /// missing score, which take a few, are always taken.
     pub(in crate::partition) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
-        let Context { full, configuration, .. } = self.context;
+        let full = &self.context.full;
         if full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
         }
+        self.needed_among(full)
+    }
+
+    /// One of these nodes that a commit needs.
+    fn needed_among(&self, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
         let others = self.peers.needed_to_commit().map(|peer| peer.replica.node);
-        configuration.primary_node().into_iter().chain(others).find(|node| full.contains(node))
+        self.context.configuration.primary_node().into_iter().chain(others).find(|node| nodes.contains(node))
+    }
+
+    /// Refuses to write rows while a disk that has to log them is full.
+    pub(in crate::partition) fn check_disks(&self) -> Result<(), Error> {
+        let Context { full_disks, partition, .. } = self.context;
+        if !full_disks.is_empty()
+            && let Some(node) = self.needed_among(full_disks)
+        {
+            return Err(Error::overloaded(format!(
+                "the disk of node {node}, which keeps partition {partition}, is full or has failed"
+            ))
+            .hint("free some space in its data folder, and see its log; reads go on"));
+        }
+        Ok(())
     }
 
     /// The refusal of a write for which a node has no room.
@@ -139,7 +158,7 @@ impl LogWriter<'_> {
             .hint("remove rows, add a node or raise `node.memory_limit`; reads, removals and writes that add no bytes go on")
     }
 
-    /// Appends an entry under the next seq. It commits at once if no other replica has to acknowledge it.
+    /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
     pub(in crate::partition) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
         self.head.seq = self.next_seq();
         self.head.time = self.partition_time();
@@ -156,6 +175,8 @@ impl LogWriter<'_> {
             answered,
             changes,
         });
+        let committed = self.state.committed().seq;
+        self.state.persistence.append(&entry, committed);
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
             return self.commit(&entry, OnCommit { replies, cost: None }, effects);
         }
@@ -205,7 +226,8 @@ impl LogWriter<'_> {
                 None
             }
             Phase::TakingOver { upto, .. } if Mutant::TrustsTail.is_on() => Some(upto),
-            _ => self.peers.commit_point(self.head.seq),
+            _ if Mutant::CommitsUnlogged.is_on() => self.peers.commit_point(self.head.seq),
+            _ => self.peers.commit_point(self.state.persistence.logged(self.head.seq)),
         }
     }
 

@@ -194,6 +194,8 @@ impl Primary<'_> {
                 idle_rows::IdleRows::sweep(&mut self.operations(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
             }
+            Input::Written(_) => self.log().advance(effects),
+            Input::LogRead { learner, entries } => self.replication().handle_read(learner, &entries),
             Input::View(_) => self.cut_over(effects),
             Input::Lease { .. } => self.lease().renew(),
             Input::Refused { epoch, join } => self.handle_refusal(epoch, join, effects),
@@ -201,7 +203,8 @@ impl Primary<'_> {
             | Input::EvictAnswers
             | Input::Configuration(_)
             | Input::Frame(_)
-            | Input::Full(_) => {}
+            | Input::Full(_)
+            | Input::FullDisks(_) => {}
         }
         self.requests().run_ready(effects);
     }

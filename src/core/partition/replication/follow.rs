@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Position, Seq},
+    types::{Epoch, Position, Seq},
 };
 
-use super::{Body, Receiver, Verdict, anti_entropy};
+use super::{Body, Part, Receiver, Verdict, anti_entropy};
 use crate::partition::{Effect, Entry, context::Context, log::is_unbroken, state::ReplicaState};
 
 /// Follows the primary's log.
@@ -18,7 +18,9 @@ pub(in crate::partition) struct Follower {
     matched: Seq,
     /// The primary's commit point, which may lie beyond the entries that are here.
     committed: Seq,
-    /// An acknowledgement of `matched` is due at the end of the tick.
+    /// The last entry that was acknowledged.
+    acked: Seq,
+    /// An acknowledgement of `matched` is due as soon as the log on disk has it.
     is_ack_due: bool,
     /// So is a report that entries after `matched` are missing.
     has_gap: bool,
@@ -27,7 +29,7 @@ pub(in crate::partition) struct Follower {
 impl Follower {
     /// For an epoch from which nothing was received. Committed entries equal the primary's in any epoch.
     pub(in crate::partition) fn new(committed: Seq) -> Self {
-        Follower { matched: committed, committed, is_ack_due: false, has_gap: true }
+        Follower { matched: committed, acked: committed, committed, is_ack_due: false, has_gap: true }
     }
 
     /// For the next epoch. The follower reports at once how far it is, since frames of this epoch may have
@@ -35,7 +37,7 @@ impl Follower {
     pub(in crate::partition) fn reconfigured(self, is_same_primary: bool, committed: Seq) -> Self {
         let is_valid = is_same_primary || Mutant::RemembersMatch.is_on();
         let matched = if is_valid { self.matched } else { committed };
-        Follower { matched, committed: self.committed, is_ack_due: false, has_gap: true }
+        Follower { matched, acked: committed, committed: self.committed, is_ack_due: false, has_gap: true }
     }
 
     /// Handles a frame of the primary, as a backup does.
@@ -76,7 +78,7 @@ impl Follower {
         }
         let upto = entries.last().map_or(prev.seq, |last| last.position.seq);
         for entry in entries {
-            self.append_one(entry, state);
+            self.append_one(entry, committed, state);
         }
         self.matched = self.matched.max(upto);
         self.committed = self.committed.max(committed);
@@ -85,7 +87,7 @@ impl Follower {
 
     /// Appends one entry. An uncommitted entry of an earlier epoch in its place is truncated, with all after
     /// it.
-    fn append_one(&self, entry: Arc<Entry>, state: &mut ReplicaState) {
+    fn append_one(&self, entry: Arc<Entry>, committed: Seq, state: &mut ReplicaState) {
         let Position { seq, .. } = entry.position;
         if seq <= state.committed().seq {
             debug_assert!(
@@ -101,9 +103,11 @@ impl Follower {
             Some(_) => {
                 debug_assert!(seq > self.matched, "what was acknowledged in this epoch stays");
                 state.tail.truncate(seq);
+                state.persistence.truncate(seq);
             }
             None => {}
         }
+        state.persistence.append(&entry, committed);
         state.tail.push(entry);
     }
 
@@ -137,9 +141,20 @@ impl Follower {
     }
 
     /// Sends what is due to the primary, once a tick.
-    pub(in crate::partition) fn flush(&mut self, context: &Context, effects: &mut Vec<Effect>) {
-        if std::mem::take(&mut self.is_ack_due) {
-            context.tell_primary(Body::Prepared { upto: self.matched }, effects);
+    pub(in crate::partition) fn flush(
+        &mut self,
+        context: &Context,
+        state: &ReplicaState,
+        effects: &mut Vec<Effect>,
+    ) {
+        let upto = if Mutant::AcknowledgesUnlogged.is_on() {
+            self.matched
+        } else {
+            state.persistence.logged(self.matched)
+        };
+        if self.is_ack_due && (upto == self.matched || upto > self.acked) {
+            (self.acked, self.is_ack_due) = (upto, upto < self.matched);
+            context.tell_primary(Body::Prepared { upto }, effects);
         }
         if std::mem::take(&mut self.has_gap) {
             context.tell_primary(Body::Behind { has: self.matched }, effects);
@@ -157,17 +172,58 @@ pub(in crate::partition) struct Learner {
     pub(in crate::partition) follower: Follower,
     /// None until the primary begins the copy.
     receiver: Option<Receiver>,
+    /// The answer to the last part, until the disk has the copy (rule 38).
+    withheld: Option<Body>,
 }
 
 impl Learner {
     pub(in crate::partition) fn new() -> Self {
-        Learner { follower: Follower::new(Seq(0)), receiver: None }
+        Learner { follower: Follower::new(Seq(0)), receiver: None, withheld: None }
     }
 
     /// Whether it has everything that a backup has.
     pub(in crate::partition) fn is_complete(&self) -> bool {
         let is_complete = |receiver: &Receiver| receiver.is_complete() || Mutant::AdmitsUnfilled.is_on();
         self.receiver.as_ref().is_some_and(is_complete)
+    }
+
+    /// Takes the first part of a fill. A learner that has kept a state says so first, and the primary begins again.
+    fn begin(
+        &mut self,
+        fill: Epoch,
+        number: u32,
+        part: Part,
+        context: &Context,
+        state: &mut ReplicaState,
+        effects: &mut Vec<Effect>,
+    ) {
+        *self = Learner::new();
+        let verdict = if number == 0 && state.persistence.is_consistent() {
+            Verdict::Has(state.committed())
+        } else {
+            let Some(receiver) = Receiver::begin(fill, number, part, state, &context.limits) else { return };
+            self.receiver = Some(receiver);
+            Verdict::Taken
+        };
+        self.follower = Follower { has_gap: false, ..Follower::new(state.committed().seq) };
+        context.tell_primary(Body::Filled { fill, number, verdict }, effects);
+    }
+
+    /// Sends what is due to the primary, once a tick.
+    pub(in crate::partition) fn flush(
+        &mut self,
+        context: &Context,
+        state: &ReplicaState,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.follower.flush(context, state, effects);
+        if let Some(answer) = self.withheld.take_if(|_| !state.persistence.is_saving()) {
+            context.tell_primary(answer, effects);
+        }
+    }
+
+    pub(in crate::partition) fn has_to_flush(&self) -> bool {
+        self.follower.has_to_flush() || self.withheld.is_some()
     }
 
     /// Handles a frame of the primary.
@@ -181,12 +237,7 @@ impl Learner {
         match body {
             Body::Fill { fill, number, part } => {
                 if self.receiver.as_ref().is_none_or(|receiver| receiver.fill() < fill) {
-                    let Some(receiver) = Receiver::begin(fill, part, state, &context.limits) else { return };
-                    self.receiver = Some(receiver);
-                    self.follower = Follower::new(state.committed().seq);
-                    self.follower.has_gap = false;
-                    let verdict = Verdict::Taken;
-                    return context.tell_primary(Body::Filled { fill, number, verdict }, effects);
+                    return self.begin(fill, number, part, context, state, effects);
                 }
                 let Some(receiver) = self.receiver.as_mut().filter(|receiver| receiver.fill() == fill) else {
                     return;
@@ -195,7 +246,15 @@ impl Learner {
                     self.follower.committed = self.follower.committed.max(at);
                     self.follower.apply(state, Some(receiver), effects);
                 }
-                if let Some(verdict) = receiver.take(number, part, state) {
+                if let Some(mut verdict) = receiver.take(number, part, state) {
+                    if verdict == Verdict::Taken
+                        && receiver.is_complete()
+                        && state.persistence.is_saving()
+                        && !Mutant::AdmitsUnsaved.is_on()
+                    {
+                        self.withheld = Some(Body::Filled { fill, number, verdict });
+                        verdict = Verdict::Saving;
+                    }
                     context.tell_primary(Body::Filled { fill, number, verdict }, effects);
                 }
             }

@@ -100,6 +100,10 @@ pub enum Verdict {
     Missed,
     /// The rows differ from the primary's: the fill has failed.
     Differs,
+    /// The learner has the state up to this entry, and has not begun anew.
+    Has(Position),
+    /// The copy is complete, and on its way to the disk.
+    Saving,
 }
 
 impl Frame {

@@ -9,11 +9,14 @@
 //! waits out its own grant, which ends later than any grant of this primary to its predecessor that may still
 //! run.
 
-use embergrid_base::{mutant::Mutant, types::JoinId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{JoinId, NodeId},
+};
 
 use super::{PeerState, Phase, peers::Peer};
 use crate::{
-    catalog::Step,
+    catalog::{Offer, Step},
     partition::{Effect, context::Context, primary::LogWriter},
 };
 
@@ -45,6 +48,13 @@ pub enum Proposal {
         /// The backup.
         join: JoinId,
     },
+    /// A former holder tells what it has. This alone does not come from a primary.
+    Offer {
+        /// The former holder.
+        node: NodeId,
+        /// Its copy.
+        offer: Offer,
+    },
 }
 
 impl Proposal {
@@ -55,6 +65,7 @@ impl Proposal {
             Proposal::Remove { join } => Step::Remove { join },
             Proposal::HandOver { join } => Step::HandOver { join },
             Proposal::Expel { join } => Step::Expel { join },
+            Proposal::Offer { node, offer } => Step::Offer { node, offer },
         }
     }
 }
@@ -130,7 +141,9 @@ impl Membership<'_> {
     fn report(&mut self, index: usize, effects: &mut Vec<Effect>) {
         let context = self.log.context;
         let peer = &mut self.log.peers.all[index];
-        if matches!(peer.state, PeerState::Filling(_)) && context.full.contains(&peer.replica.node) {
+        let is_full =
+            [&context.full, &context.full_disks].iter().any(|nodes| nodes.contains(&peer.replica.node));
+        if matches!(peer.state, PeerState::Filling(_)) && is_full {
             return give_up(peer, context, effects);
         }
         if peer.has_failed(context.now.mono_us, &context.timing) {

@@ -36,13 +36,14 @@ mod send;
 mod takeover;
 mod timing;
 
-pub use fill::Part;
+pub use fill::{Part, Snapshot};
 pub use frame::{Body, Frame, Verdict};
 pub use membership::Proposal;
 pub use role::Place;
 pub use timing::Timing;
 
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
+pub(super) use fill::Receiver;
 pub(super) use follow::{Follower, Learner};
 pub(super) use lease::Lease;
 pub(super) use membership::Membership;
@@ -51,4 +52,4 @@ pub(super) use role::{Role, not_primary};
 pub(super) use send::Replication;
 pub(super) use takeover::Phase;
 
-use fill::{Receiver, Sender};
+use fill::Sender;

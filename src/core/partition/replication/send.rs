@@ -128,9 +128,10 @@ impl Replication<'_> {
         }
         match verdict {
             Verdict::Taken => {
+                let was_pinned = sender.pinned.is_some();
                 let is_last =
                     sender.taken(self.log.state, context.now.mono_us) || Mutant::AdmitsUnfilled.is_on();
-                let pinned = sender.pinned.filter(|_| number == 0);
+                let pinned = sender.pinned.filter(|_| !was_pinned);
                 if is_last {
                     peer.state = PeerState::Filled { rest_until_us: 0 };
                 }
@@ -140,6 +141,19 @@ impl Replication<'_> {
             }
             Verdict::Missed => sender.missed(),
             Verdict::Differs => give_up(peer, context, effects),
+            Verdict::Saving => sender.keep_waiting(context.now.mono_us),
+            Verdict::Has(has) => {
+                let range = sender.resume(has, self.log.state, context.limits.held_bytes);
+                effects.extend(range.map(|range| Effect::ReadLog { learner: from, range }));
+                self.log.state.log.hold(self.log.peers.learners_need_after());
+            }
+        }
+    }
+
+    /// Takes the entries that were read from disk for a learner.
+    pub(in crate::partition) fn handle_read(&mut self, learner: JoinId, entries: &[Arc<Entry>]) {
+        if let Some(PeerState::Filling(sender)) = self.log.peers.find(learner).map(|peer| &mut peer.state) {
+            sender.take_read(entries, self.log.state);
         }
     }
 }

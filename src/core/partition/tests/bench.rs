@@ -231,7 +231,13 @@ pub(crate) fn job_batch(
 }
 
 fn node() -> Node {
-    Node { id: NodeId(1), name: "one".into(), address: "a:1".into(), peer_address: "a:2".into() }
+    Node {
+        id: NodeId(1),
+        name: "one".into(),
+        address: "a:1".into(),
+        peer_address: "a:2".into(),
+        ..Node::default()
+    }
 }
 
 pub(crate) fn key(text: &str) -> Key {
@@ -311,6 +317,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Untimely(_, how) => how.name().to_owned(),
+        Effect::ReadLog { range, .. } => format!("read {range:?}"),
         Effect::Differ(difference) => format!("differ {difference:?}"),
     }
 }
@@ -340,6 +347,7 @@ fn part_line(part: &Part) -> String {
         Part::Ended(sessions) => format!("{} ended", sessions.len()),
         Part::Sessions(copies) => format!("{} sessions", copies.len()),
         Part::Log { entries, .. } => format!("{} entries", entries.len()),
+        Part::Resume { at } => format!("resume {at}"),
         Part::Check { at, .. } => format!("check {}.{}", at.epoch, at.seq),
     }
 }

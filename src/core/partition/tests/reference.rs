@@ -141,6 +141,7 @@ impl Reference {
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
                 | Effect::Differ(_)
+                | Effect::ReadLog { .. }
                 | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }

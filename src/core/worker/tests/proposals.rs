@@ -72,7 +72,13 @@ fn what_comes_while_enough_is_under_way_leaves_together() {
 #[test]
 fn a_change_of_an_epoch_that_is_over_is_not_proposed() {
     let mut catalog = Catalog::default();
-    let node = Node { id: NodeId(1), name: "n1".into(), address: String::new(), peer_address: String::new() };
+    let node = Node {
+        id: NodeId(1),
+        name: "n1".into(),
+        address: String::new(),
+        peer_address: String::new(),
+        ..Node::default()
+    };
     catalog.apply(&Command::Found(Founding::alone(9, 1, node))).unwrap();
     let present = catalog.configurations()[0].epoch.0;
     let mut proposals = proposals((present - 1..=present + 1).map(|epoch| asked(0, epoch, admit(8))));

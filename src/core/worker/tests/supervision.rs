@@ -15,7 +15,13 @@ const ME: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
 
 fn node(id: NodeId) -> Node {
-    Node { id, name: format!("n{id}"), address: String::new(), peer_address: String::new() }
+    Node {
+        id,
+        name: format!("n{id}"),
+        address: String::new(),
+        peer_address: String::new(),
+        ..Node::default()
+    }
 }
 
 /// Two nodes have founded a cluster.

@@ -51,6 +51,8 @@ fn options() -> Options {
         name: None,
         address: "127.0.0.1:7700".into(),
         peer_address: "127.0.0.1:7701".into(),
+        durability: Default::default(),
+        found: None,
         dead_after: DEAD_AFTER,
         admission: Admission::default(),
         administrator: FirstAdministrator::default(),

@@ -205,10 +205,10 @@ async fn a_second_process_with_the_nodes_id_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_version_is_refused() {
     let one = Node::start(options(1, &[]));
-    let first = framed(&[&(VERSION + 1).to_le_bytes()[..], b"whatever it says then"].concat());
+    let first = framed(&[&(VERSION + 2).to_le_bytes()[..], b"whatever it says then"].concat());
     let (connection, ..) = Client::new(SECRET, 5).say(&one, &first).await;
     let ended = closed(&connection).await;
-    let said = format!("versions {VERSION} and {} of the peer protocol are incompatible", VERSION + 1);
+    let said = format!("versions {VERSION} and {} of the peer protocol are incompatible", VERSION + 2);
     assert!(ended.contains(&said), "{ended}");
     one.refuses("version", 1).await;
 }

@@ -16,6 +16,7 @@ use embergrid_core::{
     store::PREFETCH_BATCH,
     worker::{Effect, Forward, Input, Traffic, Worker},
 };
+use embergrid_core::{partition::Snapshot, storage::Journal};
 
 /// A message for a worker.
 #[derive(Debug)]
@@ -28,6 +29,12 @@ pub(super) enum Message {
     Frames(Vec<Frame>),
     /// How far are the replicas of the partitions that are led here?
     Accounts(oneshot::Sender<Vec<Account>>),
+    /// The sync that this worker has asked for is over.
+    Synced,
+    /// The partition's snapshot on disk is to be renewed.
+    Compact(PartitionId),
+    /// A backup asks for a snapshot of the partition.
+    Snapshot(PartitionId, oneshot::Sender<Option<Snapshot>>),
 }
 
 impl From<Input> for Message {
@@ -45,6 +52,9 @@ pub(super) struct Driver {
     /// Weak: the node holds its workers, not they the node.
     shared: Weak<Shared>,
     worker: Worker,
+    /// None if rows are in memory only.
+    journal: Option<Journal>,
+    awaits_sync: bool,
     /// The catalog version that the node knows of as adopted here.
     adopted: CatalogVersion,
     batcher: Batcher<Row>,
@@ -87,14 +97,33 @@ impl Driver {
             }
         }
         self.run_batches(shared, now);
+        while self
+            .journal
+            .as_mut()
+            .is_some_and(|journal| journal.commit(now, &mut self.worker, &mut self.effects))
+        {
+            self.perform_all(shared, now);
+            self.run_batches(shared, now);
+        }
+        self.wake_disk_threads(shared);
         self.end_tick(shared, now);
     }
 
-    pub(super) fn new(number: usize, worker: Worker, shared: Weak<Shared>) -> Self {
+    fn wake_disk_threads(&mut self, shared: &Shared) {
+        let (Some(journal), Some(handle)) = (&mut self.journal, &shared.storage) else { return };
+        journal.take_tasks().for_each(|task| handle.tasks.push(task));
+        if journal.is_waiting() && !std::mem::replace(&mut self.awaits_sync, true) {
+            handle.syncs.push(self.number);
+        }
+    }
+
+    pub(super) fn new(number: usize, worker: Worker, journal: Option<Journal>, shared: Weak<Shared>) -> Self {
         Driver {
             number,
             shared,
             worker,
+            journal,
+            awaits_sync: false,
             adopted: CatalogVersion::default(),
             batcher: Batcher::default(),
             unscorable: Vec::new(),
@@ -124,6 +153,14 @@ impl Driver {
             }
             // The caller may be gone.
             Message::Accounts(answer) => drop(answer.send(self.worker.accounts())),
+            Message::Snapshot(partition, answer) => drop(answer.send(self.worker.snapshot(partition))),
+            Message::Synced => self.awaits_sync = false,
+            Message::Compact(partition) => {
+                if let Some(journal) = &mut self.journal {
+                    journal.snapshot(now, partition, &mut self.worker, &mut self.effects);
+                    self.perform_all(shared, now);
+                }
+            }
         }
     }
 
@@ -153,6 +190,7 @@ impl Driver {
             Effect::Read(partition, reader) => shared.publish_reader(partition, reader.map(Arc::new)),
             Effect::Feed(partition, event) => self.events.push((partition, event)),
             Effect::Committed(..) => {}
+            Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
             Effect::Differ(difference) => {

@@ -39,7 +39,10 @@ impl MemoryWatch {
         }
         shared.metrics.memory(memory.used, memory.limit);
         self.tell(memory);
-        memory
+        MemoryUse {
+            disk: shared.storage.as_ref().map(|handle| *handle.disk.lock()).unwrap_or_default(),
+            ..memory
+        }
     }
 
     /// Has the log tell when the limit is reached, and when there is room again.

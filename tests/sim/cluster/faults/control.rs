@@ -100,7 +100,7 @@ impl World {
     pub(in crate::cluster) fn operate(&mut self) {
         let pause_us = self.dice.between(200_000, 1_500_000);
         self.after(pause_us, Event::Operator);
-        if self.control.latest().configurations().iter().any(|held| held.is_lost()) {
+        if self.control.latest().configurations().iter().any(|held| held.is_lost() && !held.is_recovering) {
             self.order(Command::ResetLost { unavailable: false });
         }
     }

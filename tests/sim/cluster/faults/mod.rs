@@ -4,6 +4,7 @@
 
 mod alone;
 mod control;
+mod disks;
 mod network;
 mod nodes;
 mod roles;
@@ -40,6 +41,8 @@ impl World {
         }
         let what = if self.plan.only_moves {
             self.move_something(&mut dice)
+        } else if self.plan.durable && dice.percent(22) {
+            self.break_disks(&mut dice)
         } else {
             self.break_something(&mut dice)?
         };

@@ -55,7 +55,7 @@ impl World {
         self.after(back_us, Event::PowerOn(node));
     }
 
-    fn end(&mut self, node: NodeId) {
+    pub(super) fn end(&mut self, node: NodeId) {
         self.seen.restarts += 1;
         self.say(|| format!("node {node} ends"));
         self.bury(node.0 as usize - 1);

@@ -162,7 +162,7 @@ impl About {
         ensure(timeline.is_here(after), || format!("{after} is not of the history of {upto}"))?;
         let map = grid::map_id(&timeline.view, self.map);
         let mut events = Vec::new();
-        let entries = timeline.entries.iter().take(upto.seq.0 as usize).skip(after.seq.0 as usize);
+        let entries = timeline.upto(upto.seq).iter().skip(timeline.upto(after.seq).len());
         for (entry, change) in
             entries.flat_map(|entry| entry.changes.iter().map(move |change| (entry, change)))
         {

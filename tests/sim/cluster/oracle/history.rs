@@ -8,6 +8,7 @@ use embergrid_base::types::{CatalogVersion, Epoch, Generation, MapId, Position, 
 use embergrid_core::partition::{Answer, Change, Entry, Request, View};
 use embergrid_core::store::Record;
 
+use super::recoveries::OfferedLog;
 use super::{Verdict, cutover, effects, ensure, once, rolling, scores};
 use crate::payments;
 
@@ -29,7 +30,10 @@ pub(crate) struct History {
 /// One generation of a partition, as its replicas publish it.
 #[derive(Default)]
 pub(crate) struct Timeline {
+    /// With those that it has inherited.
     pub(crate) entries: Vec<Arc<Entry>>,
+    /// Where it began, if that was by a recovery.
+    start: Option<Position>,
     /// As the entries leave them.
     pub(crate) rows: Rows,
     pub(super) view: Arc<View>,
@@ -45,7 +49,7 @@ pub(crate) struct Timeline {
 impl History {
     /// The last entry that is committed.
     pub(crate) fn last(&self) -> Option<Position> {
-        self.timeline().entries.last().map(|entry| entry.position)
+        self.timeline().last()
     }
 
     /// The present generation.
@@ -90,6 +94,23 @@ impl History {
         self.is_lost = false;
     }
 
+    /// A generation begins with the entries of this log.
+    pub(super) fn inherit(
+        &mut self,
+        start: Position,
+        log: &OfferedLog,
+        requests: &BTreeMap<RequestId, Request>,
+        views: &BTreeMap<CatalogVersion, Arc<View>>,
+    ) -> Verdict {
+        let before = self.of(log.committed.generation).unwrap_or(&self.empty);
+        let mut timeline = Timeline { start: Some(start), ..Timeline::default() };
+        for entry in before.upto(log.committed.seq).iter().chain(&log.tail) {
+            timeline.append(entry, requests, views)?;
+        }
+        self.timelines.insert(start.generation, timeline);
+        Ok(())
+    }
+
     /// What was answered to a request, in whatever generation.
     pub(crate) fn answer(&self, id: RequestId) -> Option<&Answer> {
         self.timelines.values().rev().find_map(|timeline| timeline.answers.get(&id))
@@ -111,12 +132,12 @@ impl History {
             self.generation = entry.position.generation;
         }
         let timeline = self.timelines.entry(entry.position.generation).or_default();
-        let at = (entry.position.seq.0 as usize).checked_sub(1).ok_or("an entry before the first")?;
-        match timeline.entries.get(at) {
+        let (seq, last) = (entry.position.seq, timeline.last().unwrap_or_default().seq);
+        match timeline.upto(seq).last().filter(|_| seq <= last) {
             Some(first) if Arc::ptr_eq(first, entry) => Ok(()),
             Some(first) => ensure(first == entry, || format!("committed are both {first:?} and {entry:?}")),
             None => {
-                ensure(at == timeline.entries.len(), || format!("a gap before {entry:?}"))?;
+                ensure(seq.0 == last.0 + 1, || format!("a gap before {entry:?}"))?;
                 timeline.append(entry, requests, views)
             }
         }
@@ -124,6 +145,14 @@ impl History {
 }
 
 impl Timeline {
+    pub(crate) fn last(&self) -> Option<Position> {
+        self.entries.last().map(|entry| entry.position).max(self.start)
+    }
+
+    pub(crate) fn upto(&self, seq: Seq) -> &[Arc<Entry>] {
+        &self.entries[..self.entries.partition_point(|entry| entry.position.seq <= seq)]
+    }
+
     fn append(
         &mut self,
         entry: &Arc<Entry>,
@@ -200,14 +229,17 @@ impl Timeline {
     pub(crate) fn is_here(&self, position: Position) -> bool {
         match position.seq {
             Seq(0) => true,
-            Seq(seq) => self.entries.get(seq as usize - 1).is_some_and(|entry| entry.position == position),
+            seq => {
+                self.start == Some(position)
+                    || self.upto(seq).last().is_some_and(|entry| entry.position == position)
+            }
         }
     }
 
     /// The rows as of that entry.
     pub(crate) fn rows_at(&self, seq: Seq) -> Rows {
         let mut rows = Rows::new();
-        for change in self.entries.iter().take(seq.0 as usize).flat_map(|entry| &entry.changes) {
+        for change in self.upto(seq).iter().flat_map(|entry| &entry.changes) {
             fold(&mut rows, change);
         }
         rows

@@ -1,4 +1,4 @@
-//! A partition is given up only when everybody who had its rows has restarted: nothing else waives a promise.
+//! A partition is given up only when everybody who had its rows has restarted without all of them: nothing else waives a promise.
 
 use embergrid_base::types::PartitionId;
 use embergrid_core::catalog::{Configuration, Replica};
@@ -23,6 +23,9 @@ pub(crate) fn follows(
     }
     if after.generation > before.generation {
         ensure(before.is_lost(), || format!("partition {partition} begins anew from {before:?}"))?;
+        if after.start != Default::default() {
+            super::recoveries::begin(oracles, partition, after)?;
+        }
         oracles.partitions[usize::from(partition.0)].reset(after.generation, after.epoch);
     }
     Ok(())

@@ -18,6 +18,7 @@ pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod once;
 pub(crate) mod reads;
+pub(crate) mod recoveries;
 pub(crate) mod replicas;
 mod rolling;
 mod scores;
@@ -52,6 +53,7 @@ pub(crate) struct Oracles {
     pub(crate) acknowledged: acknowledged::Members,
     pub(crate) lists: lists::Lists,
     pub(crate) turns: Turns,
+    pub(crate) recoveries: recoveries::Recoveries,
 }
 
 impl Oracles {
@@ -66,6 +68,7 @@ impl Oracles {
             acknowledged: acknowledged::Members::default(),
             lists: lists::Lists::default(),
             turns: Turns::default(),
+            recoveries: recoveries::Recoveries::default(),
         }
     }
 

@@ -12,7 +12,7 @@ pub(crate) fn check(timeline: &Timeline, replicas: &[&Core], maps: &[MapId]) -> 
     let held: Vec<_> = replicas.iter().map(held).collect();
     ensure(held.windows(2).all(|pair| pair[0] == pair[1]), || format!("the replicas differ: {held:?}"))?;
     for core in replicas {
-        let last = timeline.entries.last().map(|entry| entry.position);
+        let last = timeline.last();
         ensure(last.is_none_or(|last| last == core.position()), || {
             format!("committed up to {last:?}, held up to {}", core.position())
         })?;

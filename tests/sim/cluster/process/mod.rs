@@ -3,6 +3,7 @@
 
 mod overruns;
 mod sessions;
+mod storage;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,10 +20,13 @@ use embergrid_core::store::Reader;
 use embergrid_core::worker::supervision::{self, Supervision};
 use embergrid_core::worker::{self, BatchId, Effect, Forward, Input, Primaries, Proposals, Worker};
 
+use self::storage::DiskWork;
 use super::clock::Clock;
 use super::control::{Answer, Asker};
 use super::models::Scored;
+use super::oracle::recoveries::OfferedLog;
 use super::oracle::silence::Vigil;
+use embergrid_core::storage::{Replayed, Storage};
 use overruns::Overruns;
 
 /// Enough for a few rows: most feeds are interrupted again and again.
@@ -35,6 +39,7 @@ pub(crate) enum Message {
     Scored(Vec<Scored>),
     Frames(Vec<Frame>),
     Subscribe(PartitionId, Subscription),
+    Compact(PartitionId),
 }
 
 impl From<Input> for Message {
@@ -95,6 +100,8 @@ pub(crate) enum Out {
     },
     /// Replicas hold different rows.
     Differ(Difference),
+    /// A former holder offers its copy.
+    Offered(PartitionId, OfferedLog),
 }
 
 /// What never changes while it runs.
@@ -112,6 +119,7 @@ pub(crate) struct Process {
     pub(crate) setup: Setup,
     worker: Worker,
     supervision: Supervision,
+    pub(crate) disk: Option<DiskWork>,
     proposals: Proposals,
     mailbox: Vec<Message>,
     /// By partition; none where this node is not the primary.
@@ -129,8 +137,8 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// A node that has just started: it holds nothing, and knows the catalog in which its start is recorded.
-    pub(crate) fn new(setup: Setup, view: Arc<View>) -> Self {
+    /// A node that has just started: it has what its disk had, and knows the catalog in which its start is recorded.
+    pub(crate) fn new(setup: Setup, view: Arc<View>, found: Option<(Storage, Replayed)>) -> Self {
         let Setup { node, incarnation, partitions, limits, timing, settings } = setup;
         let worker = worker::Setup {
             me: node,
@@ -142,8 +150,15 @@ impl Process {
             feed_steps: FEED_STEPS,
             seed: 0,
         };
+        let (worker, disk) = match found {
+            Some((storage, replayed)) => {
+                (Worker::durable(worker, replayed.into_states()), Some(DiskWork::new(storage)))
+            }
+            None => (Worker::new(worker), None),
+        };
         Process {
-            worker: Worker::new(worker),
+            worker,
+            disk,
             supervision: Supervision::new(node, incarnation, settings),
             proposals: Proposals::default(),
             mailbox: vec![Message::Input(Input::View(view))],
@@ -209,6 +224,13 @@ impl Process {
         for message in std::mem::take(&mut self.mailbox) {
             self.dispatch(now, message, &mut tasks, out);
         }
+        while self
+            .disk
+            .as_mut()
+            .is_some_and(|disk| disk.journal.commit(now, &mut self.worker, &mut self.effects))
+        {
+            self.perform(&mut tasks, out);
+        }
         if !tasks.is_empty() {
             out.push(Out::Score(std::mem::take(&mut tasks)));
         }
@@ -238,6 +260,15 @@ impl Process {
                 }
             }
             Message::Input(input) => self.handle(now, input, tasks, out),
+            Message::Compact(partition) => {
+                self.disk.as_mut().unwrap().journal.snapshot(
+                    now,
+                    partition,
+                    &mut self.worker,
+                    &mut self.effects,
+                );
+                self.perform(tasks, out);
+            }
             Message::Scored(scores) => {
                 for (partition, ticket, result) in scores {
                     self.handle(now, Input::Scored(partition, ticket, result), tasks, out);
@@ -291,7 +322,16 @@ impl Process {
                 Effect::Reply { origin, answer } => out.push(Out::Reply { origin, answer, at_once: false }),
                 Effect::Score(partition, task) => tasks.push((partition, task)),
                 Effect::Forward(forward) => out.push(Out::Forward(forward)),
-                Effect::Propose(proposed) => self.proposals.add(proposed),
+                Effect::Propose(proposed) => {
+                    if let Some(copy) = self.worker.dormant(proposed.partition) {
+                        out.push(Out::Offered(
+                            proposed.partition,
+                            OfferedLog { committed: copy.committed(), tail: copy.tail().cloned().collect() },
+                        ));
+                    }
+                    self.proposals.add(proposed);
+                }
+                Effect::ReadLog(read) => self.disk.as_mut().unwrap().reads.push(read),
                 Effect::Read(partition, reader) => self.readers[usize::from(partition.0)] = reader,
                 Effect::Feed(partition, effect) => {
                     let needless = self.overruns.note(partition, &effect, self.worker.core(partition));
@@ -354,7 +394,8 @@ impl Process {
     pub(crate) fn beacon(&mut self, clock: &Clock, now_us: u64, out: &mut Vec<Out>) {
         self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
         let mut effects = Vec::new();
-        self.supervision.beacon(clock.now(now_us), MemoryUse::default(), &mut effects);
+        let disk = self.disk.as_ref().map(|disk| disk.used).unwrap_or_default();
+        self.supervision.beacon(clock.now(now_us), MemoryUse { disk, ..MemoryUse::default() }, &mut effects);
         self.follow(effects, out);
     }
 
@@ -370,6 +411,7 @@ impl Process {
                     self.post(Input::Lease { until_us });
                 }
                 supervision::Effect::Full(nodes) => self.post(Input::Full(nodes)),
+                supervision::Effect::FullDisks(nodes) => self.post(Input::FullDisks(nodes)),
                 supervision::Effect::Send { to, message } => out.push(Out::Send { to, message }),
                 supervision::Effect::Propose { proposal, command } => {
                     out.push(Out::Propose { by: Asker::Supervisor(node, incarnation, proposal), command });

@@ -105,7 +105,9 @@ impl Trace {
                 self.add(floor);
                 entries.iter().for_each(|entry| self.add_entry(entry));
             }
-            Part::Ended(_) | Part::Sessions(_) | Part::Check { .. } => self.add_text(part),
+            Part::Ended(_) | Part::Sessions(_) | Part::Check { .. } | Part::Resume { .. } => {
+                self.add_text(part)
+            }
         }
     }
 
@@ -113,6 +115,7 @@ impl Trace {
     pub(super) fn add_message(&mut self, message: &Message) {
         self.add_kind(message);
         match message {
+            Message::Compact(partition) => self.add(partition),
             Message::Input(input) => self.add_input(input),
             Message::Frames(frames) => frames.iter().for_each(|frame| self.add_frame(frame)),
             other => self.add_text(other),

@@ -44,6 +44,7 @@ impl Trace {
             | Out::Differ(_) => {
                 self.add_text(out);
             }
+            Out::Offered(partition, log) => self.add((partition, log.committed)),
             Out::Confirm { round } => self.add(round),
         }
     }

@@ -34,7 +34,7 @@ impl Trace {
                 self.add((subscriber, partition));
                 self.subscriber(event);
             }
-            Event::PowerOn(node) => self.add(node),
+            Event::PowerOn(node) | Event::FreeDisk(node) => self.add(node),
             Event::Crash { node, back_us } => self.add((node, back_us)),
             Event::Start { node, life } => self.add((node, life)),
             Event::Boot { node, life, incarnation, index } => self.add((node, life, incarnation, index)),
@@ -72,7 +72,7 @@ impl Trace {
     fn inner(&mut self, inner: &Inner) {
         self.add_kind(inner);
         match inner {
-            Inner::Work | Inner::Beat | Inner::Bookmark | Inner::Deposed => {}
+            Inner::Work | Inner::Beat | Inner::Bookmark | Inner::Deposed | Inner::Disk | Inner::Synced => {}
             Inner::Wake(at_us) | Inner::SupervisorTick(at_us) => self.add(at_us),
             Inner::Post(message) => self.add_message(message),
             Inner::Look { read, reader } => self.add((read.slot, reader.epoch())),

@@ -26,10 +26,21 @@ impl World {
 
     /// A node asks to be recorded as started.
     pub(super) fn start(&mut self, node: NodeId) {
+        if !self.read_disk(node) {
+            return;
+        }
+        let found = self
+            .machine(node)
+            .recovered
+            .as_ref()
+            .and_then(|(recovery, replayed)| recovery.inventory(replayed));
         let (id, life, applied) = (node.0, self.machine(node).life, self.machine(node).applied);
         let last = self.control.state(applied).member(node).map(|member| member.incarnation);
-        let command =
-            Command::StartNode { node: super::node(id), after: Some(last.unwrap_or(Incarnation(0))) };
+        let command = Command::StartNode {
+            node: super::node(id, self.durability),
+            after: Some(last.unwrap_or(Incarnation(0))),
+            found,
+        };
         self.propose(Asked { by: Asker::Start(node, life), command });
     }
 
@@ -169,6 +180,7 @@ impl World {
                 before.configuration(*partition).map_or(Ok(()), |before| steps::check(before, change))?;
                 if let (Step::Retire { .. }, Some(held)) = (step, after.configuration(*partition)) {
                     balance::retired(after, held)?;
+                    self.oracles.recoveries.floors.remove(partition);
                 }
                 let is_handed_over = matches!(step, Step::HandOver { .. });
                 self.seen.handed_over += u64::from(is_handed_over);
@@ -179,6 +191,10 @@ impl World {
             }
         }
         self.say(|| format!("applied {command:?}"));
+        let is_damaged = self.machines.iter().any(|machine| machine.disk.0.lock().was_damaged);
+        if is_damaged || matches!(command, Command::ResetLost { .. }) {
+            self.oracles.recoveries.floors.clear();
+        }
         let pairs = before.configurations().iter().zip(after.configurations());
         for (partition, (was, is)) in (0..).map(PartitionId).zip(pairs) {
             if was != is {
@@ -186,11 +202,14 @@ impl World {
             }
             let machines = &self.machines;
             let is_alive = |replica: &embergrid_core::catalog::Replica| {
-                let process = machines[replica.node.0 as usize - 1].process.as_ref();
-                let core = process.and_then(|process| process.core(partition));
-                core.is_some_and(|core| core.reader().join() == replica.join)
+                let machine = &machines[replica.node.0 as usize - 1];
+                let core = machine.process.as_ref().and_then(|process| process.core(partition));
+                let is_on_disk =
+                    self.plan.durable && !machine.is_unsynced && !machine.disk.0.lock().was_damaged;
+                is_on_disk || core.is_some_and(|core| core.reader().join() == replica.join)
             };
             losses::follows(&mut self.oracles, self.now_us, partition, was, is, is_alive)?;
+            self.seen.recoveries += u64::from(is.generation > was.generation && is.start.inherited.is_some());
             self.seen.lost += u64::from(is.is_lost() && !was.is_lost());
             self.check_copies(partition)?;
             let moved = was.primary != is.primary && !is.is_lost() && was.generation == is.generation;

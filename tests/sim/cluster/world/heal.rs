@@ -19,6 +19,9 @@ impl World {
         self.flow_again();
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
+            let mut disk = machine.disk.0.lock();
+            (disk.fuse, disk.fails_sync, disk.is_full) = (None, false, false);
+            drop(disk);
             machine.paused_until_us = machine.paused_until_us.min(self.now_us);
             if !machine.is_on && machine.is_member {
                 let node = machine.node;

@@ -4,6 +4,7 @@ mod backfills;
 mod clients;
 mod connections;
 mod control;
+mod disks;
 mod forwards;
 mod heal;
 mod nodes;
@@ -38,6 +39,7 @@ use super::subscriber::Subscriber;
 use super::trace::Trace;
 use crate::dice::Dice;
 use crate::{grid, payments};
+use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
 /// Nodes that the cluster has at most.
@@ -62,6 +64,8 @@ pub(crate) struct Plan {
     pub(crate) only_moves: bool,
     /// The clients write events to a map with rolling features.
     pub(crate) rolling: bool,
+    /// Nodes keep their rows on disks, with `async` or `sync` by the seed.
+    pub(crate) durable: bool,
     /// The numbers of the troubles that come to pass; all, if none is named.
     pub(crate) only: Option<Vec<u32>>,
     /// What is left to chance beside the troubles falls out in another way for each number.
@@ -81,6 +85,7 @@ impl Plan {
             wrong_scores: false,
             only_moves: false,
             rolling: false,
+            durable: false,
             only: None,
             chance: 0,
             is_told: false,
@@ -106,6 +111,9 @@ impl Plan {
         }
         if self.rolling {
             text += " --rolling";
+        }
+        if self.durable {
+            text += " --durable";
         }
         if self.storm_us != usual.storm_us {
             text += &format!(" --storm-ms {}", self.storm_us.div_ceil(1_000));
@@ -155,6 +163,7 @@ pub(crate) struct World {
     /// What the clients pack rows by.
     view: Arc<View>,
     limits: Limits,
+    pub(super) durability: Durability,
     timing: Timing,
     settings: Settings,
     pub(super) seen: Seen,
@@ -179,6 +188,12 @@ impl World {
         let all = dice.percent(30);
         let min_in_sync = if all { backup_count + 1 } else { 1 + dice.below(u64::from(backup_count)) as u8 };
         let skips = dice.percent(50);
+        let durability = match (plan.durable, seed % 2) {
+            (false, _) => Durability::Off,
+            (true, 0) => Durability::Async,
+            (true, _) => Durability::Sync,
+        };
+        let node = |id| node(id, durability);
         let others = (2..=founders).map(node).collect();
         let founding =
             Founding { backup_count, min_in_sync, others, ..Founding::alone(9, PARTITIONS, node(1)) };
@@ -237,6 +252,7 @@ impl World {
             oracles,
             view,
             limits,
+            durability,
             timing: Timing::default(),
             settings,
             seen: Seen::default(),
@@ -259,6 +275,7 @@ impl World {
         let index = self.control.index();
         for node in (1..=self.founders).map(NodeId) {
             self.machine(node).applied = index;
+            self.read_disk(node);
             self.boot(node, Incarnation(1), index);
         }
         self.after(0, Event::Control(ControlEvent::Look));
@@ -390,6 +407,7 @@ impl World {
                     self.cut_link(a.into(), b.into(), for_us);
                 }
             }
+            Event::FreeDisk(node) => self.machine(node).disk.0.lock().is_full = false,
             Event::Mend => {
                 self.network.mend(self.now_us);
                 self.flow_again();
@@ -423,12 +441,14 @@ fn size(dice: &mut Dice) -> (u64, u64) {
 }
 
 /// A node as the cluster knows it.
-fn node(id: u64) -> Node {
+fn node(id: u64, durability: Durability) -> Node {
     Node {
         id: NodeId(id),
         name: format!("n{id}"),
         address: format!("10.0.0.{id}:7700"),
         peer_address: format!("10.0.0.{id}:7701"),
+        durability,
+        ..Node::default()
     }
 }
 

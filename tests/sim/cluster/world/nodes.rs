@@ -16,6 +16,7 @@ use super::super::oracle::{Verdict, copies, leases};
 use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
 use super::{PARTITIONS, World};
+use embergrid_core::partition::{Body, Part};
 
 /// How often the node looks for what is due.
 const WAKE_EVERY_US: u64 = 5_000;
@@ -83,6 +84,8 @@ impl World {
                 process.post(worker::Input::Bookmark);
                 self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
             }
+            Inner::Disk => self.tend_disk(node),
+            Inner::Synced => process.end_sync(),
             Inner::Post(message) => process.post(message),
             Inner::Look { read, reader } => self.look(node, read, reader),
             Inner::Check { read, reader, found, expected } => {
@@ -114,6 +117,7 @@ impl World {
         for out in out {
             self.perform_one(node, out)?;
         }
+        self.begin_sync(node);
         self.wake(node);
         Ok(())
     }
@@ -150,6 +154,7 @@ impl World {
                     "node {node}, partition {partition}: {id:?} is told of an overrun {why}"
                 ));
             }
+            Out::Offered(partition, log) => self.oracles.recoveries.offered(partition, log),
             Out::Differ(difference) => return Err(format!("replicas differ: {difference:?}")),
             Out::Propose { by, command } => {
                 if let (Command::FailNode { .. }, Some(process)) = (&*command, &self.machine(node).process) {
@@ -203,6 +208,10 @@ impl World {
         if self.network.is_stuck(from, to) {
             return;
         }
+        self.seen.caught_up += frames
+            .iter()
+            .filter(|frame| matches!(frame.body, Body::Fill { part: Part::Resume { .. }, .. }))
+            .count() as u64;
         let again = self.network.arrives_twice(&mut self.dice).then(|| frames.clone());
         for frames in [Some(frames), again].into_iter().flatten() {
             if let Some(delay_us) = self.network.delay_us(&mut self.dice, from.into(), to.into()) {
@@ -297,7 +306,13 @@ impl World {
         let setup = Setup { node, incarnation, partitions: PARTITIONS, limits, timing, settings };
         let now_us = self.now_us;
         let machine = self.machine(node);
-        let mut process = Process::new(setup, view);
+        let found = machine
+            .recovered
+            .take()
+            .map(|(recovery, replayed)| recovery.finish(&replayed).map(|storage| (storage, replayed)));
+        let Ok(found) = found.transpose() else { return self.abort_process(node) };
+        machine.is_unsynced = false;
+        let mut process = Process::new(setup, view, found);
         let mut out = Vec::new();
         process.supervise(&machine.clock, now_us, Input::Catalog(catalog.clone()), &mut out);
         process.fetch_sessions(&mut out);
@@ -307,6 +322,9 @@ impl World {
         let beat_us = self.dice.below(BEACON_EVERY_US);
         self.within_after(node, beat_us, Inner::Beat);
         self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
+        if self.plan.durable {
+            self.within_after(node, beat_us, Inner::Disk);
+        }
         if self.control.leader == Some(node) {
             let term = self.control.term;
             self.within_after(node, beat_us, Inner::TakeLead { term });

@@ -13,7 +13,13 @@ use embergrid_base::{
 };
 
 fn node() -> Node {
-    Node { id: NodeId(17), name: "n1".into(), address: "127.0.0.1:7700".into(), peer_address: String::new() }
+    Node {
+        id: NodeId(17),
+        name: "n1".into(),
+        address: "127.0.0.1:7700".into(),
+        peer_address: String::new(),
+        ..Node::default()
+    }
 }
 
 fn found() -> Command {
@@ -129,7 +135,7 @@ fn one_node_founds_a_cluster_that_holds_every_partition() {
     assert_eq!((catalog.version, catalog.cluster, catalog.partition_count), (CatalogVersion(1), 5, 2));
     assert_eq!(refused(&mut catalog, &found()), "conflict: the cluster 0000000000000005 is founded already");
 
-    let restarted = catalog.apply(&Command::StartNode { node: node(), after: None });
+    let restarted = catalog.apply(&Command::StartNode { node: node(), after: None, found: None });
     assert_eq!(restarted, Ok(Response::Started { incarnation: Incarnation(2), new_generation: true }));
     assert_eq!(catalog.configurations(), [configuration(3, 2, 2), configuration(4, 2, 2)]);
     assert_eq!(catalog.configuration(PartitionId(1)).unwrap().primary_node(), Some(NodeId(17)));
@@ -366,7 +372,7 @@ fn commands() -> impl Strategy<Value = Command> {
     let models = prop_oneof![Just("cancer@1"), Just("cancer@champion"), Just("other@1")];
     prop_oneof![
         Just(found()),
-        Just(Command::StartNode { node: node(), after: None }),
+        Just(Command::StartNode { node: node(), after: None, found: None }),
         any::<bool>().prop_map(|more| {
             let mut columns = columns();
             if more {

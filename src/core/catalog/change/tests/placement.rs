@@ -13,7 +13,13 @@ use embergrid_base::types::{
 };
 
 pub(super) fn node(id: u64) -> Node {
-    Node { id: NodeId(id), name: format!("n{id}"), address: String::new(), peer_address: String::new() }
+    Node {
+        id: NodeId(id),
+        name: format!("n{id}"),
+        address: String::new(),
+        peer_address: String::new(),
+        ..Node::default()
+    }
 }
 
 /// A cluster founded by nodes 1, 2, ..
@@ -28,7 +34,7 @@ pub(super) fn cluster(nodes: u64, partition_count: u16, backup_count: u8, min_in
 }
 
 pub(super) fn start(id: u64) -> Command {
-    Command::StartNode { node: node(id), after: None }
+    Command::StartNode { node: node(id), after: None, found: None }
 }
 
 pub(super) fn fail(id: u64) -> Command {
@@ -247,7 +253,8 @@ fn a_term_ends_the_ones_before() {
 #[test]
 fn of_a_start_that_was_proposed_twice_one_counts() {
     let mut catalog = cluster(2, 3, 1, 1);
-    let start = |id, after| Command::StartNode { node: node(id), after: Some(Incarnation(after)) };
+    let start =
+        |id, after| Command::StartNode { node: node(id), after: Some(Incarnation(after)), found: None };
     let started =
         |incarnation| Response::Started { incarnation: Incarnation(incarnation), new_generation: false };
     assert_eq!(applied(&mut catalog, &start(3, 0)), started(1));

@@ -59,7 +59,7 @@ fn command(catalog: &Catalog, proposal: &Proposal) -> Command {
     };
     let nth = |role: &mut dyn Iterator<Item = JoinId>, nth| role.nth(nth).unwrap_or(JoinId(1));
     match *proposal {
-        Proposal::Start(id) => Command::StartNode { node: node(id), after: None },
+        Proposal::Start(id) => Command::StartNode { node: node(id), after: None, found: None },
         Proposal::Fail(id) => Command::FailNode { node: NodeId(id), incarnation: incarnation(id) },
         Proposal::Return(id) => Command::ReturnNode { node: NodeId(id), incarnation: incarnation(id) },
         Proposal::Lead => Command::Lead,

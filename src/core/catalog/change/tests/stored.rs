@@ -22,7 +22,7 @@ fn a_snapshot_of_release_0_1_is_read() {
     assert_eq!((catalog.placement, catalog.term), (PlacementVersion(0), SupervisorTerm(0)));
     assert_eq!(catalog.member(NodeId(17)).unwrap().state, MemberState::Up);
     let Some(Member { node, .. }) = catalog.member(NodeId(17)).cloned() else { panic!() };
-    let started = applied(&mut catalog, &Command::StartNode { node, after: None });
+    let started = applied(&mut catalog, &Command::StartNode { node, after: None, found: None });
     assert_eq!(started, Response::Started { incarnation: Incarnation(3), new_generation: true });
     applied(&mut catalog, &start(2));
     assert_eq!(catalog.placement, PlacementVersion(2));

@@ -103,11 +103,11 @@ fn assert_even(catalog: &Catalog) {
 fn a_node_that_joins_while_another_gets_its_share_gets_its_own() {
     for steps in [4, 8] {
         let mut bench = Bench::leading(cluster(3, 271, 2, 2));
-        bench.elsewhere(&Command::StartNode { node: node(4), after: None });
+        bench.elsewhere(&Command::StartNode { node: node(4), after: None, found: None });
         for _ in 0..steps {
             go_on(&mut bench, &[2, 3, 4], &mut Vec::new());
         }
-        bench.elsewhere(&Command::StartNode { node: node(5), after: None });
+        bench.elsewhere(&Command::StartNode { node: node(5), after: None, found: None });
         settle(&mut bench, &[2, 3, 4, 5]);
         assert_even(&bench.catalog);
     }
@@ -116,7 +116,7 @@ fn a_node_that_joins_while_another_gets_its_share_gets_its_own() {
 #[test]
 fn a_node_that_joins_gets_its_share() {
     let mut bench = Bench::leading(cluster(3, 40, 1, 1));
-    bench.elsewhere(&Command::StartNode { node: node(4), after: None });
+    bench.elsewhere(&Command::StartNode { node: node(4), after: None, found: None });
     let (proposal, command) = bench.proposal();
     let first = steps(&command);
     assert_eq!(first.len(), 8, "a node is filled with so many at one time");
@@ -162,7 +162,7 @@ fn primaries_go_back_to_nodes_that_were_down() {
 fn what_is_missing_is_filled_before_anything_is_copied_to_move() {
     let mut bench = Bench::leading(cluster(3, 30, 1, 1));
     bench.elsewhere(&fail(3));
-    bench.elsewhere(&Command::StartNode { node: node(4), after: None });
+    bench.elsewhere(&Command::StartNode { node: node(4), after: None, found: None });
     for _ in 0..5 {
         for (proposal, command) in bench.proposals() {
             let mut held = bench.catalog.configurations().iter();

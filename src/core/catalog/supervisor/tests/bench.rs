@@ -9,7 +9,13 @@ use crate::catalog::{
 use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
 pub(super) fn node(id: u64) -> Node {
-    Node { id: NodeId(id), name: format!("n{id}"), address: String::new(), peer_address: String::new() }
+    Node {
+        id: NodeId(id),
+        name: format!("n{id}"),
+        address: String::new(),
+        peer_address: String::new(),
+        ..Node::default()
+    }
 }
 
 /// A cluster founded by nodes 1, 2, ..

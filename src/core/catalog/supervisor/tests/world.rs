@@ -323,7 +323,7 @@ impl World {
 
     fn restart(&mut self, id: u64) {
         self.peers.remove(&id);
-        self.apply(&Command::StartNode { node: node(id), after: None }).unwrap();
+        self.apply(&Command::StartNode { node: node(id), after: None, found: None }).unwrap();
         let incarnation = self.catalog.member(NodeId(id)).unwrap().incarnation;
         self.boot(id, incarnation);
         if self.leader == id {

@@ -10,16 +10,21 @@
 //! so it is at least as new. A row that it gets too early will be written again by the entries that it has
 //! yet to apply.
 //!
+//! A learner that has kept an older state answers the first part with its position. If the primary's log reaches back that
+//! far, in memory or on disk, nothing is copied: the entries follow, then the checksum.
+//!
 //! There is one fill for a join id and a tenure of the primary. A learner that cannot go on is proposed for
 //! removal, and its successor has another join id. A new primary starts the fill from the beginning.
 
 mod receive;
 mod send;
+mod snapshot;
 
 use std::sync::Arc;
 
-pub(super) use receive::Receiver;
+pub(in crate::partition) use receive::Receiver;
 pub(super) use send::Sender;
+pub use snapshot::Snapshot;
 
 use serde::{Deserialize, Serialize};
 
@@ -71,5 +76,10 @@ pub enum Part {
         at: Position,
         /// The checksum over all rows.
         checksum: u64,
+    },
+    /// In place of a copy: the learner keeps its state, and the entries after it follow (rule 40).
+    Resume {
+        /// The last entry that the learner has committed.
+        at: Position,
     },
 }

@@ -24,16 +24,22 @@ pub(in crate::partition) struct Receiver {
 }
 
 impl Receiver {
-    /// Begins a fill with its first part, and drops the previous state.
+    /// Begins a fill with its first part, and drops the previous state unless the part resumes it.
     pub(in crate::partition) fn begin(
         fill: Epoch,
+        number: u32,
         part: Part,
         state: &mut ReplicaState,
         limits: &Limits,
     ) -> Option<Self> {
-        let Part::Begin { at, time, catalog, definitions } = part else { return None };
-        state.reset(at, time, &catalog, definitions, limits);
-        Some(Receiver { fill, next: 1, removed: BTreeSet::new(), is_complete: false })
+        match part {
+            Part::Begin { at, time, catalog, definitions } => {
+                state.reset(at, time, &catalog, definitions, limits)
+            }
+            Part::Resume { at } if at == state.committed() && state.persistence.is_consistent() => {}
+            _ => return None,
+        }
+        Some(Receiver { fill, next: number.saturating_add(1), removed: BTreeSet::new(), is_complete: false })
     }
 
     /// The epoch in which the fill began, which names it.
@@ -60,7 +66,7 @@ impl Receiver {
             state.histories.end_copy(&mut state.store);
         }
         match part {
-            Part::Begin { .. } => return None,
+            Part::Begin { .. } | Part::Resume { .. } => return None,
             Part::Rows { map, rows } => self.install(map, rows, state),
             Part::Ended(_) if Mutant::CopyLacksEnded.is_on() => {}
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}
@@ -72,8 +78,10 @@ impl Receiver {
                     return Some(Verdict::Missed);
                 }
                 if checksum != state.store.checksum() && !Mutant::spoils_copies() {
+                    state.persistence.discard();
                     return Some(Verdict::Differs);
                 }
+                state.save();
                 self.is_complete = true;
                 self.removed = BTreeSet::new();
             }

@@ -4,7 +4,7 @@ use std::{sync::Arc, vec};
 
 use super::{PART_BYTES, Part};
 use crate::{
-    partition::{sessions, state::ReplicaState},
+    partition::{Entry, LogRange, sessions, state::ReplicaState},
     store::Record,
 };
 use embergrid_base::types::{Epoch, MapId, Position, Seq};
@@ -42,6 +42,10 @@ pub(in crate::partition) struct Sender {
 #[derive(Debug)]
 enum Stage {
     Begin,
+    /// The learner has the state up to here, and the entries after it are being read from disk.
+    Reading(Position),
+    /// The log has these entries. Only the check follows.
+    Resume(Position),
     Rows(Rows),
     Ended,
     Sessions(sessions::Cursor),
@@ -149,6 +153,8 @@ impl Sender {
                         definitions,
                     });
                 }
+                Stage::Reading(_) => return None,
+                Stage::Resume(at) => return Some(Part::Resume { at: *at }),
                 Stage::Rows(rows) => match rows.next(state) {
                     Some(part) => return Some(part),
                     None => self.stage = Stage::Ended,
@@ -195,9 +201,61 @@ impl Sender {
                 self.copied += rows.len() as u64;
                 false
             }
+            Some(Part::Resume { at }) => {
+                self.pinned = Some(at);
+                self.stage = Stage::Check;
+                false
+            }
             Some(Part::Check { .. }) => true,
             _ => false,
         }
+    }
+
+    /// The learner has kept the state up to `has`. Returns what has to be read from disk for it. It is copied anew if it has
+    /// missed more entries than there are rows.
+    pub(in crate::partition) fn resume(
+        &mut self,
+        has: Position,
+        state: &ReplicaState,
+        max_bytes: usize,
+    ) -> Option<LogRange> {
+        self.number += 1;
+        self.in_flight = None;
+        if state.log.after(has).is_ok() {
+            self.stage = Stage::Resume(has);
+            return None;
+        }
+        let rows: usize = state.store.tables().map(|map| state.store.len(map)).sum();
+        let range = state
+            .log
+            .missing_after(has, max_bytes)
+            .filter(|range| range.upto.0 - has.seq.0 <= rows as u64)?;
+        self.stage = Stage::Reading(has);
+        Some(range)
+    }
+
+    /// Takes the entries that were read for the learner. If they do not close the gap, it is copied anew.
+    pub(in crate::partition) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
+        let Stage::Reading(has) = self.stage else { return };
+        let missing = entries.partition_point(|entry| entry.position.seq <= state.log.floor().seq);
+        state.log.prepend(has, &entries[..missing]);
+        self.stage = if state.log.after(has).is_ok() { Stage::Resume(has) } else { Stage::Begin };
+    }
+
+    /// The learner is alive, and waits for its disk.
+    pub(in crate::partition) fn keep_waiting(&mut self, now_us: u64) {
+        self.sent_us = now_us;
+    }
+
+    /// The parts of a whole fill at once, without the retained log.
+    pub(super) fn all_parts(state: &ReplicaState) -> Vec<Part> {
+        let (mut sender, end) = (Sender::new(Epoch(0)), state.end().seq);
+        let mut parts = Vec::from_iter(sender.next(state, end));
+        sender.stage = Stage::Rows(Rows::new(state));
+        while !matches!(sender.stage, Stage::Check) {
+            parts.extend(sender.next(state, end));
+        }
+        parts
     }
 
     /// The checksum was outdated: another one is sent under the same number.
@@ -207,8 +265,8 @@ impl Sender {
 
     /// The log must be retained after this entry for a learner that does not follow it yet.
     pub(in crate::partition) fn needs_after(&self) -> Option<Seq> {
-        match &self.in_flight {
-            Some(Part::Begin { at, .. }) => Some(at.seq),
+        match (&self.stage, &self.in_flight) {
+            (Stage::Reading(at) | Stage::Resume(at), _) | (_, Some(Part::Begin { at, .. })) => Some(at.seq),
             _ => None,
         }
     }

@@ -84,6 +84,7 @@ impl Control {
                 }
                 self.remove(&mut next, join);
             }
+            Proposal::Offer { .. } => unreachable!("there are no disks"),
             Proposal::Expel { join } => {
                 assert!(join != next.primary);
                 next.in_sync.retain(|replica| replica.join != join);

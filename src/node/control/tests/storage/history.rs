@@ -198,6 +198,7 @@ impl Script {
             name: format!("node-{id}"),
             address: "127.0.0.1:1".into(),
             peer_address: "127.0.0.1:2".into(),
+            ..Node::default()
         };
         let voters = (1..=3).map(|id| (id, BasicNode::new("127.0.0.1:2"))).collect::<BTreeMap<u64, _>>();
         let membership = Membership::new(vec![voters.keys().copied().collect()], voters);

@@ -1,0 +1,52 @@
+//! The part of the catalog that a backup has, and the steps that restore it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use embergrid_base::types::Seq;
+use serde::{Deserialize, Serialize};
+
+use super::{Binding, Catalog, Map, Model};
+
+/// Maps, models and bindings with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Metadata {
+    pub(super) maps: Vec<Arc<Map>>,
+    pub(super) models: BTreeMap<String, Arc<Model>>,
+    pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) next_map: u32,
+    pub(super) next_schema: u32,
+    pub(super) next_binding: u32,
+    pub(super) next_job: u32,
+}
+
+/// A step of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreStep {
+    /// Every partition of an empty cluster begins a generation above the versions of the backup's rows.
+    RaiseVersions(Seq),
+    /// An empty cluster takes the metadata of a backup.
+    Begin {
+        /// The backup's id.
+        backup: u64,
+        /// Its metadata.
+        metadata: Box<Metadata>,
+    },
+    /// All rows are there.
+    End,
+}
+
+impl Catalog {
+    /// What a backup has of it.
+    pub fn metadata(&self) -> Metadata {
+        Metadata {
+            maps: self.maps.values().cloned().collect(),
+            models: self.models.clone(),
+            bindings: self.bindings.clone(),
+            next_map: self.next.map,
+            next_schema: self.next.schema,
+            next_binding: self.next.binding,
+            next_job: self.next.job,
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The part of a configuration that is about disks: former holders, and the recovery from their copies (protocol rules 40 to 42).
+
+use embergrid_base::types::{Epoch, NodeId, Position, Seq};
+use serde::{Deserialize, Serialize};
+
+use super::Configuration;
+
+/// A node that was removed from the in-sync set and keeps its copy, to catch up from or to be recovered from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerHolder {
+    /// The node.
+    pub node: NodeId,
+    /// The partition is not known to have gone on without it, so its copy may be the newest. A recovery waits for it.
+    pub is_awaited: bool,
+    /// What it has, once no replica is in sync any more.
+    pub offer: Option<Offer>,
+}
+
+/// The copy that a former holder offers for a recovery. Better ones are greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Offer {
+    /// It has none.
+    Nothing,
+    /// Its log ends here.
+    UpTo(Position),
+}
+
+/// How a generation began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GenerationStart {
+    /// The seq before its first entry.
+    pub seq: Seq,
+    /// The end of the log whose rows it has inherited; none if it began empty.
+    pub inherited: Option<Position>,
+}
+
+impl Configuration {
+    /// The position before the first entry of the generation.
+    pub fn first_position(&self) -> Position {
+        Position { generation: self.generation, epoch: Epoch(0), seq: self.start.seq }
+    }
+
+    /// The node, if it is a former holder.
+    pub fn former_holder(&self, node: NodeId) -> Option<&FormerHolder> {
+        self.former.iter().find(|former| former.node == node)
+    }
+
+    /// Whether the partition waits for the node to say what it has.
+    pub fn awaits_offer(&self, node: NodeId) -> bool {
+        self.is_lost() && self.former_holder(node).is_some_and(|former| former.offer.is_none())
+    }
+
+    /// The node leaves the in-sync set and keeps its copy.
+    pub(super) fn remember(&mut self, node: NodeId) {
+        self.forget(node);
+        self.former.push(FormerHolder { node, is_awaited: true, offer: None });
+    }
+
+    /// The node's copy is of no use any more.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.former.retain(|former| former.node != node);
+    }
+}

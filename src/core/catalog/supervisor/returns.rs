@@ -1,0 +1,27 @@
+//! Former holders return to their partitions (protocol rule 40). They are sent only what they have missed, so they come before
+//! every copy and every move.
+
+use super::{Context, transfer_budget::TransferBudget};
+use crate::catalog::{Catalog, Configuration, ConfigurationChange, Step};
+use embergrid_base::types::NodeId;
+
+/// A former holder that could return to the partition, or is catching up.
+pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeId> {
+    let stays =
+        |node: &NodeId| catalog.member(*node).is_some_and(|member| member.is_up() && !member.draining);
+    let is_eligible = |node: &NodeId| held.eligible.iter().any(|replica| replica.node == *node);
+    let mut former = held.former.iter().map(|former| former.node);
+    former.find(|node| stays(node) && !is_eligible(node)).filter(|_| catalog.has_primary_up(held))
+}
+
+/// The learners to add now. One at a time for each partition: an admission would dismiss the others.
+pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
+    let catalog = context.placement.catalog();
+    let changes = context.placement.returning.iter().filter_map(|(partition, node)| {
+        let held = catalog.configuration(*partition).filter(|held| held.learners.is_empty())?;
+        let primary = held.primary_node().filter(|primary| context.present.contains(primary))?;
+        let is_due = context.present.contains(node) && budget.take(primary, *node);
+        is_due.then(|| held.change(*partition, Step::AddLearner { node: *node }))
+    });
+    changes.collect()
+}

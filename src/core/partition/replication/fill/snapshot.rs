@@ -1,0 +1,21 @@
+//! Snapshots: the parts of a fill, all taken at one moment.
+
+use std::sync::Arc;
+
+use super::{Part, Sender};
+use crate::partition::{Entry, state::ReplicaState};
+
+/// The state of a replica at one log position.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// The committed state, from [`Part::Begin`] to [`Part::Check`], without the retained log.
+    pub parts: Vec<Part>,
+    /// The uncommitted entries after it.
+    pub tail: Vec<Arc<Entry>>,
+}
+
+impl Snapshot {
+    pub(in crate::partition) fn of(state: &ReplicaState) -> Self {
+        Snapshot { parts: Sender::all_parts(state), tail: state.tail.iter().cloned().collect() }
+    }
+}

@@ -1,0 +1,77 @@
+//! The records of one partition in the log, and a sparse index of them.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use embergrid_base::types::{Position, Seq};
+use serde::{Deserialize, Serialize};
+
+use super::record::Lsn;
+use crate::partition::Entry;
+
+/// Bytes of a partition's records from one point of the index to the next.
+const INDEX_EVERY_BYTES: usize = 16 << 10;
+
+/// The body of a record of the log.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Logged {
+    /// An entry, and the commit point when it was appended.
+    Entry(Arc<Entry>, Seq),
+    /// A chain begins with an empty replica.
+    Begin(Position),
+    /// A chain begins that counts once a snapshot names it.
+    Anchor,
+    /// The replica is given up.
+    Discard,
+}
+
+/// A chain of records.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Chain {
+    /// Its first record, which tells it from others.
+    pub(super) first: Lsn,
+    pub(super) last: Lsn,
+    /// Some of its entries, by seq.
+    index: VecDeque<(Seq, Lsn)>,
+    unindexed_bytes: usize,
+}
+
+impl Chain {
+    pub(super) fn new(first: Lsn) -> Self {
+        Chain { first, last: first, index: VecDeque::new(), unindexed_bytes: 0 }
+    }
+
+    /// An entry was appended, maybe in place of others.
+    pub(super) fn push(&mut self, seq: Seq, at: Lsn, bytes: usize) {
+        while self.index.back().is_some_and(|(indexed, _)| *indexed >= seq) {
+            self.index.pop_back();
+        }
+        self.last = at;
+        self.unindexed_bytes += bytes;
+        if self.unindexed_bytes >= INDEX_EVERY_BYTES {
+            self.unindexed_bytes = 0;
+            self.index.push_back((seq, at));
+        }
+    }
+
+    /// The nearest known record after the entry at `seq`.
+    pub(super) fn after(&self, seq: Seq) -> Lsn {
+        let next = self.index.partition_point(|(indexed, _)| *indexed <= seq);
+        self.index.get(next).map_or(self.last, |(_, at)| *at)
+    }
+
+    /// The segments before this one are deleted.
+    pub(super) fn trim(&mut self, segment: u32) {
+        self.index.drain(..self.index.partition_point(|(_, at)| at.segment() < segment));
+    }
+}
+
+/// What the log knows of one partition.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Slot {
+    /// None while nothing of it is logged.
+    pub(super) chain: Option<Chain>,
+    /// Where its replay begins; none if its snapshot has everything.
+    pub(super) pin: Option<Lsn>,
+    /// Its snapshots that are yet to be written.
+    pub(super) saving: u32,
+}

@@ -1,0 +1,93 @@
+//! The file system as the storage uses it: one folder.
+
+use std::{fmt, io};
+
+use embergrid_base::types::{Error, PartitionId};
+
+/// A file of the storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum File {
+    /// Names the others.
+    Manifest,
+    /// A part of the log, by number.
+    Segment(u32),
+    /// The last snapshot of a partition.
+    Snapshot(PartitionId),
+    /// The manifest that is being written.
+    NextManifest,
+    /// The snapshot that is being written.
+    NextSnapshot,
+}
+
+/// The size of a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    /// What is left.
+    pub free: u64,
+    /// All of it.
+    pub total: u64,
+}
+
+/// A folder. Contents survive a loss of power after [`Disk::sync`], names after [`Disk::sync_folder`].
+pub trait Disk: Send + Sync {
+    /// The files, with their lengths.
+    fn list(&self) -> io::Result<Vec<(File, u64)>>;
+    /// Creates an empty file, in place of one of that name.
+    fn create(&self, file: File) -> io::Result<()>;
+    /// Writes to a file that this process has created. After an error a part may be written.
+    fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Reads exactly so many bytes.
+    fn read(&self, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>>;
+    /// Waits until the device has the file's content.
+    fn sync(&self, file: File) -> io::Result<()>;
+    /// Replaces `to`, atomically.
+    fn rename(&self, from: File, to: File) -> io::Result<()>;
+    /// Removes a file, if it is there.
+    fn remove(&self, file: File) -> io::Result<()>;
+    /// Waits until the device has the folder's names.
+    fn sync_folder(&self) -> io::Result<()>;
+    /// The size of the file system.
+    fn space(&self) -> io::Result<Space>;
+    /// The folder's path, for messages.
+    fn path(&self) -> String;
+}
+
+impl File {
+    /// The finished file of this name.
+    pub fn parse(name: &str) -> Option<File> {
+        match name.split_once('.') {
+            None if name == "manifest" => Some(File::Manifest),
+            Some((number, "log")) => number.parse().ok().map(File::Segment),
+            Some((number, "snapshot")) => number.parse().ok().map(PartitionId).map(File::Snapshot),
+            _ => None,
+        }
+    }
+
+    /// Its path, as messages show it.
+    pub(super) fn on(self, disk: &dyn Disk) -> String {
+        format!("the file `{}/{self}`", disk.path())
+    }
+}
+
+/// Its name.
+impl fmt::Display for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            File::Manifest => f.write_str("manifest"),
+            File::Segment(number) => write!(f, "{number:010}.log"),
+            File::Snapshot(partition) => write!(f, "{:04}.snapshot", partition.0),
+            File::NextManifest => f.write_str("manifest.part"),
+            File::NextSnapshot => f.write_str("snapshot.part"),
+        }
+    }
+}
+
+/// Whether a write was refused for want of space, and may be tried again.
+pub(super) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+pub(super) fn unusable(disk: &dyn Disk, error: &io::Error) -> Error {
+    Error::unavailable(format!("the folder `{}` cannot be used: {error}", disk.path()))
+        .hint("check the disk, its free space and that this user may write there; then start the node again")
+}

@@ -1,0 +1,87 @@
+//! The end of the log, where records are appended.
+
+use std::io;
+
+use embergrid_base::types::PartitionId;
+
+use super::{
+    Disk, File,
+    chain::{Chain, Logged, Slot},
+    manifest::FIRST_OFFSET,
+    record::{self, Link, Lsn},
+};
+
+/// The capacity that the buffer keeps after a large write.
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// The state of the log. All workers share it, under one lock.
+#[derive(Debug)]
+pub(super) struct Log {
+    /// The operating system has everything before.
+    pub(super) written: Lsn,
+    /// The records after that. They stay here while the disk is full.
+    buffer: Vec<u8>,
+    /// By partition.
+    pub(super) slots: Vec<Slot>,
+    /// Bytes written since the start.
+    pub(super) total_bytes: u64,
+    /// Nothing is written any more.
+    pub(super) is_closed: bool,
+}
+
+impl Log {
+    pub(super) fn new(segment: u32) -> Self {
+        Log {
+            written: Lsn::new(segment, FIRST_OFFSET),
+            buffer: Vec::new(),
+            slots: Vec::new(),
+            total_bytes: 0,
+            is_closed: false,
+        }
+    }
+
+    /// The address of the next record.
+    pub(super) fn end(&self) -> Lsn {
+        Lsn(self.written.0 + self.buffer.len() as u64)
+    }
+
+    pub(super) fn slot(&mut self, partition: PartitionId) -> &mut Slot {
+        let at = usize::from(partition.0);
+        if at >= self.slots.len() {
+            self.slots.resize_with(at + 1, Slot::default);
+        }
+        &mut self.slots[at]
+    }
+
+    pub(super) fn append(&mut self, partition: PartitionId, logged: &Logged) -> io::Result<()> {
+        let (at, before) = (self.end(), self.buffer.len());
+        let previous = self.slot(partition).chain.as_ref().map_or(Lsn::default(), |chain| chain.last);
+        record::encode(at.0, Link { partition, previous }, logged, &mut self.buffer)?;
+        if self.end().segment() != at.segment() {
+            return Err(io::Error::other("no new segment could be begun while 4 GiB were written"));
+        }
+        let (bytes, slot) = (self.buffer.len() - before, self.slot(partition));
+        slot.pin.get_or_insert(at);
+        match logged {
+            Logged::Entry(entry, _) => {
+                slot.chain.iter_mut().for_each(|chain| chain.push(entry.position.seq, at, bytes))
+            }
+            Logged::Begin(_) => (slot.chain, slot.pin) = (Some(Chain::new(at)), Some(at)),
+            Logged::Anchor => slot.chain = Some(Chain::new(at)),
+            Logged::Discard => (slot.chain, slot.pin) = (None, None),
+        }
+        Ok(())
+    }
+
+    /// Hands the buffer to the operating system.
+    pub(super) fn flush(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        if !self.buffer.is_empty() && !self.is_closed {
+            disk.write(File::Segment(self.written.segment()), self.written.offset(), &self.buffer)?;
+            self.written = self.end();
+            self.total_bytes += self.buffer.len() as u64;
+            self.buffer.clear();
+            self.buffer.shrink_to(BUFFER_BYTES);
+        }
+        Ok(())
+    }
+}

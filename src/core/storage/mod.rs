@@ -1,0 +1,36 @@
+//! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39), over a [`Disk`] that the caller provides.
+//!
+//! A node has one log, in segments. The records of one partition form a *chain*: each names the one before. A chain begins with
+//! an empty replica or continues a snapshot, so a replay takes a prefix of it and ignores every other record. Subscribers and
+//! learners follow a chain backwards, which reads nothing of other partitions.
+//!
+//! - [`Recovery`] reads the files at the start;
+//! - a [`Journal`] appends what one worker has to log, in the worker's tick;
+//! - the other methods of [`Storage`] wait for the disk, and belong on threads of their own.
+//!
+//! Architecture invariants:
+//! - Nothing is overwritten. Every start begins a new segment; snapshots and the manifest are replaced by renaming.
+//! - The manifest names every file that a replay needs, so a missing one is noticed.
+//! - A failed sync is never retried: the system may have dropped the pages. Nothing is acknowledged after it.
+
+mod chain;
+mod disk;
+mod history;
+mod journal;
+mod log;
+mod manifest;
+mod options;
+mod record;
+mod recovery;
+mod replay;
+mod snapshots;
+mod state;
+mod upkeep;
+
+pub use disk::{Disk, File, Space};
+pub use journal::Journal;
+pub use options::Options;
+pub use recovery::Recovery;
+pub use replay::Replayed;
+pub use snapshots::Task;
+pub use state::Storage;

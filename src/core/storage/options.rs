@@ -1,0 +1,26 @@
+//! Settings of the storage.
+
+use embergrid_base::types::NodeId;
+
+use crate::catalog::Durability;
+
+/// Settings of the storage, and whose it is.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The node.
+    pub node: NodeId,
+    /// Changes when the machine restarts, and so loses what was not synced. None if the system does not tell.
+    pub boot: Option<String>,
+    /// When entries may be acknowledged.
+    pub durability: Durability,
+    /// The length at which a segment is sealed.
+    pub segment_bytes: u64,
+    /// The log that a start has to replay may grow to this, or to twice the snapshots, before they are renewed.
+    pub replay_bytes: u64,
+    /// How long older segments are kept for subscriptions, in milliseconds.
+    pub retain_ms: i64,
+    /// They are deleted sooner while the log is longer than this.
+    pub retain_bytes: u64,
+    /// Writes of rows are refused while less than this is free.
+    pub reserve_bytes: u64,
+}

@@ -1,0 +1,127 @@
+//! The framing of all files: records with checksums.
+//!
+//! ```text
+//! header checksum (4)   XXH3 of the next three fields
+//! length (4)            of the body
+//! partition (2)
+//! previous (8)          the address of the record before it in its chain
+//! body                  bincode
+//! body checksum (4)     XXH3
+//! ```
+//!
+//! Both checksums are seeded with the record's own address, so a record is valid in one place only. The header has its own, so
+//! that a damaged body is known to be of one partition.
+
+use std::io;
+
+use bincode::config::standard;
+use embergrid_base::types::PartitionId;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Disk, File};
+
+pub(super) const HEADER_BYTES: usize = 18;
+const SUM_BYTES: usize = 4;
+
+/// A log sequence number: the segment in the upper half, the offset in the lower. Segments count from 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Lsn(pub(super) u64);
+
+impl Lsn {
+    /// The greatest offset in a segment.
+    pub(super) const MAX_OFFSET: u64 = u32::MAX as u64;
+
+    pub(super) fn new(segment: u32, offset: u64) -> Self {
+        Lsn(u64::from(segment) << 32 | offset)
+    }
+
+    pub(super) fn segment(self) -> u32 {
+        (self.0 >> 32) as u32
+    }
+
+    pub(super) fn offset(self) -> u64 {
+        self.0 & Lsn::MAX_OFFSET
+    }
+}
+
+/// Whose a record is.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Link {
+    pub(super) partition: PartitionId,
+    pub(super) previous: Lsn,
+}
+
+/// A valid header.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Header {
+    pub(super) link: Link,
+    /// The length of the whole record.
+    pub(super) length: usize,
+    address: u64,
+}
+
+/// Appends the record that will lie at `address`.
+pub(super) fn encode(address: u64, link: Link, body: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
+    let start = out.len();
+    out.extend_from_slice(&[0; HEADER_BYTES]);
+    let length = bincode::serde::encode_into_std_write(body, out, standard()).map_err(io::Error::other)?;
+    let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
+    header[4..8].copy_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_le_bytes());
+    header[8..10].copy_from_slice(&link.partition.0.to_le_bytes());
+    header[10..].copy_from_slice(&link.previous.0.to_le_bytes());
+    let (of_header, of_body) = (checksum(&header[SUM_BYTES..], address), checksum(body, address));
+    header[..SUM_BYTES].copy_from_slice(&of_header);
+    out.extend_from_slice(&of_body);
+    Ok(())
+}
+
+impl Header {
+    /// The header that the bytes at `address` begin with, if it is valid.
+    pub(super) fn parse(address: u64, bytes: &[u8]) -> Option<Header> {
+        let (sum, fields) = bytes.get(..HEADER_BYTES)?.split_first_chunk()?;
+        let (length, rest) = fields.split_first_chunk()?;
+        let (partition, rest) = rest.split_first_chunk()?;
+        let previous = Lsn(u64::from_le_bytes(*rest.first_chunk()?));
+        let link = Link { partition: PartitionId(u16::from_le_bytes(*partition)), previous };
+        let length = HEADER_BYTES + u32::from_le_bytes(*length) as usize + SUM_BYTES;
+        (*sum == checksum(fields, address)).then_some(Header { link, length, address })
+    }
+
+    /// The body of the record that the bytes begin with, if it is whole and valid.
+    pub(super) fn body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (body, sum) = bytes.get(HEADER_BYTES..self.length)?.split_last_chunk()?;
+        (*sum == checksum(body, self.address)).then_some(body)
+    }
+
+    /// The same, decoded.
+    pub(super) fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Option<T> {
+        let (value, _) = bincode::serde::borrow_decode_from_slice(self.body(bytes)?, standard()).ok()?;
+        Some(value)
+    }
+}
+
+/// The address of a record in a file.
+pub(super) fn address(file: File, offset: u64) -> u64 {
+    if let File::Segment(number) = file { Lsn::new(number, offset).0 } else { offset }
+}
+
+/// Reads one record; none if it is missing or damaged.
+pub(super) fn read<T: DeserializeOwned>(
+    disk: &dyn Disk,
+    file: File,
+    offset: u64,
+) -> io::Result<Option<(Header, T)>> {
+    let read = |length| match disk.read(file, offset, length) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {
+            Ok(Vec::new())
+        }
+        read => read,
+    };
+    let Some(header) = Header::parse(address(file, offset), &read(HEADER_BYTES)?) else { return Ok(None) };
+    Ok(header.decode(&read(header.length)?).map(|value| (header, value)))
+}
+
+fn checksum(bytes: &[u8], address: u64) -> [u8; SUM_BYTES] {
+    (xxh3_64_with_seed(bytes, address) as u32).to_le_bytes()
+}

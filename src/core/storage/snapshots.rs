@@ -1,0 +1,183 @@
+//! Snapshot files (protocol rule 38): a head, then the parts of a fill.
+
+use std::{io, sync::Arc};
+
+use embergrid_base::{mutant::Mutant, types::PartitionId};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Disk, File, Storage,
+    chain::Chain,
+    log::Log,
+    manifest::{self, FIRST_OFFSET},
+    record::{self, Link, Lsn},
+};
+use crate::partition::{Dormant, Entry, Limits, Part, Receipt, Snapshot};
+
+/// Work that waits for the disk. Tasks are run one at a time, in order.
+#[derive(Debug)]
+pub struct Task {
+    partition: PartitionId,
+    work: Work,
+    receipt: Option<Receipt>,
+}
+
+#[derive(Debug)]
+enum Work {
+    Sync,
+    Save(Head, Vec<Part>),
+    Remove,
+}
+
+/// Where a snapshot lies in the log.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// It has every record before this.
+    pub(super) cut: Lsn,
+    pub(super) chain: Chain,
+    tail: Vec<Arc<Entry>>,
+}
+
+impl Task {
+    pub(super) fn sync(partition: PartitionId, receipt: Receipt) -> Self {
+        Task { partition, work: Work::Sync, receipt: Some(receipt) }
+    }
+
+    pub(super) fn remove(partition: PartitionId) -> Self {
+        Task { partition, work: Work::Remove, receipt: None }
+    }
+
+    /// For a snapshot at the end of the log. None if nothing of the partition is logged.
+    pub(super) fn save(
+        log: &mut Log,
+        partition: PartitionId,
+        snapshot: Snapshot,
+        receipt: Option<Receipt>,
+    ) -> Option<Self> {
+        let (cut, slot) = (log.end(), log.slot(partition));
+        let head = Head { cut, chain: slot.chain.clone()?, tail: snapshot.tail };
+        slot.saving += 1;
+        if Mutant::DeletesLogEarly.is_on() {
+            slot.pin = None;
+        }
+        Some(Task { partition, work: Work::Save(head, snapshot.parts), receipt })
+    }
+
+    /// What a worker is to be handed once the task is done.
+    pub fn receipt(&self) -> Option<(PartitionId, Receipt)> {
+        Some((self.partition, self.receipt?))
+    }
+}
+
+impl Storage {
+    /// Runs a task. False if it has to be run again later, because the disk is full or has failed.
+    pub fn run(&self, task: &Task) -> bool {
+        let Task { partition, work, receipt } = task;
+        match work {
+            _ if self.failure().is_some() => false,
+            Work::Sync => self.sync(),
+            Work::Remove => self.check(self.remove(*partition)).is_some(),
+            Work::Save(head, parts) => {
+                let is_void = self
+                    .log
+                    .lock()
+                    .slot(*partition)
+                    .chain
+                    .as_ref()
+                    .is_none_or(|chain| chain.first != head.chain.first);
+                // One that nobody waits for is given up, so that its rows can be freed.
+                let is_done = is_void || self.save(*partition, head, parts) || receipt.is_none();
+                self.log.lock().slot(*partition).saving -= u32::from(is_done);
+                is_done
+            }
+        }
+    }
+
+    /// The partition whose snapshot is to be renewed next: the one that keeps the oldest segment, once the log after that is too
+    /// long. One that was not written since its snapshot keeps none.
+    pub fn due_snapshot(&self) -> Option<PartitionId> {
+        let log = self.log.lock();
+        if log.is_closed || log.slots.iter().any(|slot| slot.saving > 0) {
+            return None;
+        }
+        let logging = (0..).map(PartitionId).zip(&log.slots).filter(|(_, slot)| slot.chain.is_some());
+        let (pin, partition) = logging.filter_map(|(partition, slot)| Some((slot.pin?, partition))).min()?;
+        drop(log);
+        let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
+        let limit = self.options.replay_bytes.max(2 * manifest.snapshot_bytes()).min(free);
+        let fits = manifest.snapshots.get(&partition).is_none_or(|bytes| *bytes < free);
+        (fits && manifest.log_bytes(pin.segment()) > limit).then_some(partition)
+    }
+
+    fn save(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> bool {
+        let is_saved = self.sync() && self.check(self.install(partition, head, parts)).is_some();
+        if is_saved {
+            let mut log = self.log.lock();
+            let slot = log.slot(partition);
+            slot.pin = slot.chain.as_ref().filter(|chain| chain.last >= head.cut).map(|_| head.cut);
+        } else {
+            self.check(self.disk.remove(File::NextSnapshot));
+        }
+        is_saved
+    }
+
+    fn install(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> io::Result<()> {
+        let length = write(&*self.disk, partition, head, parts)?;
+        if !Mutant::CountsUnsyncedSnapshot.is_on() {
+            self.disk.sync(File::NextSnapshot)?;
+        }
+        self.disk.rename(File::NextSnapshot, File::Snapshot(partition))?;
+        self.disk.sync_folder()?;
+        // Another length alone is not worth a write.
+        self.manifest.lock().snapshots.entry(partition).and_modify(|known| *known = length);
+        self.amend(|manifest| {
+            manifest.snapshots.insert(partition, length);
+        })
+    }
+
+    fn remove(&self, partition: PartitionId) -> io::Result<()> {
+        self.amend(|manifest| {
+            manifest.snapshots.remove(&partition);
+        })?;
+        self.disk.remove(File::Snapshot(partition))
+    }
+}
+
+/// Writes the next snapshot, and returns its length.
+fn write(disk: &dyn Disk, partition: PartitionId, head: &Head, parts: &[Part]) -> io::Result<u64> {
+    let link = Link { partition, ..Link::default() };
+    let (mut offset, mut bytes) = (manifest::create(disk, File::NextSnapshot)?, Vec::new());
+    record::encode(offset, link, head, &mut bytes)?;
+    for part in parts {
+        record::encode(offset + bytes.len() as u64, link, part, &mut bytes)?;
+        disk.write(File::NextSnapshot, offset, &bytes)?;
+        offset += bytes.len() as u64;
+        bytes.clear();
+    }
+    Ok(offset)
+}
+
+/// Reads a partition's snapshot; none if it is missing or damaged.
+pub(super) fn load(
+    disk: &dyn Disk,
+    partition: PartitionId,
+    limits: &Limits,
+    seed: u64,
+) -> io::Result<Option<(Head, Dormant)>> {
+    let file = File::Snapshot(partition);
+    let first = record::read::<Head>(disk, file, FIRST_OFFSET)?;
+    let Some((header, head)) = first.filter(|(header, _)| header.link.partition == partition) else {
+        return Ok(None);
+    };
+    let (mut offset, mut outcome) = (FIRST_OFFSET + header.length as u64, Ok(()));
+    let parts = std::iter::from_fn(|| {
+        let (header, part) =
+            record::read(disk, file, offset).map_err(|error| outcome = Err(error)).ok()??;
+        offset += header.length as u64;
+        Some(part)
+    });
+    let Some(mut state) = Dormant::load(parts, limits, seed) else { return outcome.map(|()| None) };
+    let committed = state.committed().seq;
+    let follows = head.tail.iter().all(|entry| state.replay(entry.clone(), committed));
+    Ok(follows.then_some((head, state)))
+}

@@ -1,0 +1,96 @@
+//! Bounded disk use: segments are sealed when they are long enough, and deleted when nothing needs them.
+
+use std::io;
+
+use embergrid_base::types::Timestamp;
+
+use super::{
+    File, Storage,
+    manifest::{FIRST_OFFSET, Sealed, create_segment},
+    record::Lsn,
+};
+use crate::catalog::supervisor::DiskUse;
+
+/// No segment is kept for subscriptions while less than so many reserves are free.
+const SCARCE_RESERVES: u64 = 4;
+
+impl Storage {
+    /// Seals and deletes segments, and measures what is left. To be called several times a second, by one thread.
+    pub fn upkeep(&self, now: Timestamp) -> DiskUse {
+        if self.failure().is_some() {
+            self.record_failure();
+        } else {
+            self.check(self.rotate(now));
+            self.check(self.release());
+            self.check(self.delete(now));
+        }
+        let log = self.log.lock();
+        let (written, is_stuck) = (log.written, log.written < log.end());
+        drop(log);
+        let is_low = self.disk.space().is_ok_and(|space| space.free < self.options.reserve_bytes);
+        let manifest = self.manifest.lock();
+        let used = manifest.log_bytes(0) + written.offset() + manifest.snapshot_bytes();
+        DiskUse { used, is_full: is_low || is_stuck || self.failure().is_some() }
+    }
+
+    /// Begins the next segment if it is due. Workers go on writing meanwhile.
+    fn rotate(&self, now: Timestamp) -> io::Result<()> {
+        let written = self.log.lock().written;
+        if written.offset() < self.options.segment_bytes {
+            return Ok(());
+        }
+        let next = written.segment() + 1;
+        if !self.manifest.lock().segments.contains_key(&next) {
+            create_segment(&*self.disk, next)?;
+            self.amend(|manifest| {
+                manifest.segments.insert(next, None);
+            })?;
+        }
+        let mut log = self.log.lock();
+        if log.written < log.end() {
+            return Ok(());
+        }
+        let end = std::mem::replace(&mut log.written, Lsn::new(next, FIRST_OFFSET));
+        drop(log);
+        self.sync();
+        if self.failure().is_none() {
+            // Saved with the next change.
+            self.manifest
+                .lock()
+                .segments
+                .insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
+        }
+        Ok(())
+    }
+
+    /// Records that no replay needs the segments any more which snapshots have covered.
+    fn release(&self) -> io::Result<()> {
+        let log = self.log.lock();
+        let oldest = log.slots.iter().filter_map(|slot| slot.pin).fold(log.written, Lsn::min);
+        drop(log);
+        self.amend(|manifest| manifest.replay_from = manifest.replay_from.max(oldest.segment()))
+    }
+
+    /// Deletes the released segments that are past their retention. It writes nothing, so it works on a full disk.
+    fn delete(&self, now: Timestamp) -> io::Result<()> {
+        let mut manifest = self.manifest.lock();
+        while let Some((&oldest, &sealed)) = manifest.segments.range(..manifest.replay_from).next() {
+            let is_retained = sealed
+                .is_some_and(|sealed| now.0.saturating_sub(sealed.at.0) < self.options.retain_ms)
+                && manifest.log_bytes(oldest) <= self.options.retain_bytes
+                && self.disk.space()?.free >= SCARCE_RESERVES * self.options.reserve_bytes;
+            if is_retained {
+                break;
+            }
+            self.disk.remove(File::Segment(oldest))?;
+            manifest.segments.remove(&oldest);
+            self.log
+                .lock()
+                .slots
+                .iter_mut()
+                .flat_map(|slot| &mut slot.chain)
+                .for_each(|chain| chain.trim(oldest + 1));
+        }
+        Ok(())
+    }
+}

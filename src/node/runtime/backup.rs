@@ -1,0 +1,167 @@
+//! A node's part in backups and restores: the snapshots of the partitions that it leads, page by page, and rows back into them.
+
+use std::{collections::HashMap, sync::Arc};
+
+use bytes::Bytes;
+use embergrid_base::{
+    row::RowRef,
+    types::{Digest, Error, MapId, PartitionId, Result, Seq},
+};
+use embergrid_core::{
+    catalog::{Catalog, Command, Metadata, RestoreStep},
+    partition::{JobBatch, JobWork, Part, Snapshot, View},
+    store::Record,
+    worker::Input,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::{Grid, connection::answered, driver::Message, models};
+use crate::scoring::Models;
+
+/// A snapshot that nobody has read for so long is dropped.
+const IDLE_US: u64 = 30_000_000;
+/// Snapshots that are being read at most. Each keeps replaced rows in memory.
+const MAX_OPEN: usize = 8;
+
+/// Rows of one map, or its histories.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Block {
+    /// The map, or the table of its histories.
+    pub table: MapId,
+    /// The rows.
+    pub rows: Vec<Record>,
+}
+
+/// Names the next page of a snapshot.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct BackupCursor {
+    snapshot: u64,
+    page: usize,
+}
+
+/// A part of a partition's snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupPage {
+    /// Whether the partition begins here. It may do so again, if its primary has changed.
+    pub is_first: bool,
+    /// The last entry in the snapshot.
+    pub seq: Seq,
+    /// The rows, and where to go on; none after the last.
+    pub next: Option<(Block, BackupCursor)>,
+}
+
+/// The snapshots that backups are reading.
+#[derive(Default)]
+pub(super) struct OpenSnapshots(Mutex<HashMap<u64, OpenSnapshot>>);
+
+#[derive(Default)]
+struct OpenSnapshot {
+    seq: Seq,
+    blocks: Vec<Block>,
+    read_us: u64,
+}
+
+impl OpenSnapshots {
+    pub(super) fn expire(&self, now_us: u64) {
+        self.0.lock().retain(|_, open| now_us < open.read_us + IDLE_US);
+    }
+
+    fn open(&self, snapshot: Snapshot, now_us: u64) -> Result<BackupCursor> {
+        let mut open = OpenSnapshot { read_us: now_us, ..OpenSnapshot::default() };
+        for part in snapshot.parts {
+            match part {
+                Part::Begin { definitions, .. }
+                    if definitions.values().any(|one| one.ready < one.layout.series()) =>
+                {
+                    return Err(Error::conflict("rolling features are being backfilled")
+                        .hint("take the backup when that job is done: `embergrid job list`"));
+                }
+                Part::Begin { at, .. } => open.seq = at.seq,
+                Part::Rows { map, rows } => open.blocks.push(Block { table: map, rows }),
+                _ => {}
+            }
+        }
+        let cursor = BackupCursor { snapshot: fastrand::u64(..), page: 0 };
+        self.0.lock().insert(cursor.snapshot, open);
+        Ok(cursor)
+    }
+
+    fn read(&self, cursor: BackupCursor, now_us: u64) -> Option<BackupPage> {
+        let mut all = self.0.lock();
+        let open = all.get_mut(&cursor.snapshot)?;
+        open.read_us = now_us;
+        let next = open
+            .blocks
+            .get(cursor.page)
+            .map(|block| (block.clone(), BackupCursor { page: cursor.page + 1, ..cursor }));
+        let page = BackupPage { is_first: cursor.page == 0, seq: open.seq, next };
+        if page.next.is_none() {
+            all.remove(&cursor.snapshot);
+        }
+        Some(page)
+    }
+}
+
+impl Grid {
+    /// A page of the snapshot of a partition that this node leads. Without a cursor that it knows, it takes a new snapshot.
+    pub async fn backup_page(
+        &self,
+        partition: PartitionId,
+        cursor: Option<BackupCursor>,
+    ) -> Result<BackupPage> {
+        let (shared, backups) = (&self.inner.shared, &self.inner.backups);
+        if let Some(page) = cursor.and_then(|cursor| backups.read(cursor, self.mono_us())) {
+            return Ok(page);
+        }
+        if backups.0.lock().len() >= MAX_OPEN {
+            return Err(Error::overloaded("too many backups are under way").hint("wait for one to end"));
+        }
+        let reader = shared.read(partition, |reader| reader.begun().map(|()| reader.clone()))?;
+        let (sender, snapshot) = oneshot::channel();
+        shared.post(partition, Message::Snapshot(partition, sender));
+        let gone = || Error::unavailable(format!("partition {partition} has left this node"));
+        let snapshot = snapshot.await.ok().flatten().ok_or_else(gone)?;
+        reader.check(self.mono_us())?;
+        backups.read(backups.open(snapshot, self.mono_us())?, self.mono_us()).ok_or_else(gone)
+    }
+
+    /// The bytes of a model.
+    pub async fn model_bytes(&self, digest: Digest) -> Result<Bytes> {
+        self.inner.control.fetch(digest).await
+    }
+
+    /// Keeps the bytes of a model that a restore is about to name.
+    pub async fn keep_model_bytes(&self, bytes: Bytes) -> Result<()> {
+        self.inner.control.blobs().put(bytes).await.map(drop)
+    }
+
+    /// A dry run of the command that takes a backup's metadata: the cluster is empty, the models load, and the bindings compile.
+    pub async fn try_restore(&self, backup: u64, metadata: Metadata) -> Result<Command> {
+        let command = Command::Restore(RestoreStep::Begin { backup, metadata: Box::new(metadata) });
+        let mut catalog = Catalog::clone(&self.catalog());
+        catalog.apply(&command)?;
+        View::compile(&catalog)?;
+        models::load_missing(&Models::default(), &self.inner.control, &self.inner.options.engine, &catalog)
+            .await?;
+        Ok(command)
+    }
+
+    /// Stores rows of a backup in a partition that this node leads.
+    pub async fn restore_block(&self, partition: PartitionId, Block { table, rows }: Block) -> Result<()> {
+        let view = self.view();
+        let map = view.maps.values().find(|view| [view.map.id, view.map.id.histories()].contains(&table));
+        let map = Arc::clone(
+            map.ok_or_else(|| Error::invalid("the backup has rows of a map that it does not define"))?,
+        );
+        if let Some(schema) = map.map.schema().filter(|_| table == map.map.id) {
+            rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
+        }
+        let work =
+            if table == map.map.id { JobWork::RestoreRows(rows) } else { JobWork::RestoreHistories(rows) };
+        let (origin, answer) = self.inner.shared.connections.call();
+        self.inner.shared.post(partition, Input::Job(partition, JobBatch { origin, map, work }));
+        answered(answer).await.map(drop)
+    }
+}

@@ -1,0 +1,115 @@
+//! The folder with a node's log and snapshots.
+
+use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
+
+use embergrid_core::storage::{Disk, File, Space};
+use parking_lot::Mutex;
+
+use crate::control::private;
+
+/// A folder of the file system. Errors name their file.
+pub(super) struct Folder {
+    path: PathBuf,
+    /// Segments, and the files that are being written.
+    open: Mutex<BTreeMap<File, Arc<fs::File>>>,
+}
+
+impl Folder {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Folder { path, open: Mutex::default() }
+    }
+
+    fn path_of(&self, file: File) -> PathBuf {
+        self.path.join(file.to_string())
+    }
+
+    fn with<T>(&self, file: File, act: impl FnOnce(&fs::File) -> io::Result<T>) -> io::Result<T> {
+        named(file, self.handle(file).and_then(|handle| act(&handle)))
+    }
+
+    fn handle(&self, file: File) -> io::Result<Arc<fs::File>> {
+        let mut open = self.open.lock();
+        if let Some(handle) = open.get(&file) {
+            return Ok(handle.clone());
+        }
+        let handle = Arc::new(fs::File::open(self.path_of(file))?);
+        if let File::Segment(_) = file {
+            open.insert(file, handle.clone());
+        }
+        Ok(handle)
+    }
+
+    /// Closes a file outside of the lock: the system frees a removed one then, which takes long.
+    fn close(&self, file: File) {
+        let handle = self.open.lock().remove(&file);
+        drop(handle);
+    }
+}
+
+impl Disk for Folder {
+    fn list(&self) -> io::Result<Vec<(File, u64)>> {
+        let mut files = Vec::new();
+        for item in fs::read_dir(&self.path)? {
+            let item = item?;
+            if let Some(file) = item.file_name().to_str().and_then(File::parse) {
+                files.push((file, fs::metadata(item.path())?.len()));
+            }
+        }
+        Ok(files)
+    }
+
+    fn create(&self, file: File) -> io::Result<()> {
+        let created = private().read(true).write(true).create(true).truncate(true).open(self.path_of(file));
+        self.open.lock().insert(file, Arc::new(named(file, created)?));
+        Ok(())
+    }
+
+    fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.with(file, |handle| handle.write_all_at(bytes, offset))
+    }
+
+    fn read(&self, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        self.with(file, |handle| handle.read_exact_at(&mut bytes, offset)).map(|()| bytes)
+    }
+
+    fn sync(&self, file: File) -> io::Result<()> {
+        self.with(file, fs::File::sync_data)
+    }
+
+    fn rename(&self, from: File, to: File) -> io::Result<()> {
+        self.close(from);
+        named(to, fs::rename(self.path_of(from), self.path_of(to)))
+    }
+
+    fn remove(&self, file: File) -> io::Result<()> {
+        let removed = fs::remove_file(self.path_of(file));
+        self.close(file);
+        named(
+            file,
+            removed
+                .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }),
+        )
+    }
+
+    fn sync_folder(&self) -> io::Result<()> {
+        fs::File::open(&self.path)?.sync_all()
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        let system = rustix::fs::statvfs(&self.path)?;
+        // Some network file systems report no size at all.
+        let bytes = |blocks: u64| {
+            if system.f_blocks == 0 { u64::MAX } else { blocks.saturating_mul(system.f_frsize) }
+        };
+        Ok(Space { free: bytes(system.f_bavail), total: bytes(system.f_blocks) })
+    }
+
+    fn path(&self) -> String {
+        self.path.display().to_string()
+    }
+}
+
+fn named<T>(file: File, result: io::Result<T>) -> io::Result<T> {
+    result.map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))
+}

@@ -1,0 +1,132 @@
+//! Reads a node's rows from its data folder, before it joins its cluster.
+
+use std::{fs, path::Path, sync::Arc, thread};
+
+use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_core::{
+    catalog::{Durability, Integrity, Inventory},
+    partition::Limits,
+    storage::{self, Disk, Recovery, Replayed},
+};
+
+use super::folder::Folder;
+use crate::{
+    control::create_folder,
+    runtime::{Clock, Options, start::processors},
+};
+
+/// Within the data folder.
+const ROWS: &str = "rows";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// The length of a segment, where the disk has room for [`SEGMENTS_OF_A_DISK`] of them.
+const SEGMENT_BYTES: u64 = 32 << 20;
+const SEGMENTS_OF_A_DISK: u64 = 32;
+/// Each of them reads the whole log.
+const MAX_THREADS: usize = 16;
+/// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
+const RETAINED_ENTRIES: usize = 256;
+const PROGRESS_EVERY_US: u64 = 2_000_000;
+
+/// The rows of a node whose start is yet to be recorded.
+pub(in crate::runtime) struct Recovered {
+    pub(in crate::runtime) recovery: Recovery,
+    pub(in crate::runtime) replayed: Replayed,
+}
+
+impl Recovered {
+    pub(in crate::runtime) fn inventory(&self) -> Option<Inventory> {
+        self.recovery.inventory(&self.replayed)
+    }
+
+    /// Has the log tell what may be missing.
+    fn warn(&self) {
+        for (what, partitions) in self.replayed.damages() {
+            tracing::error!(
+                "{what}, so {} partitions may lack rows here. They are copied from other replicas. Where there is none, \
+                 `embergrid cluster status` shows them as lost: put the file back and restart, or not; then `embergrid cluster \
+                 reset-lost` goes on with what can be read",
+                partitions.len()
+            );
+        }
+        if self.inventory().is_some_and(|found| found.others == Integrity::Unsynced) {
+            tracing::warn!(
+                "the machine has restarted while this node ran: the writes of its last second may be missing here"
+            );
+        }
+    }
+}
+
+/// Reads the rows; none if the node keeps none. It blocks for as long as that takes.
+pub(in crate::runtime) fn recover(
+    options: &Options,
+    node: NodeId,
+    cluster: u64,
+) -> Result<Option<Recovered>> {
+    let Some(path) = options.data_dir.as_ref().map(|folder| folder.join(ROWS)) else { return Ok(None) };
+    if options.durability() == Durability::Off {
+        return check_unused(&path).map(|()| None);
+    }
+    let folder = Folder::new(path.clone());
+    let space = create_folder(&path).and_then(|()| folder.space()).map_err(|error| {
+        Error::invalid(format!("the folder `{}` cannot be used: {error}", path.display()))
+            .hint("give a folder that this user may write to: `--data-dir DIR`")
+    })?;
+    let clock = Clock::start();
+    let recovery = Recovery::open(Arc::new(folder), settings(options, node, space.total), clock.now().wall)?;
+    let limits = Limits { log_entries: RETAINED_ENTRIES, ..options.partition };
+    let replayed = replay(&recovery, &limits, cluster, clock)?;
+    if recovery.bytes() > 0 {
+        tracing::info!(bytes = recovery.bytes(), ms = clock.mono_us() / 1_000, "the rows are read from disk");
+    }
+    let recovered = Recovered { recovery, replayed };
+    recovered.warn();
+    Ok(Some(recovered))
+}
+
+fn check_unused(path: &Path) -> Result<()> {
+    if path.exists() {
+        return Err(Error::invalid(format!(
+            "storage.durability is `off`, and the folder `{}` has rows",
+            path.display()
+        ))
+        .hint("set it to `async` or `sync` to keep them, or remove that folder to give them up"));
+    }
+    Ok(())
+}
+
+fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Options {
+    let segment_bytes = SEGMENT_BYTES.min(disk_bytes / SEGMENTS_OF_A_DISK);
+    storage::Options {
+        node,
+        boot: fs::read_to_string(BOOT_ID).ok(),
+        durability: options.durability(),
+        segment_bytes,
+        replay_bytes: 8 * segment_bytes,
+        retain_ms: i64::try_from(options.retain.as_millis()).unwrap_or(i64::MAX),
+        retain_bytes: options.retain_bytes,
+        reserve_bytes: 2 * segment_bytes,
+    }
+}
+
+/// Replays the partitions in parallel. The first thread speaks for all.
+fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Result<Replayed> {
+    let threads = processors().min(MAX_THREADS);
+    let share = |number: usize| {
+        let mut next_us = if number == 0 { PROGRESS_EVERY_US } else { u64::MAX };
+        let is_mine = |partition: PartitionId| usize::from(partition.0) % threads == number;
+        recovery.replay(&is_mine, limits, seed, &mut |done| {
+            if clock.mono_us() >= next_us {
+                next_us = clock.mono_us() + PROGRESS_EVERY_US;
+                tracing::info!("reading rows from disk: {:.0} %", 100.0 * done);
+            }
+        })
+    };
+    thread::scope(|scope| {
+        let shares: Vec<_> = (0..threads).map(|number| scope.spawn(move || share(number))).collect();
+        let mut all = Replayed::default();
+        for share in shares {
+            all.merge(share.join().map_err(|_| Error::internal("the replay of the log has failed"))??);
+        }
+        Ok(all)
+    })
+}

@@ -1,0 +1,189 @@
+//! The threads that wait for the disk, so that no worker does: one syncs the log, one writes snapshots, one reads older entries,
+//! and one seals and deletes segments.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use embergrid_base::types::{Error, Result};
+use embergrid_core::{
+    catalog::supervisor::DiskUse,
+    storage::{Storage, Task},
+    worker::{Input, LogRead},
+};
+use parking_lot::{Condvar, Mutex};
+
+use crate::runtime::{driver::Message, shared::Shared};
+
+const SYNC_EVERY_US: u64 = 1_000_000;
+/// The longest sleep of a thread, and the pause after a write that found the disk full.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The storage, and the work for its threads.
+pub(in crate::runtime) struct StorageHandle {
+    pub(in crate::runtime) storage: Arc<Storage>,
+    /// The numbers of the workers that wait for a sync.
+    pub(in crate::runtime) syncs: Queue<usize>,
+    pub(in crate::runtime) tasks: Queue<Task>,
+    pub(in crate::runtime) reads: Queue<LogRead>,
+    /// As last measured.
+    pub(in crate::runtime) disk: Mutex<DiskUse>,
+    is_stopped: AtomicBool,
+}
+
+/// Work for one thread.
+pub(in crate::runtime) struct Queue<T> {
+    items: Mutex<VecDeque<T>>,
+    arrived: Condvar,
+}
+
+impl<T> Queue<T> {
+    fn new() -> Self {
+        Queue { items: Mutex::default(), arrived: Condvar::new() }
+    }
+
+    pub(in crate::runtime) fn push(&self, item: T) {
+        self.items.lock().push_back(item);
+        self.arrived.notify_one();
+    }
+
+    /// All that is there, or that arrives within a [`PAUSE`].
+    fn take(&self) -> VecDeque<T> {
+        let mut items = self.items.lock();
+        if items.is_empty() {
+            self.arrived.wait_for(&mut items, PAUSE);
+        }
+        std::mem::take(&mut items)
+    }
+}
+
+impl StorageHandle {
+    pub(in crate::runtime) fn new(storage: Storage) -> Self {
+        let (syncs, tasks, reads) = (Queue::new(), Queue::new(), Queue::new());
+        StorageHandle {
+            storage: Arc::new(storage),
+            syncs,
+            tasks,
+            reads,
+            disk: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        !self.is_stopped.load(Ordering::Relaxed)
+    }
+
+    fn sync(&self, shared: &Shared) {
+        let mut due_us = 0;
+        while self.is_running() {
+            let waiting = self.syncs.take();
+            if waiting.is_empty() && shared.clock.mono_us() < due_us {
+                continue;
+            }
+            due_us = shared.clock.mono_us() + SYNC_EVERY_US - PAUSE.as_micros() as u64;
+            if !self.storage.sync() {
+                thread::sleep(PAUSE);
+            }
+            // One that has begun to wait meanwhile may be covered too, but it has asked for the next turn.
+            for worker in waiting {
+                shared.post_to(worker, Message::Synced);
+            }
+        }
+    }
+
+    fn save(&self, shared: &Shared) {
+        while self.is_running() {
+            for task in self.tasks.take() {
+                while self.is_running() && !self.storage.run(&task) {
+                    thread::sleep(PAUSE);
+                }
+                if let Some((partition, receipt)) = task.receipt().filter(|_| self.is_running()) {
+                    shared.post(partition, Input::Written(partition, receipt));
+                }
+            }
+            if let Some(partition) = self.storage.due_snapshot() {
+                shared.post(partition, Message::Compact(partition));
+            }
+            if self.disk.lock().is_full {
+                thread::sleep(PAUSE / 10);
+            }
+        }
+    }
+
+    fn read(&self, shared: &Shared) {
+        while self.is_running() {
+            for read in self.reads.take() {
+                shared.post(
+                    read.partition,
+                    Input::LogRead(read, self.storage.read(read.partition, read.range)),
+                );
+            }
+        }
+    }
+
+    fn upkeep(&self, shared: &Shared) {
+        let mut logged = 0;
+        while self.is_running() {
+            let (disk, total) = (self.storage.upkeep(shared.clock.now().wall), self.storage.logged_bytes());
+            shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
+            let before = std::mem::replace(&mut *self.disk.lock(), disk);
+            match (before.is_full, disk.is_full, self.storage.failure()) {
+                (false, true, Some(error)) => tracing::error!("{error}; no more writes are acknowledged"),
+                (false, true, None) => tracing::error!(
+                    "the disk of the data folder is full: writes of rows are refused until some space is freed"
+                ),
+                (true, false, _) => tracing::info!("the disk has room for rows again"),
+                _ => {}
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+}
+
+/// The threads. They end with this.
+pub(in crate::runtime) struct DiskThreads {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl DiskThreads {
+    /// Starts them, if the node has a storage.
+    pub(in crate::runtime) fn start(shared: &Arc<Shared>) -> Result<Self> {
+        let mut started = DiskThreads { shared: shared.clone(), threads: Vec::new() };
+        if shared.storage.is_some() {
+            started.spawn("log-sync", StorageHandle::sync)?;
+            started.spawn("snapshots", StorageHandle::save)?;
+            started.spawn("log-read", StorageHandle::read)?;
+            started.spawn("log-upkeep", StorageHandle::upkeep)?;
+        }
+        Ok(started)
+    }
+
+    fn spawn(&mut self, name: &str, work: fn(&StorageHandle, &Shared)) -> Result<()> {
+        let shared = self.shared.clone();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            shared.guard(|| shared.storage.iter().for_each(|handle| work(handle, &shared)));
+        });
+        self.threads
+            .push(thread.map_err(|error| Error::internal(format!("cannot start the threads: {error}")))?);
+        Ok(())
+    }
+}
+
+/// Ends the log in good order.
+impl Drop for DiskThreads {
+    fn drop(&mut self) {
+        let Some(handle) = &self.shared.storage else { return };
+        handle.is_stopped.store(true, Ordering::Relaxed);
+        // They do not panic: their work is guarded.
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        handle.storage.close(self.shared.clock.now().wall);
+    }
+}

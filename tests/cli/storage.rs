@@ -1,0 +1,177 @@
+//! One node and its data folder: kills, damage, backups.
+
+use std::{fs, path::PathBuf, thread::sleep, time::Duration};
+
+use serde_json::Value;
+
+use crate::process::{Node, run};
+
+struct Folder(tempfile::TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        Folder(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn node(&self, durability: &str) -> Node {
+        let arguments = ["--data-dir", &self.path("data"), "--durability", durability];
+        Node::start_with(&arguments, &[("EMBERGRID_NODE__PARTITIONS", "1")])
+    }
+
+    /// A node that had the rows `first` and `second`, and was killed.
+    fn killed(durability: &str) -> Self {
+        let folder = Folder::new();
+        let node = folder.node(durability);
+        node.run(&["map", "create", "notes", "--plain"]).json();
+        ["first", "second"].into_iter().for_each(|key| drop(put(&node, key)));
+        folder
+    }
+
+    fn log(&self) -> PathBuf {
+        self.path("data/rows/0000000001.log").into()
+    }
+}
+
+fn put(node: &Node, key: &str) -> Value {
+    node.run(&["map", "put", "notes", key, "\"aGk=\""]).json()
+}
+
+fn size(node: &Node) -> Value {
+    node.run(&["map", "size", "notes"]).json()["size"].clone()
+}
+
+fn partitions(node: &Node, health: &str) -> Value {
+    node.run(&["cluster", "status"]).json()["partitions"][health].clone()
+}
+
+fn eventually(is_so: impl Fn() -> bool) {
+    assert!(
+        (0..600).any(|_| is_so() || {
+            sleep(Duration::from_millis(100));
+            false
+        }),
+        "it does not come to that"
+    );
+}
+
+fn reset_lost(node: &Node) {
+    assert_eq!(partitions(node, "lost"), 1);
+    node.run(&["cluster", "reset-lost", "--yes"]).json();
+    eventually(|| partitions(node, "healthy") == 1);
+}
+
+#[test]
+fn rows_removals_and_expiry_survive_a_kill() {
+    for durability in ["async", "sync"] {
+        let folder = Folder::killed(durability);
+        let node = folder.node(durability);
+        assert_eq!(size(&node), 2);
+        node.run(&["map", "remove", "notes", "first"]).json();
+        node.run(&["map", "create", "brief", "--plain", "--ttl", "2s"]).json();
+        node.run(&["map", "put", "brief", "a", "1"]).json();
+        drop(node);
+        let node = folder.node(durability);
+        eventually(|| node.run(&["map", "size", "brief"]).json()["size"] == 0);
+        assert_eq!(size(&node), 1);
+        node.run(&["map", "get", "notes", "second"]).json();
+    }
+}
+
+#[test]
+fn a_torn_end_is_cut_off() {
+    let folder = Folder::killed("async");
+    fs::write(folder.log(), [fs::read(folder.log()).unwrap(), vec![7; 11]].concat()).unwrap();
+    put(&folder.node("async"), "third");
+    assert_eq!(size(&folder.node("async")), 3);
+}
+
+#[test]
+fn after_a_flipped_byte_the_operator_decides_and_no_version_recurs() {
+    let folder = Folder::killed("async");
+    let last = put(&folder.node("async"), "third")["version"].as_u64().unwrap();
+    let mut log = fs::read(folder.log()).unwrap();
+    let at = log.windows(6).position(|bytes| bytes == b"second").unwrap();
+    log[at] ^= 1;
+    fs::write(folder.log(), log).unwrap();
+
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 1);
+    assert!(put(&node, "fourth")["version"].as_u64().unwrap() > last);
+    drop(node);
+    assert_eq!(size(&folder.node("async")), 2);
+}
+
+#[test]
+fn a_missing_file_can_be_put_back() {
+    let folder = Folder::killed("async");
+    fs::rename(folder.log(), folder.path("aside")).unwrap();
+    assert_eq!(partitions(&folder.node("async"), "lost"), 1);
+    fs::rename(folder.path("aside"), folder.log()).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 2);
+}
+
+#[test]
+fn a_missing_manifest_loses_no_row() {
+    let folder = Folder::killed("async");
+    fs::remove_file(folder.path("data/rows/manifest")).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 2);
+}
+
+#[test]
+fn settings_that_would_lose_rows_are_refused() {
+    let folder = Folder::killed("async");
+    let refusal = |more: &[&str]| {
+        run(&[&["--json", "node", "--listen", "127.0.0.1:0"], more].concat()).refusal(1).to_string()
+    };
+    assert!(refusal(&["--durability", "sync"]).contains("--data-dir"));
+    assert!(
+        refusal(&["--data-dir", &folder.path("data"), "--durability", "off"]).contains("data/rows` has rows")
+    );
+    fs::create_dir(folder.path("other")).unwrap();
+    fs::rename(folder.path("data/rows"), folder.path("other/rows")).unwrap();
+    assert!(refusal(&["--data-dir", &folder.path("other")]).contains("the rows of another node"));
+}
+
+#[test]
+fn a_backup_brings_its_models_and_scores() {
+    let (folder, node) = (Folder::new(), Node::start(&[]));
+    let backup = folder.path("backup");
+    node.run(&["map", "create", "screening", "--schema", "cluster/screening.schema.toml"]).json();
+    node.run(&["model", "deploy", "breast-cancer", "models/breast-cancer/1", "--alias", "champion"]).json();
+    // A machine that does everything at once cannot miss this deadline.
+    let binding = fs::read_to_string("cluster/screening.binding.toml").unwrap();
+    fs::write(folder.path("binding"), binding.replace("deadline_ms = 50\n", "deadline_ms = 60000\n"))
+        .unwrap();
+    node.run(&["binding", "apply", &folder.path("binding")]).json();
+    let load = |node: &Node| node.run(&["map", "load", "screening", "models/breast-cancer/data.csv"]).json();
+    load(&node);
+    node.run(&["backup", &backup]).json();
+    assert_eq!(node.run(&["backup", &backup]).refusal(1)["class"], "conflict");
+    assert_eq!(node.run(&["restore", &backup]).refusal(1)["class"], "conflict");
+
+    assert_eq!(folder.node("async").run(&["restore", &backup]).json()["rows"], 569);
+    let restored = folder.node("async");
+    let sorted = |node: &Node, command: &[&str]| {
+        let mut lines: Vec<String> = node.run(command).lines().iter().map(Value::to_string).collect();
+        lines.sort();
+        lines
+    };
+    for command in
+        [&["map", "query", "screening"][..], &["map", "list"], &["model", "list"], &["binding", "list"]]
+    {
+        assert_eq!(sorted(&restored, command), sorted(&node, command), "{command:?}");
+    }
+    assert_eq!(load(&restored)["scored"], 569);
+
+    fs::write(folder.path("backup/0007.rows"), "x").unwrap();
+    assert!(restored.run(&["restore", &backup]).refusal(1).to_string().contains("0007.rows` is damaged"));
+}

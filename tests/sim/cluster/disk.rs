@@ -1,0 +1,164 @@
+//! A disk that loses what was not synced, tears writes, flips bits, fills up and fails.
+
+use std::{collections::BTreeMap, io};
+
+use embergrid_core::storage::{Disk, File, Space};
+use parking_lot::Mutex;
+
+use crate::dice::Dice;
+
+const SECTOR_BYTES: usize = 512;
+
+/// The disk of one machine.
+#[derive(Default)]
+pub(crate) struct FaultyDisk(pub(crate) Mutex<State>);
+
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    inodes: Vec<Inode>,
+    names: BTreeMap<File, usize>,
+    synced_names: BTreeMap<File, usize>,
+    /// Counts the losses of power.
+    pub(crate) boot: u64,
+    pub(crate) is_full: bool,
+    /// After so many more changes the process can make none: it dies in the midst of whatever it does.
+    pub(crate) fuse: Option<u64>,
+    /// The next sync fails, and drops the pages.
+    pub(crate) fails_sync: bool,
+    /// Something was done to it that no durability promises to survive.
+    pub(crate) was_damaged: bool,
+}
+
+#[derive(Clone, Default)]
+struct Inode {
+    bytes: Vec<u8>,
+    synced: usize,
+}
+
+impl State {
+    /// Each name and each sector that was not synced is kept or not, in any order.
+    pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
+        self.boot += 1;
+        let files: Vec<File> = self.names.keys().chain(self.synced_names.keys()).copied().collect();
+        for file in files.into_iter().filter(|_| dice.percent(30)) {
+            match self.names.get(&file) {
+                Some(inode) => self.synced_names.insert(file, *inode),
+                None => self.synced_names.remove(&file),
+            };
+        }
+        self.names = self.synced_names.clone();
+        for Inode { bytes, synced } in self.inodes.iter_mut().filter(|inode| inode.synced < inode.bytes.len())
+        {
+            let any = dice.between(*synced as u64, bytes.len() as u64) as usize;
+            bytes.truncate(dice.one_of(&[*synced, any, any, bytes.len()]));
+            for (sector, start) in bytes.chunks_mut(SECTOR_BYTES).zip((0..).step_by(SECTOR_BYTES)) {
+                if start + sector.len() > *synced && dice.percent(10) {
+                    sector[synced.saturating_sub(start)..].fill(0);
+                }
+            }
+            *synced = bytes.len();
+        }
+    }
+
+    /// Flips a bit of some file, or removes it.
+    pub(crate) fn damage(&mut self, dice: &mut Dice) -> Option<String> {
+        let (&file, &inode) = self.names.iter().nth(dice.below(self.names.len().max(1) as u64) as usize)?;
+        self.was_damaged = true;
+        let bytes = &mut self.inodes[inode].bytes;
+        if bytes.is_empty() || dice.percent(25) {
+            self.names.remove(&file);
+            self.synced_names.remove(&file);
+            return Some(format!("{file} is removed"));
+        }
+        let at = dice.below(bytes.len() as u64) as usize;
+        bytes[at] ^= 1 << dice.below(8);
+        Some(format!("byte {at} of {file} is flipped"))
+    }
+
+    fn inode(&mut self, file: File) -> io::Result<&mut Inode> {
+        Ok(&mut self.inodes[*self.names.get(&file).ok_or(io::ErrorKind::NotFound)?])
+    }
+
+    fn burn(&mut self) -> io::Result<()> {
+        self.fuse = self.fuse.map(|left| left.saturating_sub(1));
+        if self.fuse == Some(0) { Err(io::Error::other("the process dies")) } else { Ok(()) }
+    }
+}
+
+impl Disk for FaultyDisk {
+    fn list(&self) -> io::Result<Vec<(File, u64)>> {
+        let state = self.0.lock();
+        let listed = |(file, inode): (&File, &usize)| {
+            Some((File::parse(&file.to_string())?, state.inodes[*inode].bytes.len() as u64))
+        };
+        Ok(state.names.iter().filter_map(listed).collect())
+    }
+
+    fn create(&self, file: File) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        state.burn()?;
+        state.names.insert(file, state.inodes.len());
+        state.inodes.push(Inode::default());
+        Ok(())
+    }
+
+    fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut state = self.0.lock();
+        let outcome = if state.is_full { Err(io::ErrorKind::StorageFull.into()) } else { state.burn() };
+        let written = if outcome.is_ok() { bytes } else { &bytes[..bytes.len() / 2] };
+        let content = &mut state.inode(file)?.bytes;
+        let end = offset as usize + written.len();
+        content.resize(end.max(content.len()), 0);
+        content[offset as usize..end].copy_from_slice(written);
+        outcome
+    }
+
+    fn read(&self, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let range = offset as usize..offset as usize + length;
+        Ok(self.0.lock().inode(file)?.bytes.get(range).ok_or(io::ErrorKind::UnexpectedEof)?.to_vec())
+    }
+
+    fn sync(&self, file: File) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.burn()?;
+        let fails = std::mem::take(&mut state.fails_sync);
+        state.was_damaged |= fails;
+        let Inode { bytes, synced } = state.inode(file)?;
+        let from = std::mem::replace(synced, bytes.len());
+        if fails {
+            bytes[from..].fill(0);
+            return Err(io::Error::other("the device has failed"));
+        }
+        Ok(())
+    }
+
+    fn rename(&self, from: File, to: File) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.burn()?;
+        let inode = state.names.remove(&from).ok_or(io::ErrorKind::NotFound)?;
+        state.names.insert(to, inode);
+        Ok(())
+    }
+
+    fn remove(&self, file: File) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.burn()?;
+        state.names.remove(&file);
+        Ok(())
+    }
+
+    fn sync_folder(&self) -> io::Result<()> {
+        let mut state = self.0.lock();
+        state.burn()?;
+        state.synced_names = state.names.clone();
+        Ok(())
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        Ok(Space { free: if self.0.lock().is_full { 0 } else { 1 << 30 }, total: 1 << 30 })
+    }
+
+    fn path(&self) -> String {
+        "rows".to_owned()
+    }
+}

@@ -1,0 +1,81 @@
+//! What the threads of a node do with its disk, a step at a time.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use embergrid_base::types::Now;
+use embergrid_core::{
+    catalog::supervisor::DiskUse,
+    storage::{Journal, Storage, Task},
+    worker::{Input, LogRead},
+};
+
+use super::{Message, Process};
+use crate::{cluster::seen::Seen, dice::Dice};
+
+const SYNC_EVERY_US: u64 = 1_000_000;
+
+/// The storage of a process, and the work that waits for it.
+pub(crate) struct DiskWork {
+    pub(crate) storage: Arc<Storage>,
+    pub(super) journal: Journal,
+    pub(super) reads: Vec<LogRead>,
+    pub(super) used: DiskUse,
+    tasks: VecDeque<Task>,
+    is_syncing: bool,
+    synced_us: u64,
+}
+
+impl DiskWork {
+    pub(super) fn new(storage: Storage) -> Self {
+        let storage = Arc::new(storage);
+        let journal = Journal::new(storage.clone());
+        DiskWork {
+            storage,
+            journal,
+            reads: Vec::new(),
+            used: DiskUse::default(),
+            tasks: VecDeque::new(),
+            is_syncing: false,
+            synced_us: 0,
+        }
+    }
+}
+
+impl Process {
+    /// True if the worker waits for a sync that has yet to begin.
+    pub(crate) fn begin_sync(&mut self) -> bool {
+        self.disk
+            .as_mut()
+            .is_some_and(|disk| disk.journal.is_waiting() && !std::mem::replace(&mut disk.is_syncing, true))
+    }
+
+    pub(crate) fn end_sync(&mut self) {
+        let Some(disk) = &mut self.disk else { return };
+        disk.storage.sync();
+        disk.is_syncing = false;
+        self.post(Input::Tick);
+    }
+
+    pub(crate) fn tend_disk(&mut self, now: Now, dice: &mut Dice, seen: &mut Seen) {
+        let Some(disk) = &mut self.disk else { return };
+        if disk.synced_us + SYNC_EVERY_US <= now.mono_us {
+            disk.synced_us = now.mono_us;
+            disk.storage.sync();
+        }
+        for read in disk.reads.drain(..) {
+            let entries = disk.storage.read(read.partition, read.range);
+            seen.disk_reads += u64::from(!entries.is_empty());
+            self.mailbox.push(Input::LogRead(read, entries).into());
+        }
+        disk.tasks.extend(disk.journal.take_tasks());
+        while let Some(task) = disk.tasks.pop_front_if(|task| dice.percent(40) && disk.storage.run(task)) {
+            self.mailbox
+                .extend(task.receipt().map(|(partition, receipt)| Input::Written(partition, receipt).into()));
+        }
+        disk.used = disk.storage.upkeep(now.wall);
+        if let Some(partition) = disk.storage.due_snapshot() {
+            seen.snapshots += 1;
+            self.mailbox.push(Message::Compact(partition));
+        }
+    }
+}
