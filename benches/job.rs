@@ -10,7 +10,7 @@ mod harness;
 use std::process::Command;
 
 use embergrid_client::Client;
-use harness::{Arguments, Cell, Payments, Report, Server, Side, medians, python, run};
+use harness::{Arguments, Cell, NO_DURABILITY, Payments, Report, Server, Side, medians, python, run};
 
 const ROWS: u64 = 1_000_000;
 /// Payments in the file; the rows are these over and over.
@@ -34,7 +34,7 @@ fn main() {
 fn compare(report: &mut Report, arguments: &Arguments, payments: &Payments, rows: u64, count: usize) {
     let nodes = match count {
         1 => vec![Server::node()],
-        count => Server::nodes(count, &[]),
+        count => Server::nodes(count, &[NO_DURABILITY]),
     };
     let node = &nodes[0];
     Payments::deploy(node);

@@ -5,14 +5,11 @@
 
 mod harness;
 
-use std::process::Command;
-
-use harness::{Arguments, Cell, Report, Server, Side, medians, run};
+use harness::plain::{self, MOST_KEYS};
+use harness::{Arguments, Cell, Load, Report, Server, Side, medians};
 
 const CALLERS: usize = 50;
 const VALUE_BYTES: usize = 128;
-/// The most keys of a run, as `embergrid bench` has it: a run of fewer operations has as many keys.
-const MOST_KEYS: u64 = 1_000_000;
 
 fn main() {
     let arguments = Arguments::read();
@@ -37,8 +34,9 @@ fn compare(
     batch: usize,
     requests: u64,
 ) {
-    let mut ours = || vec![ours(node, operation, batch, requests)];
-    let mut many_sockets = || vec![redis_benchmark(redis, operation, batch, requests)];
+    let load = Load { callers: CALLERS, batch, requests };
+    let mut ours = || vec![plain::ours(node, operation, VALUE_BYTES, load, None)];
+    let mut many_sockets = || vec![plain::redis_benchmark(redis, operation, VALUE_BYTES, load)];
     #[cfg(feature = "rivals")]
     let mut one_socket = || vec![pipelining(redis, operation, batch, requests)];
     let mut sides: Vec<Side<'_>> = vec![&mut ours, &mut many_sockets];
@@ -53,31 +51,10 @@ fn compare(
     }
 }
 
-fn ours(node: &Server, operation: &str, batch: usize, requests: u64) -> f64 {
-    let (callers, bytes) = (CALLERS.to_string(), VALUE_BYTES.to_string());
-    let (batch, requests) = (batch.to_string(), requests.to_string());
-    let load = ["--callers", &callers, "--value-size", &bytes, "--batch", &batch, "--requests", &requests];
-    let done = node.command(&[&["bench", operation], &load[..]].concat());
-    assert_eq!(done["errors"], 0, "{done}");
-    done["ops_per_s"].as_f64().expect("a number")
-}
-
-fn redis_benchmark(redis: &Server, operation: &str, batch: usize, requests: u64) -> f64 {
-    let text = run(Command::new("redis-benchmark").args(["-t", operation, "--csv"]).args(
-        [("-p", redis.port.into()), ("-c", CALLERS as u64), ("-d", VALUE_BYTES as u64), ("-n", requests)]
-            .into_iter()
-            .chain([("-r", requests.min(MOST_KEYS)), ("-P", batch as u64)])
-            .flat_map(|(name, value)| [name.to_owned(), value.to_string()]),
-    ));
-    let line = text.lines().last().expect("a line of figures");
-    let field = line.split(',').nth(1).expect("requests a second");
-    field.trim_matches('"').parse().unwrap_or_else(|_| panic!("redis-benchmark printed {line}"))
-}
-
 #[cfg(feature = "rivals")]
 fn pipelining(redis: &Server, operation: &str, batch: usize, requests: u64) -> f64 {
+    use harness::key;
     use harness::pipelining::run;
-    use harness::{Load, key};
 
     let (set, keys) = (operation == "set", requests.min(MOST_KEYS));
     let value = [b'x'; VALUE_BYTES];

@@ -40,9 +40,10 @@ COPY LICENSE bin/embergri[d] ./
 
 FROM ${BUILDER} AS build
 ARG PROFILE=dist
+ARG FEATURES=ndarray
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile "$PROFILE" --features ndarray --bin embergrid \
+RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" --bin embergrid \
  && mv "target/$PROFILE/embergrid" /embergrid
 
 FROM runtime AS source

@@ -12,7 +12,7 @@ use crate::harness::Server;
 /// A cluster that needs longer than this for anything hangs.
 const HANGS: Duration = Duration::from_secs(120);
 
-/// Three nodes with the default settings.
+/// Three nodes.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Server>,
     pub(crate) client: Client,
@@ -21,9 +21,10 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn found() -> Self {
+    /// Starts them with these settings from the environment.
+    pub(crate) fn found(settings: &[(&str, &str)]) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-        let nodes = Server::nodes(3, &[]);
+        let nodes = Server::nodes(3, settings);
         let client = runtime.block_on(connect(&nodes));
         Self { nodes, client, runtime }
     }

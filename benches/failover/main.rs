@@ -49,7 +49,7 @@ const CALM: Duration = Duration::from_secs(1);
 fn main() {
     let arguments = Arguments::read();
     let kills = arguments.kills / arguments.divisor;
-    let mut cluster = Cluster::found();
+    let mut cluster = Cluster::found(&[]);
     let payments = Payments::prepare(ROWS);
     Payments::deploy(&cluster.nodes[0]);
     Payments::bind(&cluster.nodes[0]);

@@ -28,8 +28,12 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Reads the arguments of this process.
     pub(crate) fn read() -> Self {
+        Self::parse(std::env::args().skip(1))
+    }
+
+    /// Reads these words. A later option overrides an earlier one.
+    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Self {
         let mut read = Self { format: Format::Text, rounds: 5, kills: 50, moves: 300, divisor: 1 };
-        let mut words = std::env::args().skip(1);
         while let Some(word) = words.next() {
             match word.as_str() {
                 "--json" => read.format = Format::Json,

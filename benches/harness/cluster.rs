@@ -1,11 +1,13 @@
 //! Clusters on this machine: each node a process with a data folder of its own.
 
 use std::net::UdpSocket;
-use std::process::Command;
 use std::time::Duration;
 
 use super::Server;
-use super::server::{EMBERGRID, free_port, is_ready};
+use super::server::{DATA, embergrid, folder_on_disk, free_port, is_ready};
+
+/// The setting for nodes that are compared with a Redis without persistence.
+pub(crate) const NO_DURABILITY: (&str, &str) = ("EMBERGRID_STORAGE__DURABILITY", "off");
 
 impl Server {
     /// Starts `embergrid node`s that found a cluster, with settings from the environment, and waits until every partition
@@ -13,13 +15,13 @@ impl Server {
     pub(crate) fn nodes(count: usize, settings: &[(&str, &str)]) -> Vec<Self> {
         let peers: Vec<String> = (0..count).map(|_| free_peer_address()).collect();
         let start = |peer: &String| {
-            let (port, folder) = (free_port(), tempfile::tempdir().expect("a temporary folder"));
-            let mut command = Command::new(EMBERGRID);
+            let (port, folder) = (free_port(), folder_on_disk());
+            let mut command = embergrid();
             command.envs(settings.iter().copied());
             command.env("EMBERGRID_CLUSTER_SECRET", "a secret of the benches");
             command.args(["node", "--listen", &format!("127.0.0.1:{port}"), "--peer-listen", peer]);
             command.args(["--seeds", &peers.join(","), "--expect", &count.to_string()]);
-            command.arg("--data-dir").arg(folder.path().join("data"));
+            command.arg("--data-dir").arg(folder.path().join(DATA));
             Self::spawn_keeping(command, port, folder)
         };
         // None is ready before all have met.
@@ -40,7 +42,7 @@ fn sees_all_healthy(node: &Server) -> bool {
     partitions["healthy"] == partitions["total"]
 }
 
-fn free_peer_address() -> String {
+pub(super) fn free_peer_address() -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("loopback");
     socket.local_addr().expect("bound").to_string()
 }

@@ -1,8 +1,8 @@
 //! The bundled model of card payments, and rows that bring all of its 30 inputs.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use super::server::embergrid;
 use super::{Load, Server, run};
 
 /// The model, and the rows written through it.
@@ -23,7 +23,7 @@ impl Payments {
     pub(crate) fn prepare(rows: u64) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = folder.path().join("payments.csv");
-        run(Command::new(env!("CARGO_BIN_EXE_embergrid"))
+        run(embergrid()
             .args(["demo", "--precomputed", "--rows", &rows.to_string(), "--seed", "7"])
             .args(["--write-payments".as_ref(), file.as_os_str()]));
         let manifest = Path::new("models/payments/1/manifest.toml");

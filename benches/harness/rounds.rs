@@ -3,8 +3,13 @@
 /// One side of a comparison: each call measures once and returns its figures.
 pub(crate) type Side<'a> = &'a mut dyn FnMut() -> Vec<f64>;
 
-/// Runs every side once a round, the order reversed each time, and returns the medians of each side's figures.
+/// The medians of each side's figures over alternating rounds.
 pub(crate) fn medians(rounds: usize, sides: &mut [Side<'_>]) -> Vec<Vec<f64>> {
+    alternate(rounds, sides).into_iter().map(median_of_each).collect()
+}
+
+/// Runs every side once a round, the order reversed each time, and returns the figures by side and round.
+pub(crate) fn alternate(rounds: usize, sides: &mut [Side<'_>]) -> Vec<Vec<Vec<f64>>> {
     let mut figures: Vec<Vec<Vec<f64>>> = vec![Vec::new(); sides.len()];
     for round in 0..rounds {
         let mut order: Vec<usize> = (0..sides.len()).collect();
@@ -15,7 +20,7 @@ pub(crate) fn medians(rounds: usize, sides: &mut [Side<'_>]) -> Vec<Vec<f64>> {
             figures[side].push((sides[side])());
         }
     }
-    figures.into_iter().map(median_of_each).collect()
+    figures
 }
 
 fn median_of_each(rounds: Vec<Vec<f64>>) -> Vec<f64> {

@@ -3,13 +3,16 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
-/// The binary that this build made.
-pub(super) const EMBERGRID: &str = env!("CARGO_BIN_EXE_embergrid");
+use super::cluster::free_peer_address;
+
+/// The name of the data folder within a server's folder.
+pub(super) const DATA: &str = "data";
 
 /// A running server.
 pub(crate) struct Server {
@@ -31,10 +34,36 @@ impl Server {
     /// The same, with settings from the environment.
     pub(crate) fn node_with(settings: &[(&str, &str)]) -> Self {
         let port = free_port();
-        let mut command = Command::new(EMBERGRID);
+        let mut command = embergrid();
         command.envs(settings.iter().copied());
         command.args(["node", "--listen", &format!("127.0.0.1:{port}")]);
         Self::start(command, port, is_ready)
+    }
+
+    /// Starts a node with a data folder and this `storage.durability`, and waits until it is ready.
+    pub(crate) fn durable_node(durability: &str) -> Self {
+        let (port, folder) = (free_port(), folder_on_disk());
+        let mut command = embergrid();
+        command.args([
+            "node",
+            "--listen",
+            &format!("127.0.0.1:{port}"),
+            "--peer-listen",
+            &free_peer_address(),
+        ]);
+        command.args(["--durability", durability, "--data-dir"]).arg(folder.path().join(DATA));
+        let mut node = Self::spawn_keeping(command, port, folder);
+        node.wait(is_ready);
+        node
+    }
+
+    /// Starts a `redis-server` with an append-only file and this `appendfsync`, and waits until it answers.
+    pub(crate) fn durable_redis(fsync: &str) -> Self {
+        let folder = folder_on_disk();
+        let path = folder.path().to_str().expect("text");
+        let mut redis = Self::redis_with(&["--appendonly", "yes", "--appendfsync", fsync, "--dir", path]);
+        redis.folder = Some(folder);
+        redis
     }
 
     /// Starts a `redis-server` without persistence and waits until it answers.
@@ -122,6 +151,24 @@ impl Server {
         answer
     }
 
+    /// The sum of a metric over all its labels.
+    pub(crate) fn metric(&self, name: &str) -> f64 {
+        let metrics = self.metrics();
+        let series = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        let values = series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        values.reduce(|sum, value| sum + value).unwrap_or_else(|| panic!("the node has no metric {name}"))
+    }
+
+    /// The node's data folder.
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.folder.as_ref().expect("a node with a data folder").path().join(DATA)
+    }
+
+    /// Whether the node says that it is ready.
+    pub(crate) fn is_ready(&self) -> bool {
+        TcpStream::connect(("127.0.0.1", self.port)).is_ok_and(|mut stream| is_ready(&mut stream))
+    }
+
     /// Starts it again after a kill, as it was started before; it is not ready yet.
     pub(crate) fn start_again(&mut self) {
         self.child = spawn(&mut self.command);
@@ -147,7 +194,7 @@ impl Server {
 
     /// Runs an `embergrid` command against this node and returns what it printed as JSON.
     pub(crate) fn command(&self, arguments: &[&str]) -> serde_json::Value {
-        let text = run(Command::new(EMBERGRID).args(arguments).args(["--json", "--addr", &self.address()]));
+        let text = run(embergrid().args(arguments).args(["--json", "--addr", &self.address()]));
         serde_json::from_str(text.lines().last().unwrap_or("null"))
             .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {text}"))
     }
@@ -173,6 +220,17 @@ impl Drop for Server {
             );
         }
     }
+}
+
+/// The binary that `BENCH_BINARY` names, or else the one that this build made.
+pub(super) fn embergrid() -> Command {
+    Command::new(std::env::var_os("BENCH_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_embergrid").into()))
+}
+
+/// A temporary folder under cargo's target folder: `/tmp` may be in memory, where a sync costs nothing.
+pub(super) fn folder_on_disk() -> TempDir {
+    let parent = env!("CARGO_TARGET_TMPDIR");
+    std::fs::create_dir_all(parent).and_then(|()| tempfile::tempdir_in(parent)).expect("a temporary folder")
 }
 
 fn spawn(command: &mut Command) -> Child {

@@ -53,7 +53,7 @@ const CALM: Duration = Duration::from_secs(20);
 fn main() {
     let arguments = Arguments::read();
     let wanted = arguments.moves / arguments.divisor;
-    let mut cluster = Cluster::found();
+    let mut cluster = Cluster::found(&[]);
     let payments = Payments::prepare(ROWS);
     Payments::deploy(&cluster.nodes[0]);
     Payments::bind(&cluster.nodes[0]);

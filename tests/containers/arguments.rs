@@ -9,7 +9,7 @@ pub(crate) struct Arguments {
     pub(crate) test: String,
     /// Decides whatever is left to chance.
     pub(crate) seed: u64,
-    /// How many nodes are killed (`failover`).
+    /// How many nodes are killed (`failover`), or how often all of them are (`blackout`).
     pub(crate) kills: u64,
     /// How long it goes on (`soak`).
     pub(crate) minutes: u64,
@@ -31,6 +31,10 @@ pub(crate) struct Arguments {
     pub(crate) ready: PathBuf,
     /// What runs Compose on the cluster.
     pub(crate) compose: PathBuf,
+    /// The `embergrid` command.
+    pub(crate) cli: PathBuf,
+    /// The image of the next release (`upgrade`).
+    pub(crate) next_image: String,
 }
 
 impl Arguments {
@@ -51,6 +55,8 @@ impl Arguments {
             clocks: None,
             ready: PathBuf::new(),
             compose: PathBuf::from("docker/compose"),
+            cli: PathBuf::from("embergrid"),
+            next_image: String::new(),
         };
         while let Some(flag) = words.next() {
             let value = words.next().ok_or_else(|| format!("{flag} takes a value"))?;
@@ -68,6 +74,8 @@ impl Arguments {
                 "--clocks" => read.clocks = Some(value.into()),
                 "--ready" => read.ready = value.into(),
                 "--compose" => read.compose = value.into(),
+                "--cli" => read.cli = value.into(),
+                "--next-image" => read.next_image = value,
                 _ => return Err(format!("{flag} means nothing here")),
             }
         }

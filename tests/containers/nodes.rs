@@ -34,6 +34,11 @@ impl Node {
         docker(&["kill", &self.name()]).map(drop)
     }
 
+    /// SIGKILL for all of them at once.
+    pub(crate) fn kill_all(nodes: &[Self]) -> Told<()> {
+        run(Command::new("docker").arg("kill").args(nodes.iter().map(|node| node.name()))).map(drop)
+    }
+
     /// Starts it again, with its volume.
     pub(crate) fn start(self) -> Told<()> {
         docker(&["start", &self.name()]).map(drop)
@@ -70,7 +75,17 @@ impl Node {
 
     /// Makes the container, if there is none, and starts it.
     pub(crate) fn create(self, compose: &Path) -> Told<()> {
-        run(Command::new(compose).args(["up", "--detach", "--no-deps", &self.name()])).map(drop)
+        self.up(&mut Command::new(compose))
+    }
+
+    /// Replaces the stopped container by one of another image, with the same volume.
+    pub(crate) fn recreate(self, compose: &Path, image: &str) -> Told<()> {
+        docker(&["rm", &self.name()])?;
+        self.up(Command::new(compose).env("EMBERGRID_IMAGE", image))
+    }
+
+    fn up(self, compose: &mut Command) -> Told<()> {
+        run(compose.args(["up", "--detach", "--no-deps", &self.name()])).map(drop)
     }
 
     /// What time of day it is for a process in the container, in seconds since 1970.

@@ -150,6 +150,10 @@ pub(crate) struct Judgement {
     pub(crate) wrong_scores: u64,
     /// Scores that were compared with the model's.
     pub(crate) checked_scores: u64,
+    /// Rows whose rolling features differ from a recomputation.
+    pub(crate) wrong_windows: u64,
+    /// Rows whose rolling features were recomputed.
+    pub(crate) checked_windows: u64,
     /// Committed changes that a subscriber was not told of.
     pub(crate) feed_gaps: u64,
     /// Changes that it was told twice, or out of order.
@@ -172,7 +176,7 @@ impl Judgement {
     }
 
     /// Every count, by its name in the report.
-    pub(crate) fn counts(&self) -> [(&'static str, u64); 15] {
+    pub(crate) fn counts(&self) -> [(&'static str, u64); 17] {
         [
             ("seconds", self.seconds),
             ("operations", self.operations),
@@ -185,6 +189,8 @@ impl Judgement {
             ("twice", self.twice),
             ("wrong_scores", self.wrong_scores),
             ("checked_scores", self.checked_scores),
+            ("wrong_windows", self.wrong_windows),
+            ("checked_windows", self.checked_windows),
             ("feed_gaps", self.feed_gaps),
             ("feed_twice", self.feed_twice),
             ("feed_events", self.feed_events),
@@ -194,7 +200,15 @@ impl Judgement {
 
     /// Whether every promise was kept.
     pub(crate) fn is_kept(&self) -> bool {
-        let broken = [self.lost, self.stale, self.twice, self.wrong_scores, self.feed_gaps, self.feed_twice];
-        broken == [0; 6] && self.findings.is_empty()
+        let broken = [
+            self.lost,
+            self.stale,
+            self.twice,
+            self.wrong_scores,
+            self.feed_gaps,
+            self.feed_twice,
+            self.wrong_windows,
+        ];
+        broken == [0; 7] && self.findings.is_empty()
     }
 }

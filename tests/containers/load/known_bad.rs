@@ -9,22 +9,23 @@ use embergrid_core::partition::{Op, Outcome, PutMode};
 use super::book::Judgement;
 use super::feed::{Expected, Feed};
 use super::payments::Payments;
-use super::{appends, counters, registers, scored};
+use super::{appends, counters, registers, scored, windows};
 
-/// Lost, stale, twice, wrong scores, gaps, and what was told twice.
-type Counts = [u64; 6];
+/// Lost, stale, twice, wrong scores, gaps, what was told twice, and wrong windows.
+type Counts = [u64; 7];
 
-const KEPT: Counts = [0; 6];
-const LOST: Counts = [1, 0, 0, 0, 0, 0];
-const STALE: Counts = [0, 1, 0, 0, 0, 0];
-const TWICE: Counts = [0, 0, 1, 0, 0, 0];
-const WRONG_SCORE: Counts = [0, 0, 0, 1, 0, 0];
-const GAP: Counts = [0, 0, 0, 0, 1, 0];
-const TOLD_TWICE: Counts = [0, 0, 0, 0, 0, 1];
+const KEPT: Counts = [0; 7];
+const LOST: Counts = [1, 0, 0, 0, 0, 0, 0];
+const STALE: Counts = [0, 1, 0, 0, 0, 0, 0];
+const TWICE: Counts = [0, 0, 1, 0, 0, 0, 0];
+const WRONG_SCORE: Counts = [0, 0, 0, 1, 0, 0, 0];
+const GAP: Counts = [0, 0, 0, 0, 1, 0, 0];
+const TOLD_TWICE: Counts = [0, 0, 0, 0, 0, 1, 0];
+const WRONG_WINDOW: Counts = [0, 0, 0, 0, 0, 0, 1];
 
 /// Fails unless every history is judged as it deserves.
 pub(crate) fn run() -> Result<(), String> {
-    let cases = [scored_rows(), sums(), lists(), orders(), feeds()].concat();
+    let cases = [scored_rows(), sums(), lists(), orders(), feeds(), rolling_features()].concat();
     cases.into_iter().try_for_each(|(name, judged, deserved)| match judged == deserved {
         true => Ok(()),
         false => Err(format!("{name}: judged {judged:?}, not {deserved:?}")),
@@ -34,8 +35,8 @@ pub(crate) fn run() -> Result<(), String> {
 type Case = (&'static str, Counts, Counts);
 
 fn counts(judgement: &Judgement) -> Counts {
-    let Judgement { lost, stale, twice, wrong_scores, feed_gaps, feed_twice, .. } = *judgement;
-    [lost, stale, twice, wrong_scores, feed_gaps, feed_twice]
+    let Judgement { lost, stale, twice, wrong_scores, feed_gaps, feed_twice, wrong_windows, .. } = *judgement;
+    [lost, stale, twice, wrong_scores, feed_gaps, feed_twice, wrong_windows]
 }
 
 fn scored_rows() -> Vec<Case> {
@@ -133,5 +134,20 @@ fn feeds() -> Vec<Case> {
         ("one is missing", judged(&[all[0], all[2]], None), GAP),
         ("one comes twice", judged(&[all[0], all[1], all[1], all[2]], None), TOLD_TWICE),
         ("an earlier one comes later", judged(&[all[1], all[0], all[2]], None), TOLD_TWICE),
+    ]
+}
+
+fn rolling_features() -> Vec<Case> {
+    let judged = |event, found| {
+        let mut judgement = Judgement::default();
+        windows::judge(0, event, found, &mut judgement);
+        counts(&judgement)
+    };
+    vec![
+        ("all earlier events", judged(4, Some([4.0, 6.0, 4.0, 6.0])), KEPT),
+        ("two have left the short window", judged(31, Some([29.0, 464.0, 31.0, 465.0])), KEPT),
+        ("the row is gone", judged(4, None), LOST),
+        ("the history is gone", judged(4, Some([0.0; 4])), WRONG_WINDOW),
+        ("an event counts twice", judged(4, Some([5.0, 9.0, 5.0, 9.0])), WRONG_WINDOW),
     ]
 }

@@ -14,6 +14,7 @@ mod pinned;
 mod registers;
 mod scored;
 mod subscriber;
+mod windows;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +39,9 @@ use crate::waits::Waits;
 /// Once nobody writes any more, subscribers have been told of everything within so long.
 const TOLD_WITHIN: Duration = Duration::from_secs(60);
 
+/// The maps that have subscribers.
+const FOLLOWED: [&str; 2] = [scored::MAP, members::MAP];
+
 /// All clients of a run, at work.
 pub(crate) struct Load {
     book: Arc<Book>,
@@ -47,6 +51,9 @@ pub(crate) struct Load {
     appends: Arc<appends::Appends>,
     members: Arc<members::Members>,
     pinned: Arc<pinned::Pinned>,
+    windows: Option<Arc<windows::Windows>>,
+    allows_overruns: bool,
+    /// One for each of [`FOLLOWED`] in turn.
     feeds: Vec<Arc<Mutex<feed::Feed>>>,
     callers: JoinSet<()>,
     subscribers: JoinSet<()>,
@@ -70,12 +77,14 @@ impl Load {
             appends: Arc::new(appends::Appends::new(client, book.clone()).await?),
             members: Arc::new(members::Members::new(client, book.clone()).await?),
             pinned: Arc::default(),
+            windows: None,
+            allows_overruns: true,
             feeds: Vec::new(),
             callers: JoinSet::new(),
             subscribers: JoinSet::new(),
             book,
         };
-        for map in [scored::MAP, members::MAP] {
+        for map in FOLLOWED {
             let feed = Arc::new(Mutex::new(feed::Feed::default()));
             let subscriber =
                 subscriber::follow(client.map(map).await?, feed.clone(), load.book.clone(), dice.roll());
@@ -88,6 +97,25 @@ impl Load {
         appends::spawn(&load.appends, &mut dice, &mut load.callers);
         members::spawn(&load.members, &mut load.callers);
         Ok(load)
+    }
+
+    /// Adds writers of rolling features, and subscribers that rely on the SDK alone to resume.
+    pub(crate) async fn extend(&mut self, client: &Client) -> Result<()> {
+        let windows = Arc::new(windows::Windows::new(client, self.book.clone()).await?);
+        windows::spawn(&windows, &mut self.callers);
+        self.windows = Some(windows);
+        for map in FOLLOWED {
+            let feed = Arc::new(Mutex::new(feed::Feed::default()));
+            let events = subscriber::read_snapshot(&client.map(map).await?, &feed).await?;
+            self.subscribers.spawn(subscriber::stay(events, feed.clone(), self.book.clone()));
+            self.feeds.push(feed);
+        }
+        Ok(())
+    }
+
+    /// Makes an overrun of any subscriber a broken promise.
+    pub(crate) fn forbid_overruns(&mut self) {
+        self.allows_overruns = false;
     }
 
     /// Adds clients that speak with one of these nodes and no other.
@@ -121,11 +149,17 @@ impl Load {
         self.counters.judge(reader, &mut judgement).await?;
         self.appends.judge(reader, &mut judgement).await?;
         self.members.judge(reader, &mut judgement).await?;
+        if let Some(windows) = &self.windows {
+            windows.judge(reader, &mut judgement).await?;
+        }
         let expected = [self.scored.expected(), self.members.expected()];
         self.wait_until_told(&expected).await;
         self.subscribers.abort_all();
-        for (feed, expected) in self.feeds.iter().zip(&expected) {
+        for (feed, expected) in self.feeds.iter().zip(expected.iter().cycle()) {
             feed.lock().judge(expected, &mut judgement);
+        }
+        if !self.allows_overruns && judgement.feed_overruns > 0 {
+            judgement.find(format!("subscribers had {} overruns", judgement.feed_overruns));
         }
         Ok(judgement)
     }
@@ -134,7 +168,7 @@ impl Load {
     async fn wait_until_told(&self, expected: &[feed::Expected]) {
         let start = now();
         let has_all = |(feed, expected): (&Arc<Mutex<feed::Feed>>, _)| feed.lock().has_all(expected);
-        while !self.feeds.iter().zip(expected).all(has_all) && start.elapsed() < TOLD_WITHIN {
+        while !self.feeds.iter().zip(expected.iter().cycle()).all(has_all) && start.elapsed() < TOLD_WITHIN {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // A little more, for what should not come.

@@ -1,10 +1,10 @@
-//! One who follows a map, and goes away now and then to come back with its token.
+//! Subscribers of two kinds: one leaves now and then and comes back with its token, the other keeps one subscription.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use embergrid_base::types::Result;
-use embergrid_client::{Event, EventKind, Map, Subscribe};
+use embergrid_client::{Event, EventKind, Map, Subscribe, Subscription};
 use parking_lot::Mutex;
 
 use super::book::{Book, Kind};
@@ -46,6 +46,29 @@ async fn visit(map: &Map, feed: &Mutex<Feed>, token: &mut Option<Arc<str>>, stay
             told.drain(..).for_each(|event| take(&mut feed, event));
             if start.elapsed() > stays {
                 return Ok(());
+            }
+        }
+    }
+}
+
+/// Subscribes with the default options and reads the snapshot. From its end on, the subscription can resume.
+pub(super) async fn read_snapshot(map: &Map, feed: &Mutex<Feed>) -> Result<Subscription> {
+    let mut events = map.subscribe(Subscribe::default()).await?;
+    while events.token().is_none() {
+        let event = events.next().await?;
+        take(&mut feed.lock(), event);
+    }
+    Ok(events)
+}
+
+/// Reads one subscription until it is stopped from outside.
+pub(super) async fn stay(mut events: Subscription, feed: Arc<Mutex<Feed>>, book: Arc<Book>) {
+    loop {
+        match events.next().await {
+            Ok(event) => take(&mut feed.lock(), event),
+            failed => {
+                book.note("a lasting subscription", Kind::Read, &failed);
+                book.rest(Duration::from_millis(AWAY_MS)).await;
             }
         }
     }

@@ -14,7 +14,7 @@ use super::stage::{self, NODES, calm};
 use super::target::choose;
 use crate::Told;
 use crate::arguments::Arguments;
-use crate::clock::{now, wait_until};
+use crate::clock::now;
 use crate::cluster::{Cluster, HANGS, is_whole};
 use crate::load::Load;
 use crate::nodes::Node;
@@ -32,7 +32,7 @@ struct Kill {
     leads_control: bool,
     /// The longest that a caller went without an acknowledged write, from the kill on.
     wait: Duration,
-    /// The same while the node came back and was filled again.
+    /// The same while the node came back and caught up.
     wait_at_return: Duration,
 }
 
@@ -56,10 +56,7 @@ fn kill_one(cluster: &Cluster<'_>, load: &Load, turn: u64) -> Told<Kill> {
     let node = Node::named(&target.name)?;
     load.waits(|waits| waits.begin(now()));
     node.kill()?;
-    wait_until("all callers write again", HANGS, || match load.waits(|waits| waits.waiting()) {
-        0 => Ok(()),
-        waiting => Err(format!("{waiting} callers wait")),
-    })?;
+    stage::wait_for_writers(load, HANGS)?;
     calm(1.0);
     let restarted = now();
     let (wait, slow) = load.waits(|waits| {

@@ -1,5 +1,6 @@
 //! The tests: what happens to the nodes in each, one a file, and what is measured meanwhile.
 
+mod blackout;
 mod failover;
 mod full;
 mod partition;
@@ -9,6 +10,7 @@ mod scale;
 mod soak;
 mod stage;
 mod target;
+mod upgrade;
 
 use crate::Told;
 use crate::arguments::Arguments;
@@ -17,6 +19,7 @@ use crate::report::Report;
 /// Runs the test that was asked for.
 pub(crate) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     match arguments.test.as_str() {
+        "blackout" => blackout::run(arguments, report),
         "failover" => failover::run(arguments, report),
         "full" => full::run(arguments, report),
         "oracles" => crate::load::known_bad::run(),
@@ -25,6 +28,7 @@ pub(crate) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
         "rolling" => rolling::run(arguments, report),
         "scale" => scale::run(arguments, report),
         "soak" => soak::run(arguments, report),
+        "upgrade" => upgrade::run(arguments, report),
         other => Err(format!("there is no test {other}")),
     }
 }

@@ -19,11 +19,7 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let mut rounds = Vec::new();
     let turned = turn(arguments, &cluster, &load, &mut rounds);
     report.add("rounds", rounds);
-    let refused = load.book().refused();
-    let happened = turned.and_then(|()| match refused {
-        0 => Ok(()),
-        many => Err(format!("{many} operations were refused")),
-    });
+    let happened = turned.and_then(|()| stage::none_refused(&load));
     stage::end(&runtime, load, &NODES, report, happened)
 }
 
@@ -41,7 +37,7 @@ fn turn(arguments: &Arguments, cluster: &Cluster<'_>, load: &Load, rounds: &mut 
 }
 
 /// The node stops; what it takes to have it, or another, back.
-fn round(
+pub(super) fn round(
     what: &str,
     cluster: &Cluster<'_>,
     load: &Load,

@@ -46,6 +46,30 @@ pub(crate) fn begin_at<'a>(
     Ok((cluster, load.map_err(|error| error.to_string())?))
 }
 
+/// As [`begin`], with the clients of [`Load::extend`] too.
+pub(crate) fn begin_extended<'a>(runtime: &'a Runtime, arguments: &Arguments) -> Told<(Cluster<'a>, Load)> {
+    let (cluster, mut load) = begin(runtime, arguments)?;
+    let client = runtime.block_on(connect(&NODES))?;
+    runtime.block_on(load.extend(&client)).map_err(|error| error.to_string())?;
+    Ok((cluster, load))
+}
+
+/// Waits until every partition has acknowledged a scored write that began after the waits were last reset.
+pub(crate) fn wait_for_writers(load: &Load, timeout: Duration) -> Told<()> {
+    wait_until("all callers write again", timeout, || match load.waits(|waits| waits.waiting()) {
+        0 => Ok(()),
+        waiting => Err(format!("{waiting} callers wait")),
+    })
+}
+
+/// Fails if any operation was refused so far.
+pub(crate) fn none_refused(load: &Load) -> Told<()> {
+    match load.book().refused() {
+        0 => Ok(()),
+        many => Err(format!("{many} operations were refused")),
+    }
+}
+
 /// Everybody stops; all is read back and judged, even where what happened before has failed.
 pub(crate) fn end(
     runtime: &Runtime,
