@@ -72,7 +72,7 @@ fn rows_removals_and_expiry_survive_a_kill() {
         assert_eq!(size(&node), 2);
         node.run(&["map", "remove", "notes", "first"]).json();
         node.run(&["map", "create", "brief", "--plain", "--ttl", "2s"]).json();
-        node.run(&["map", "put", "brief", "a", "1"]).json();
+        node.run(&["map", "put", "brief", "a", "\"aGk=\""]).json();
         drop(node);
         let node = folder.node(durability);
         eventually(|| node.run(&["map", "size", "brief"]).json()["size"] == 0);
@@ -112,6 +112,18 @@ fn a_missing_file_can_be_put_back() {
     fs::rename(folder.log(), folder.path("aside")).unwrap();
     assert_eq!(partitions(&folder.node("async"), "lost"), 1);
     fs::rename(folder.path("aside"), folder.log()).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 2);
+}
+
+#[test]
+fn a_missing_folder_can_be_put_back() {
+    let folder = Folder::killed("async");
+    fs::rename(folder.path("data/rows"), folder.path("aside")).unwrap();
+    assert_eq!(partitions(&folder.node("async"), "lost"), 1);
+    fs::remove_dir_all(folder.path("data/rows")).unwrap();
+    fs::rename(folder.path("aside"), folder.path("data/rows")).unwrap();
     let node = folder.node("async");
     reset_lost(&node);
     assert_eq!(size(&node), 2);
@@ -166,7 +178,7 @@ fn a_backup_brings_its_models_and_scores() {
         lines
     };
     for command in
-        [&["map", "query", "screening"][..], &["map", "list"], &["model", "list"], &["binding", "list"]]
+        [&["map", "export", "screening"][..], &["map", "list"], &["model", "list"], &["binding", "list"]]
     {
         assert_eq!(sorted(&restored, command), sorted(&node, command), "{command:?}");
     }

@@ -154,7 +154,7 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
     if *awaited_by > 0 {
         return Some(format!(
             "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \
-             without it by `embergrid cluster reset-lost --yes`"
+             without it by `embergrid cluster reset-lost --unavailable --yes`"
         ));
     }
     node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))

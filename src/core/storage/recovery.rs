@@ -86,6 +86,17 @@ impl Recovery {
         Ok(())
     }
 
+    /// On a full disk, deletes the segments that are kept for subscriptions only.
+    fn make_room(&self) -> io::Result<()> {
+        for number in self.manifest.segments.keys().take_while(|number| **number < self.manifest.replay_from)
+        {
+            if self.disk.space()?.free < self.options.reserve_bytes {
+                self.disk.remove(File::Segment(*number))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The bytes that a replay reads.
     pub fn bytes(&self) -> u64 {
         self.manifest.snapshot_bytes() + self.manifest.log_bytes(self.manifest.replay_from)
@@ -102,8 +113,10 @@ impl Recovery {
         Some(Inventory { replicas: replicas.collect(), others: integrity(replayed.damage.is_some()) })
     }
 
-    /// Begins a new segment, once the inventory is recorded.
-    pub fn finish(self, replayed: &Replayed) -> Result<Storage> {
+    /// Begins a new segment, once the inventory is recorded in a cluster of so many partitions.
+    pub fn finish(self, replayed: &mut Replayed, partitions: u16) -> Result<Storage> {
+        replayed.pin_damaged(partitions, Lsn::new(self.manifest.replay_from, 0));
+        self.make_room().map_err(|error| unusable(&*self.disk, &error))?;
         let Recovery { disk, options, mut manifest, .. } = self;
         // Without a manifest, snapshots may know of later segments than there are.
         let cuts = replayed.replicas.values().map(|replica| replica.complete_before.segment());

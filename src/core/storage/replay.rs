@@ -1,6 +1,9 @@
 //! The replay: each partition's snapshot, then its chain in the log.
 
-use std::{collections::BTreeMap, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -52,17 +55,23 @@ impl Replayed {
         self.damage = self.damage.take().max(other.damage);
     }
 
-    /// What is damaged and where, with the partitions that may lack something because of it.
-    pub fn damages(&self) -> BTreeMap<&str, Vec<PartitionId>> {
-        let mut damages =
-            BTreeMap::from_iter(self.damage.iter().map(|damage| (damage.what.as_str(), Vec::new())));
-        for (partition, replica) in &self.replicas {
-            replica
-                .damage
-                .iter()
-                .for_each(|damage| damages.entry(&damage.what).or_default().push(*partition));
+    /// What is damaged, and where.
+    pub fn damages(&self) -> BTreeSet<&str> {
+        let of_replicas = self.replicas.values().flat_map(|replica| &replica.damage);
+        of_replicas.chain(&self.damage).map(|damage| damage.what.as_str()).collect()
+    }
+
+    /// Keeps the log for damaged replicas until they are replaced: somebody may yet repair it. A partition without a trace may
+    /// have been in the damaged part.
+    pub(super) fn pin_damaged(&mut self, partitions: u16, from: Lsn) {
+        for partition in (0..partitions).map(PartitionId).filter(|_| self.damage.is_some()) {
+            self.replicas
+                .entry(partition)
+                .or_insert_with(|| Replica { damage: self.damage.clone(), ..Replica::default() });
         }
-        damages
+        for replica in self.replicas.values_mut().filter(|replica| replica.damage.is_some()) {
+            replica.slot = Slot { pin: Some(from), ..Slot::default() };
+        }
     }
 
     /// For [`Worker::durable`](crate::worker::Worker::durable).
@@ -196,11 +205,6 @@ impl Replay<'_> {
             let last = replica.damage.take().max(found.damage.clone());
             replica.damage = last.filter(|damage| damage.end > replica.complete_before);
             replica.state.iter_mut().for_each(|state| state.end_replay(replica.damage.is_some()));
-            if replica.damage.is_some() {
-                // Its files stay as they are until it is replaced: somebody may yet repair them.
-                replica.slot =
-                    Slot { pin: Some(Lsn::new(recovery.manifest.replay_from, 0)), ..Slot::default() };
-            }
         }
         found
     }

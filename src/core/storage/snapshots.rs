@@ -14,7 +14,7 @@ use super::{
 };
 use crate::partition::{Dormant, Entry, Limits, Part, Receipt, Snapshot};
 
-/// Work that waits for the disk. Tasks are run one at a time, in order.
+/// Work that waits for the disk. Tasks are run one at a time, those of one partition in order.
 #[derive(Debug)]
 pub struct Task {
     partition: PartitionId,
@@ -63,6 +63,11 @@ impl Task {
         Some(Task { partition, work: Work::Save(head, snapshot.parts), receipt })
     }
 
+    /// The partition.
+    pub fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
     /// What a worker is to be handed once the task is done.
     pub fn receipt(&self) -> Option<(PartitionId, Receipt)> {
         Some((self.partition, self.receipt?))
@@ -97,20 +102,25 @@ impl Storage {
     /// long. One that was not written since its snapshot keeps none.
     pub fn due_snapshot(&self) -> Option<PartitionId> {
         let log = self.log.lock();
-        if log.is_closed || log.slots.iter().any(|slot| slot.saving > 0) {
+        if log.is_closed {
             return None;
         }
-        let logging = (0..).map(PartitionId).zip(&log.slots).filter(|(_, slot)| slot.chain.is_some());
+        let logging = (0..)
+            .map(PartitionId)
+            .zip(&log.slots)
+            .filter(|(_, slot)| slot.chain.is_some() && slot.saving == 0);
         let (pin, partition) = logging.filter_map(|(partition, slot)| Some((slot.pin?, partition))).min()?;
         drop(log);
         let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
         let limit = self.options.replay_bytes.max(2 * manifest.snapshot_bytes()).min(free);
-        let fits = manifest.snapshots.get(&partition).is_none_or(|bytes| *bytes < free);
-        (fits && manifest.log_bytes(pin.segment()) > limit).then_some(partition)
+
+        (manifest.log_bytes(pin.segment()) > limit).then_some(partition)
     }
 
     fn save(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> bool {
-        let is_saved = self.sync() && self.check(self.install(partition, head, parts)).is_some();
+        let is_saved = self.has_room_for(parts)
+            && self.sync()
+            && self.check(self.install(partition, head, parts)).is_some();
         if is_saved {
             let mut log = self.log.lock();
             let slot = log.slot(partition);
@@ -119,6 +129,12 @@ impl Storage {
             self.check(self.disk.remove(File::NextSnapshot));
         }
         is_saved
+    }
+
+    /// A snapshot leaves half of the reserve to the log.
+    fn has_room_for(&self, parts: &[Part]) -> bool {
+        let bytes = parts.iter().map(Part::payload).sum::<usize>() as u64;
+        self.disk.space().is_ok_and(|space| bytes + self.options.reserve_bytes / 2 < space.free)
     }
 
     fn install(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> io::Result<()> {

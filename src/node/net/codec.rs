@@ -1,7 +1,7 @@
 //! The codec of all messages between nodes: serde types in bincode.
 //!
 //! The format contains no field names: a type must not use `flatten`, `untagged`, `tag` or `skip_serializing_if`. Bytes
-//! should be [`Raw`](super::Raw), which is copied as a whole; a `Vec<u8>` is encoded byte by byte. No other file names the
+//! should be [`Raw`](super::Raw), which is copied as a whole; a `Vec<u8>` is encoded byte by byte. No other file of the network names the
 //! crate, so that it can be replaced.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint, standard};

@@ -121,7 +121,7 @@ impl Grid {
         }
     }
 
-    fn is_needed_voter(&self) -> bool {
+    pub(super) fn is_needed_voter(&self) -> bool {
         let observed = self.inner.shared.observed.load();
         self.inner.control.needed_voters(&observed.silent).contains(&self.me())
     }

@@ -157,15 +157,19 @@ async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
     }
 }
 
-/// Returns when the disk has failed and other nodes can take over. A node that is alone goes on serving reads, and backups.
+/// Returns when the disk has failed and other nodes can take over. Until then this one serves reads, and backups.
 async fn disk_failed(grid: &Grid) -> Error {
     let Some(handle) = &grid.inner.shared.storage else { return pending().await };
     loop {
         match handle.storage.failure() {
-            Some(error) if !grid.others().is_empty() => return error.clone(),
+            Some(error) if !holds_alone(grid) && !grid.is_needed_voter() => return error.clone(),
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
+}
+
+fn holds_alone(grid: &Grid) -> bool {
+    grid.catalog().configurations().iter().any(|held| held.sole_node() == Some(grid.me()))
 }
 
 /// Runs what waits for the disk.
@@ -206,9 +210,13 @@ async fn start_workers(
     net: Option<Net>,
     metrics: Arc<Metrics>,
 ) -> Result<Node> {
+    let partitions = control.catalog().partition_count;
     let (storage, replayed) = match recovered {
-        Some(Recovered { recovery, replayed }) => {
-            blocking(move || Ok((Some(StorageHandle::new(recovery.finish(&replayed)?)), replayed))).await?
+        Some(Recovered { recovery, mut replayed }) => {
+            blocking(move || {
+                Ok((Some(StorageHandle::new(recovery.finish(&mut replayed, partitions)?)), replayed))
+            })
+            .await?
         }
         None => (None, Replayed::default()),
     };
@@ -217,7 +225,7 @@ async fn start_workers(
     let started = control.started();
     let models = Models::default();
     models::load_missing(&models, &control, &options.engine, &first).await?;
-    let partitions = first.partition_count;
+
     let workers = options.workers.unwrap_or_else(processors).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");

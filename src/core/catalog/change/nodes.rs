@@ -1,6 +1,6 @@
 //! Nodes: founding the cluster, starts, failures, returns, drains.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     Change, bump_placement,
@@ -9,8 +9,8 @@ use super::{
     users,
 };
 use crate::catalog::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
-    MemberState, Node, Response, check_name,
+    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Integrity, Inventory, MAX_NODES,
+    Member, MemberState, Node, Response, check_name,
 };
 use embergrid_base::{
     topology::Loads,
@@ -76,7 +76,11 @@ pub(super) fn start(
     }
     let Some(member) = catalog.members.get_mut(&node.id) else { return admit(catalog, node) };
     let incarnation = Incarnation(member.incarnation.0 + 1);
+    let was_durable = member.is_durable();
     *member = Member::started(node, incarnation);
+    // Its files are missing, and may be put back.
+    let missing = Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged };
+    let found = found.or((was_durable && member.is_durable()).then_some(&missing));
     // No other node can have the rows, and an operator could only confirm the loss: all partitions are reset
     // (rule 22).
     let new_generation = catalog.members.len() == 1 && found.is_none();

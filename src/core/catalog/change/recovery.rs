@@ -89,7 +89,8 @@ fn is_missed(catalog: &Catalog, former: &FormerHolder) -> bool {
     former.offer.is_none() && (is_awaited || catalog.is_up(former.node))
 }
 
-fn next_start(held: &Configuration, offer: Offer) -> GenerationStart {
+/// The start of the generation after this one.
+pub(super) fn next_start(held: &Configuration, offer: Offer) -> GenerationStart {
     let inherited = match offer {
         Offer::UpTo(end) => Some(end),
         Offer::Nothing => None,

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Change, bump_placement};
-use crate::catalog::{Catalog, Configuration, Replica, Response};
+use super::{Change, bump_placement, recovery::next_start};
+use crate::catalog::{Catalog, Configuration, Offer, Replica, Response};
 use embergrid_base::types::{Epoch, Error, Generation, JoinId, NodeId};
 
 pub(super) fn lost(catalog: &mut Catalog, unavailable: bool) -> Change {
@@ -50,7 +50,12 @@ fn recover_among(held: &mut Configuration, up: &BTreeSet<NodeId>) {
 /// The next generation of a partition, held by one empty replica.
 pub(super) fn renewed(configuration: &Configuration, replica: Replica) -> Configuration {
     let generation = Generation(configuration.generation.0 + 1);
-    Configuration::sole(generation, Epoch(configuration.epoch.0 + 1), replica)
+    let mut next = Configuration::sole(generation, Epoch(configuration.epoch.0 + 1), replica);
+    // Versions that a recovery or a restore has raised stay so.
+    if configuration.start.seq.0 > 0 {
+        next.start = next_start(configuration, Offer::Nothing);
+    }
+    next
 }
 
 /// A replica with a new join id.

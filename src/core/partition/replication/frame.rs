@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
-use crate::{partition::Entry, store::Record};
+use crate::partition::Entry;
 use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId, Position, Seq};
 
 /// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
@@ -109,11 +109,9 @@ pub enum Verdict {
 impl Frame {
     /// About how many bytes it takes on the wire.
     pub fn payload(&self) -> usize {
-        let entries = |entries: &[Arc<Entry>]| entries.iter().map(|entry| entry.payload()).sum::<usize>();
         let body = match &self.body {
-            Body::Prepare { entries: prepared, .. } => entries(prepared),
-            Body::Fill { part: Part::Log { entries: kept, .. }, .. } => entries(kept),
-            Body::Fill { part: Part::Rows { rows, .. }, .. } => rows.iter().map(Record::size).sum(),
+            Body::Prepare { entries, .. } => entries.iter().map(|entry| entry.payload()).sum(),
+            Body::Fill { part, .. } => part.payload(),
             _ => 0,
         };
         size_of::<Frame>() + body

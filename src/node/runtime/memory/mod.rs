@@ -40,7 +40,11 @@ impl MemoryWatch {
         shared.metrics.memory(memory.used, memory.limit);
         self.tell(memory);
         MemoryUse {
-            disk: shared.storage.as_ref().map(|handle| *handle.disk.lock()).unwrap_or_default(),
+            disk: shared
+                .storage
+                .as_ref()
+                .map(|handle| handle.disk_use(shared.clock.mono_us()))
+                .unwrap_or_default(),
             ..memory
         }
     }

@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 
 use crate::control::private;
 
+const MAX_OPEN: usize = 48;
+
 /// A folder of the file system. Errors name their file.
 pub(super) struct Folder {
     path: PathBuf,
@@ -28,15 +30,23 @@ impl Folder {
     }
 
     fn handle(&self, file: File) -> io::Result<Arc<fs::File>> {
-        let mut open = self.open.lock();
-        if let Some(handle) = open.get(&file) {
+        if let Some(handle) = self.open.lock().get(&file) {
             return Ok(handle.clone());
         }
         let handle = Arc::new(fs::File::open(self.path_of(file))?);
         if let File::Segment(_) = file {
-            open.insert(file, handle.clone());
+            self.keep_open(file, handle.clone());
         }
         Ok(handle)
+    }
+
+    /// The oldest segment makes room. Those that are written are the newest.
+    fn keep_open(&self, file: File, handle: Arc<fs::File>) {
+        let mut open = self.open.lock();
+        if open.len() >= MAX_OPEN {
+            open.pop_first();
+        }
+        open.insert(file, handle);
     }
 
     /// Closes a file outside of the lock: the system frees a removed one then, which takes long.
@@ -60,7 +70,7 @@ impl Disk for Folder {
 
     fn create(&self, file: File) -> io::Result<()> {
         let created = private().read(true).write(true).create(true).truncate(true).open(self.path_of(file));
-        self.open.lock().insert(file, Arc::new(named(file, created)?));
+        self.keep_open(file, Arc::new(named(file, created)?));
         Ok(())
     }
 

@@ -26,6 +26,9 @@ const MAX_THREADS: usize = 16;
 /// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
 const RETAINED_ENTRIES: usize = 256;
 const PROGRESS_EVERY_US: u64 = 2_000_000;
+const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from other replicas. Where there is none, \
+    `embergrid cluster status` shows them as lost: put the files back and restart, if you can; then `embergrid cluster \
+    reset-lost` goes on with what can be read";
 
 /// The rows of a node whose start is yet to be recorded.
 pub(in crate::runtime) struct Recovered {
@@ -40,13 +43,8 @@ impl Recovered {
 
     /// Has the log tell what may be missing.
     fn warn(&self) {
-        for (what, partitions) in self.replayed.damages() {
-            tracing::error!(
-                "{what}, so {} partitions may lack rows here. They are copied from other replicas. Where there is none, \
-                 `embergrid cluster status` shows them as lost: put the file back and restart, or not; then `embergrid cluster \
-                 reset-lost` goes on with what can be read",
-                partitions.len()
-            );
+        for what in self.replayed.damages() {
+            tracing::error!("{what}. {AFTER_DAMAGE}");
         }
         if self.inventory().is_some_and(|found| found.others == Integrity::Unsynced) {
             tracing::warn!(
@@ -80,6 +78,9 @@ pub(in crate::runtime) fn recover(
     }
     let recovered = Recovered { recovery, replayed };
     recovered.warn();
+    if cluster != 0 && recovered.inventory().is_none() {
+        tracing::warn!("the folder `{}` is new or was emptied. {AFTER_DAMAGE}", path.display());
+    }
     Ok(Some(recovered))
 }
 

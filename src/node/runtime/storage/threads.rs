@@ -2,10 +2,10 @@
 //! and one seals and deletes segments.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -22,6 +22,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::runtime::{driver::Message, shared::Shared};
 
 const SYNC_EVERY_US: u64 = 1_000_000;
+/// While a sync takes longer, the disk counts as failed.
+const HANGS_US: u64 = 10_000_000;
 /// The longest sleep of a thread, and the pause after a write that found the disk full.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -33,7 +35,9 @@ pub(in crate::runtime) struct StorageHandle {
     pub(in crate::runtime) tasks: Queue<Task>,
     pub(in crate::runtime) reads: Queue<LogRead>,
     /// As last measured.
-    pub(in crate::runtime) disk: Mutex<DiskUse>,
+    disk: Mutex<DiskUse>,
+    /// When the sync began that is under way; `u64::MAX` without one.
+    syncing_since_us: AtomicU64,
     is_stopped: AtomicBool,
 }
 
@@ -72,8 +76,16 @@ impl StorageHandle {
             tasks,
             reads,
             disk: Mutex::default(),
+            syncing_since_us: AtomicU64::new(u64::MAX),
             is_stopped: AtomicBool::new(false),
         }
+    }
+
+    /// What heartbeats tell of the disk.
+    pub(in crate::runtime) fn disk_use(&self, now_us: u64) -> DiskUse {
+        let hangs = now_us.saturating_sub(self.syncing_since_us.load(Ordering::Relaxed)) > HANGS_US;
+        let disk = *self.disk.lock();
+        DiskUse { is_full: disk.is_full || hangs, ..disk }
     }
 
     fn is_running(&self) -> bool {
@@ -88,7 +100,10 @@ impl StorageHandle {
                 continue;
             }
             due_us = shared.clock.mono_us() + SYNC_EVERY_US - PAUSE.as_micros() as u64;
-            if !self.storage.sync() {
+            self.syncing_since_us.store(shared.clock.mono_us(), Ordering::Relaxed);
+            let is_synced = self.storage.sync();
+            self.syncing_since_us.store(u64::MAX, Ordering::Relaxed);
+            if !is_synced {
                 thread::sleep(PAUSE);
             }
             // One that has begun to wait meanwhile may be covered too, but it has asked for the next turn.
@@ -99,22 +114,34 @@ impl StorageHandle {
     }
 
     fn save(&self, shared: &Shared) {
+        let (mut tasks, mut last) = (Vec::new(), None);
         while self.is_running() {
-            for task in self.tasks.take() {
-                while self.is_running() && !self.storage.run(&task) {
-                    thread::sleep(PAUSE);
-                }
-                if let Some((partition, receipt)) = task.receipt().filter(|_| self.is_running()) {
-                    shared.post(partition, Input::Written(partition, receipt));
-                }
+            tasks.extend(self.tasks.take());
+            // One that finds no room holds up its own partition only: others may free some.
+            let mut blocked = BTreeSet::new();
+            tasks.retain(|task| {
+                let is_done =
+                    self.is_running() && !blocked.contains(&task.partition()) && self.run(task, shared);
+                blocked.extend((!is_done).then_some(task.partition()));
+                !is_done
+            });
+            let due = self.storage.due_snapshot();
+            match due {
+                // It has just failed.
+                Some(_) if due == last => thread::sleep(PAUSE),
+                Some(partition) => shared.post(partition, Message::Compact(partition)),
+                None => {}
             }
-            if let Some(partition) = self.storage.due_snapshot() {
-                shared.post(partition, Message::Compact(partition));
-            }
-            if self.disk.lock().is_full {
-                thread::sleep(PAUSE / 10);
-            }
+            last = due.filter(|_| due != last);
         }
+    }
+
+    fn run(&self, task: &Task, shared: &Shared) -> bool {
+        let is_done = self.storage.run(task);
+        if let Some((partition, receipt)) = task.receipt().filter(|_| is_done) {
+            shared.post(partition, Input::Written(partition, receipt));
+        }
+        is_done
     }
 
     fn read(&self, shared: &Shared) {

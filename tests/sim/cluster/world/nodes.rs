@@ -306,10 +306,9 @@ impl World {
         let setup = Setup { node, incarnation, partitions: PARTITIONS, limits, timing, settings };
         let now_us = self.now_us;
         let machine = self.machine(node);
-        let found = machine
-            .recovered
-            .take()
-            .map(|(recovery, replayed)| recovery.finish(&replayed).map(|storage| (storage, replayed)));
+        let found = machine.recovered.take().map(|(recovery, mut replayed)| {
+            recovery.finish(&mut replayed, PARTITIONS).map(|storage| (storage, replayed))
+        });
         let Ok(found) = found.transpose() else { return self.abort_process(node) };
         machine.is_unsynced = false;
         let mut process = Process::new(setup, view, found);

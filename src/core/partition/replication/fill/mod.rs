@@ -83,3 +83,14 @@ pub enum Part {
         at: Position,
     },
 }
+
+impl Part {
+    /// About how many bytes its rows and entries take.
+    pub fn payload(&self) -> usize {
+        match self {
+            Part::Log { entries, .. } => entries.iter().map(|entry| entry.payload()).sum(),
+            Part::Rows { rows, .. } => rows.iter().map(Record::size).sum(),
+            _ => 0,
+        }
+    }
+}
