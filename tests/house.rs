@@ -39,7 +39,7 @@ const EDGE: &[&str] = &["cli", "client", "net"];
 
 /// Crates that few rooms may name, so that they can be replaced. TLS is spoken on two ports.
 const FENCED: &[(&str, &[&str])] = &[
-    ("bincode::", &["net"]),
+    ("bincode::", &["net", "storage"]),
     ("burn_", &["engine"]),
     ("dashmap::", &["store"]),
     ("openraft::", &["control"]),
