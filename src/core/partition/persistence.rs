@@ -4,6 +4,8 @@ use std::{mem, sync::Arc};
 
 use embergrid_base::types::{JoinId, Position, Seq};
 
+use smallvec::SmallVec;
+
 use super::{Entry, Snapshot};
 
 /// A write to the node's storage. Those of one partition are carried out in order.
@@ -76,7 +78,8 @@ pub(super) struct Persistence {
     /// The numbers of the last save that was asked for, and of the last that is done.
     asked: u64,
     saved: u64,
-    due: Vec<DiskWrite>,
+    /// Most ticks have one entry for a partition.
+    due: SmallVec<[DiskWrite; 1]>,
     /// The last entry among them.
     unconfirmed: Option<Seq>,
 }
@@ -91,7 +94,7 @@ impl Persistence {
             logged,
             asked: 0,
             saved: 0,
-            due: Vec::new(),
+            due: SmallVec::new(),
             unconfirmed: None,
         }
     }

@@ -251,6 +251,8 @@ impl Record {
         self.bytes()[0]
     }
 
+    /// Inlined, so that a look at the key does not read the end of the record.
+    #[inline(always)]
     fn layout(&self) -> Layout {
         let bytes = self.bytes();
         let flags = bytes[0];

@@ -14,7 +14,7 @@ use hashbrown::raw::RawTable;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{Xxh3DefaultBuilder, xxh3_64_with_seed};
 
-use super::{PrefetchGuard, Record, ages::Ages, uses::Uses};
+use super::{PREFETCH_BATCH, PrefetchGuard, Record, ages::Ages, uses::Uses};
 use embergrid_base::types::MapId;
 
 /// The shards of a table. Few, because there is a table for every map and partition.
@@ -191,22 +191,39 @@ impl Table {
         match shard.get_mut(hash.0, |(stored, _)| stored.key() == record.key()) {
             Some((stored, _)) => Some(std::mem::replace(stored, record)),
             None => {
-                let rehash = |(stored, _): &(Record, _)| self.seed.hash(stored.key()).0;
-                if let Some(more) = self.due_growth(shard.len(), shard.buckets()) {
-                    shard.reserve(more, rehash);
+                if self.is_due_to_grow(&shard) {
+                    self.grow(&mut shard);
                 }
-                shard.insert(hash.0, (record, SharedValue::new(())), rehash);
+                self.add(&mut shard, hash, record);
                 None
             }
         }
     }
 
-    /// Staggered growth: the room to reserve now, if any. Partitions fill evenly, so all would rehash at the same moment and stop the
-    /// node for seconds. Instead each grows at its own load, between three quarters of its capacity and all of it.
-    fn due_growth(&self, rows: usize, buckets: usize) -> Option<usize> {
-        let capacity = buckets / 8 * 7;
-        let early = capacity * usize::from((self.seed.0 as u8).reverse_bits()) / 1_024;
-        (buckets >= STAGGERED_BUCKETS && rows + early >= capacity).then(|| capacity + 1 - rows)
+    fn add(&self, shard: &mut Shard, hash: KeyHash, record: Record) {
+        shard.insert(hash.0, (record, SharedValue::new(())), |(stored, _)| self.seed.hash(stored.key()).0);
+    }
+
+    /// Staggered growth. Partitions fill evenly, so all would rehash at the same moment. Instead each grows at its own load,
+    /// between seven eighths of its capacity and all of it.
+    fn is_due_to_grow(&self, shard: &Shard) -> bool {
+        let capacity = shard.buckets() / 8 * 7;
+        let early = capacity * usize::from((self.seed.0 as u8).reverse_bits()) / 2_048;
+        shard.buckets() >= STAGGERED_BUCKETS && shard.len() + early >= capacity
+    }
+
+    /// Doubles a shard. Keys are in the records, which are prefetched: the table's own rehash would wait for one at a time.
+    #[cold]
+    fn grow(&self, shard: &mut Shard) {
+        let mut rest = std::mem::replace(shard, Shard::with_capacity(shard.buckets()))
+            .into_iter()
+            .map(|(record, _)| record);
+        while rest.len() > 0 {
+            let batch: SmallVec<[Record; 2 * PREFETCH_BATCH]> =
+                rest.by_ref().take(2 * PREFETCH_BATCH).collect();
+            std::hint::black_box(batch.iter().map(Record::size).sum::<usize>());
+            batch.into_iter().for_each(|record| self.add(shard, self.seed.hash(record.key()), record));
+        }
     }
 
     pub(super) fn remove(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {

@@ -32,8 +32,8 @@ use embergrid_node::runtime::Grid;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// What a session does before other tasks of its thread have their turn, in bytes of updates that are parsed: some milliseconds.
 const TURN: usize = 4 << 10;
-/// What an operation counts beside the text of its update.
-const OPERATION: usize = 4;
+/// What an operation counts beside the text of its update. A request of another client waits for about three turns.
+const OPERATION: usize = 16;
 
 /// Opens a session, or resumes one, and answers its frames.
 pub(super) async fn open(

@@ -14,7 +14,7 @@ pub(super) struct TransferBudget {
 
 impl TransferBudget {
     /// The budget after the transfers of the present placement. A hand-over that waits until replicas are
-    /// filled does not count, or it could block those fills.
+    /// filled does not count, or it could block those fills. Neither does a fill whose primary is down.
     pub(super) fn of(context: &Context<'_>) -> Self {
         let catalog = context.placement.catalog();
         let mut budget = TransferBudget {
@@ -23,7 +23,9 @@ impl TransferBudget {
             max: context.settings.fills_per_node,
         };
         for configuration in catalog.configurations() {
-            let Some(primary) = configuration.primary_node() else { continue };
+            let Some(primary) = configuration.primary_node().filter(|node| catalog.is_up(*node)) else {
+                continue;
+            };
             configuration.learners.iter().for_each(|learner| budget.add(primary, learner.node));
             let successor =
                 configuration.successor_node().filter(|_| is_being_handed_over(catalog, configuration));

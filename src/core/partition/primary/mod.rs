@@ -160,6 +160,10 @@ pub(super) struct Primary<'a> {
 
 impl Primary<'_> {
     pub(super) fn handle(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        // Every write is followed by one of these, and a commit leaves nothing else to do.
+        if matches!(input, Input::Written(_)) && self.is_serving() {
+            return self.log().advance(effects);
+        }
         // A take-over waits for a moment in time; any input may be the first one after it.
         self.take_over(effects);
         if self.is_deferring() {

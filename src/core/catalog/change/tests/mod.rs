@@ -6,4 +6,5 @@ mod moves;
 mod placement;
 mod properties;
 mod stored;
+mod upgrades;
 mod users;
