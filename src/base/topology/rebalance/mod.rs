@@ -89,7 +89,8 @@ fn next(held: &Holders, wanted: usize, target: &[NodeId], primary: NodeId) -> Op
     if held.successor.is_some() || !held.learners.is_empty() {
         return None;
     }
-    if primary != held.primary {
+    let may_drop = held.in_sync.len() > wanted && target.contains(&held.primary);
+    if primary != held.primary && !may_drop {
         return Some(Move::HandOver(primary));
     }
     let is_meant = |node: &NodeId| target.contains(node);

@@ -310,3 +310,15 @@ proptest! {
         prop_assert!(spread(grid.counts(|held, node| held.primary == node)) <= 1);
     }
 }
+
+/// Which replica is the surplus depends on the primary, so the role could go back and forth for ever.
+#[test]
+fn a_surplus_replica_is_dropped_before_primaries_are_evened_out() {
+    let holders = |nodes: &[u64]| {
+        let in_sync: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        Some(Holders { primary: in_sync[0], in_sync, learners: Vec::new(), successor: None })
+    };
+    let held = [&[3, 4, 5, 2][..], &[2, 4, 3], &[4, 1, 2], &[5, 1, 3]].map(holders).to_vec();
+    let done = Grid { held, ..Grid::new(5, 0, 3) }.settle();
+    assert!(done.iter().any(|(_, to)| matches!(to, Move::Drop(_))), "{done:?}");
+}
