@@ -1,10 +1,14 @@
 //! Cooperative scheduling: a scan works for about a millisecond, then the other tasks of its thread have their turn.
 
-use std::sync::Arc;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::yield_now,
+    task::{JoinHandle, yield_now},
 };
 
 use embergrid_core::expr::{StepBudget, TURN_STEPS};
@@ -12,6 +16,19 @@ use embergrid_core::expr::{StepBudget, TURN_STEPS};
 thread_local! {
     /// Held by the scan that is at work on this thread. Other tasks wait for one scan at a time, however many there are.
     static AT_WORK: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+}
+
+/// The pause of a stream between two turns: until the thread has read its sockets and run its other tasks. One `Pending` would not
+/// do: tonic sends what it has buffered then, and is polled again at once.
+#[derive(Debug, Default)]
+pub(super) struct Pause(Option<JoinHandle<()>>);
+
+impl Pause {
+    /// Begins a pause, or looks whether it is over.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let pause = self.0.get_or_insert_with(|| tokio::spawn(yield_now()));
+        Pin::new(pause).poll(cx).map(|_| self.0 = None)
+    }
 }
 
 /// The turns of a scan.
@@ -61,6 +78,15 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_pause_outlasts_polls_until_the_other_tasks_have_run() {
+        let (mut pause, other) = (Pause::default(), tokio::spawn(async {}));
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        assert!((0..3).all(|_| pause.poll(&mut cx).is_pending()));
+        std::future::poll_fn(|cx| pause.poll(cx)).await;
+        assert!(other.is_finished());
+    }
 
     #[tokio::test]
     async fn other_tasks_never_wait_for_many_scans() {

@@ -31,6 +31,9 @@ struct Occurrence {
     hash: u64,
 }
 
+/// Those of most entities need no allocation.
+type Occurrences = SmallVec<[Occurrence; 32]>;
+
 /// The sample of a packed value.
 pub(super) fn sample(value: &[u8]) -> [u8; HASH_BYTES] {
     let [hash @ .., _, _, _] = (xxh3_64(value) >> 24).max(CUT_OFF + 1).to_le_bytes();
@@ -53,7 +56,7 @@ fn occurrences(timeline: Timeline<'_>, after: i64) -> impl Iterator<Item = Occur
 /// Appends the series as of the time `newest`, with the sample in it.
 pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
     let series = timeline.series;
-    let mut set = Vec::with_capacity(timeline.bytes.len() / 8 + 1);
+    let mut set = Occurrences::with_capacity(timeline.bytes.len() / 8 + 1);
     set.extend(occurrences(timeline, newest - series.reach_ms()));
     let length = set.len();
     // Occurrences that no late event can precede any more make older ones redundant. Few are looked at, to bound the work.
@@ -73,7 +76,7 @@ pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_
         set.truncate(MAX_OCCURRENCES);
         set[MAX_OCCURRENCES - 1].hash = CUT_OFF;
     }
-    for Occurrence { time, hash } in set {
+    for &Occurrence { time, hash } in &set {
         timeline.push_time(time, out);
         out.extend_from_slice(&hash.to_le_bytes()[..HASH_BYTES]);
     }
@@ -81,7 +84,7 @@ pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_
 
 /// Drops the occurrences of a value that no window needs: those before one at or before the time `settled`, and those between
 /// two others that are no further apart than the shortest window.
-fn drop_redundant(set: &mut Vec<Occurrence>, hash: u64, series: &Series, settled: i64) {
+fn drop_redundant(set: &mut Occurrences, hash: u64, series: &Series, settled: i64) {
     let shortest_ms = series.windows_ms.first().copied().unwrap_or(0);
     let find =
         |set: &[Occurrence], from: usize| Some(from + set[from..].iter().position(|one| one.hash == hash)?);
@@ -97,7 +100,7 @@ fn drop_redundant(set: &mut Vec<Occurrence>, hash: u64, series: &Series, settled
 }
 
 /// Keeps the occurrences whose hash is among the smallest from their time on.
-fn keep_smallest(set: &mut Vec<Occurrence>) {
+fn keep_smallest(set: &mut Occurrences) {
     let mut smallest = BTreeSet::new();
     set.retain(|one| {
         smallest.insert(one.hash);

@@ -6,13 +6,13 @@
 
 use std::{
     future::Future,
-    pin::{Pin, pin},
-    task::{Context, Poll},
+    pin::Pin,
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use prost::DecodeError;
-use tokio::task::yield_now;
+
 use tokio_stream::Stream;
 use tonic::{Code, Status, Streaming};
 
@@ -21,6 +21,7 @@ use crate::server::{
     access::Caller,
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     service::Service,
+    turn::Pause,
 };
 use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_client::wire::{
@@ -32,8 +33,8 @@ use embergrid_node::runtime::Grid;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// What a session does before other tasks of its thread have their turn, in bytes of updates that are parsed: some milliseconds.
 const TURN: usize = 4 << 10;
-/// What an operation counts beside the text of its update. A request of another client waits for about three turns.
-const OPERATION: usize = 16;
+/// What an operation counts beside the text of its update.
+const OPERATION: usize = 4;
 
 /// Opens a session, or resumes one, and answers its frames.
 pub(super) async fn open(
@@ -77,6 +78,7 @@ pub(super) async fn open(
         welcome: Some(welcome),
         ops: Elements::default(),
         spent: 0,
+        pause: Pause::default(),
         has_said_goodbye: false,
         stop: Some(Box::pin(caller.clone().ended())),
         caller,
@@ -96,6 +98,7 @@ pub(in crate::server) struct Session {
     ops: Elements,
     /// What was done in this turn.
     spent: usize,
+    pause: Pause,
     has_said_goodbye: bool,
     caller: Caller,
     /// Ready when the stream has to end, with the reason; `None` from then on.
@@ -117,10 +120,8 @@ impl Stream for Session {
         }
         loop {
             if this.spent >= TURN {
+                ready!(this.pause.poll(cx));
                 this.spent = 0;
-                // Pending, and woken after all others.
-                let _ = pin!(yield_now()).poll(cx);
-                return Poll::Pending;
             }
             if let Err(error) = this.execute() {
                 this.frames = None;
