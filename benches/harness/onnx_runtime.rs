@@ -42,6 +42,7 @@ fn environment() -> &'static Environment {
     })
 }
 
-fn open(model: &Path) -> ort::Result<Session> {
+/// A session with one thread.
+pub(crate) fn open(model: &Path) -> ort::Result<Session> {
     Session::builder(environment())?.with_intra_threads(1)?.with_inter_threads(1)?.commit_from_file(model)
 }

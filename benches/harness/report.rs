@@ -113,7 +113,7 @@ fn machine() -> String {
 
 fn line(cell: &Cell) -> String {
     let Cell { name, ours, rival, unit, ratio } = cell;
-    let rival = rival.map_or("-".to_owned(), |rival| format!("{rival:.1}"));
+    let rival = rival.map_or("-".to_owned(), |rival| format!("{rival:.2}"));
     let ratio = ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}x"));
-    format!("{name:<64} {ours:>12.1} {rival:>12} {unit:<7} {ratio:>6}")
+    format!("{name:<64} {ours:>12.2} {rival:>12} {unit:<7} {ratio:>6}")
 }

@@ -20,9 +20,9 @@ const CALL: usize = 64;
 /// Numbers that an operator reads in one unit of work. Those that do more with each than most ask for it by themselves.
 const READ: usize = 16;
 /// What computing a number is worth: functions such as the exponential take a few nanoseconds.
-const COMPUTED: usize = 4;
+pub(crate) const COMPUTED: usize = 4;
 /// Products that are summed in one unit of work, several in each register.
-const PRODUCTS: usize = 16;
+pub(crate) const PRODUCTS: usize = 16;
 
 #[derive(Clone, Copy)]
 struct State {

@@ -85,6 +85,13 @@ impl Error {
         Error::Invalid { place: place.into(), reason: reason.into() }
     }
 
+    /// A kernel panicked with this payload.
+    pub(super) fn panic(node: String, payload: &(dyn std::any::Any + Send)) -> Error {
+        let reason = payload.downcast_ref::<String>().map(String::as_str);
+        let reason = reason.or_else(|| payload.downcast_ref::<&str>().copied());
+        Error::Panic { node, reason: reason.unwrap_or("no message").to_owned() }
+    }
+
     /// Refuses what is over a limit.
     pub(super) fn limit(what: impl Into<String>, given: usize, limit: usize) -> Result<(), Error> {
         if given <= limit {

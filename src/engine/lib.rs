@@ -2,11 +2,13 @@
 //!
 //! A file (ONNX, a burn module's weights, or trees as XGBoost and LightGBM save them) is decoded within [`Limits`] into a
 //! graph of our own, which passes simplify and check: every operator that is not supported is named at load. A plan of
-//! kernels over slots then runs on a burn backend; trees run as a [`forest`].
+//! kernels over slots then runs on a burn backend; trees run as a [`forest`]. A graph that treats each row separately, as
+//! nearly all models over tables do, is also compiled to one *columnar* program, which runs instead of the plan.
 
 mod boosted;
 mod budget;
 mod burn;
+mod columnar;
 mod contents;
 mod error;
 mod foreign;
@@ -23,10 +25,14 @@ mod operators;
 mod options;
 mod plan;
 mod port;
+mod scratch;
+mod simd;
 mod tensor;
+mod transpose;
 mod xgboost;
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use budget::Budget;
 use contents::Decoded;
@@ -46,11 +52,12 @@ pub struct Model {
     inputs: Vec<Port>,
     outputs: Vec<Port>,
     summary: Summary,
-    program: Program,
+    plan: BackendPlan,
+    columnar: Option<columnar::Program>,
 }
 
 /// The plan on the backend that was chosen.
-enum Program {
+enum BackendPlan {
     Flex(Plan<burn_flex::Flex>),
     #[cfg(feature = "ndarray")]
     #[allow(deprecated)]
@@ -71,15 +78,15 @@ impl Model {
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
         // The passes leave weights behind that nobody reads any more.
         budget::settle(graph.bytes());
-        let program = match options.backend {
-            Backend::Flex => Program::Flex(plan::build(&graph, options, Default::default())?),
+        let (plan, columnar) = match options.backend {
+            Backend::Flex => compile(&graph, options, Default::default(), BackendPlan::Flex)?,
             #[cfg(feature = "ndarray")]
-            Backend::Ndarray => Program::Ndarray(plan::build(&graph, options, Default::default())?),
+            Backend::Ndarray => compile(&graph, options, Default::default(), BackendPlan::Ndarray)?,
             #[cfg(feature = "gpu")]
-            Backend::Wgpu => Program::Wgpu(plan::build(&graph, options, gpu::device()?)?),
+            Backend::Wgpu => compile(&graph, options, gpu::device()?, BackendPlan::Wgpu)?,
         };
         let (inputs, outputs) = ports(&graph);
-        Ok(Model { inputs, outputs, summary, program })
+        Ok(Model { inputs, outputs, summary, plan, columnar })
     }
 
     /// What it takes, in the order of [`Model::run`]'s arguments.
@@ -99,20 +106,41 @@ impl Model {
 
     /// Computes the outputs from the inputs. A model that was exported for one row is given any number of them.
     pub fn run(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {
+        self.run_traced(inputs, &mut |_| {})
+    }
+
+    /// Like [`Model::run`], for profilers: calls `finished` with the operator's name after each step.
+    pub fn run_traced(
+        &self,
+        inputs: &[TensorView<'_>],
+        finished: &mut dyn FnMut(&str),
+    ) -> Result<Vec<Tensor>, Error> {
+        if let Some(program) = &self.columnar
+            && port::fit_in_any_number(&self.inputs, inputs)
+        {
+            let outputs = catch_unwind(AssertUnwindSafe(|| program.run(inputs, finished)));
+            if let Some(outputs) = outputs.map_err(|panic| Error::panic("the model".to_owned(), &*panic))? {
+                return Ok(outputs);
+            }
+        }
         match one_row::rows(&self.inputs, inputs) {
-            Some(rows) => one_row::run(rows, inputs, |row| self.run_together(row)),
-            None => self.run_together(inputs),
+            Some(rows) => one_row::run(rows, inputs, |row| self.run_together(row, finished)),
+            None => self.run_together(inputs, finished),
         }
     }
 
-    fn run_together(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {
+    fn run_together(
+        &self,
+        inputs: &[TensorView<'_>],
+        finished: &mut dyn FnMut(&str),
+    ) -> Result<Vec<Tensor>, Error> {
         port::check(&self.inputs, inputs)?;
-        match &self.program {
-            Program::Flex(plan) => plan.run(inputs),
+        match &self.plan {
+            BackendPlan::Flex(plan) => plan.run(inputs, finished),
             #[cfg(feature = "ndarray")]
-            Program::Ndarray(plan) => plan.run(inputs),
+            BackendPlan::Ndarray(plan) => plan.run(inputs, finished),
             #[cfg(feature = "gpu")]
-            Program::Wgpu(plan) => plan.run(inputs),
+            BackendPlan::Wgpu(plan) => plan.run(inputs, finished),
         }
     }
 }
@@ -124,6 +152,19 @@ impl fmt::Debug for Model {
             .field("outputs", &self.outputs)
             .finish_non_exhaustive()
     }
+}
+
+/// The graph's plan on a device, and its columnar program if it has one. The two share their weights.
+fn compile<B: burn_backend::Backend>(
+    graph: &Graph,
+    options: &Options,
+    device: B::Device,
+    wrap: fn(Plan<B>) -> BackendPlan,
+) -> Result<(BackendPlan, Option<columnar::Program>), Error> {
+    let cache = operators::WeightCache::default();
+    let plan = plan::build(graph, options, device, &cache)?;
+    let columnar = columnar::compile(graph, &plan, options, &cache)?;
+    Ok((wrap(plan), columnar))
 }
 
 fn ports(graph: &Graph) -> (Vec<Port>, Vec<Port>) {

@@ -18,7 +18,7 @@ pub(super) fn rows(ports: &[Port], given: &[TensorView<'_>]) -> Option<usize> {
 pub(super) fn run(
     rows: usize,
     given: &[TensorView<'_>],
-    run: impl Fn(&[TensorView<'_>]) -> Result<Vec<Tensor>, Error>,
+    mut run: impl FnMut(&[TensorView<'_>]) -> Result<Vec<Tensor>, Error>,
 ) -> Result<Vec<Tensor>, Error> {
     let mut joined: Vec<Tensor> = Vec::new();
     for row in 0..rows {

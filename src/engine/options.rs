@@ -161,11 +161,19 @@ pub struct Options {
     /// Where an operator has both, tensors of at most this many elements go through a plain loop, larger ones to
     /// the backend: a call into it costs more than so few elements do. `benches/engine.rs` measures where they meet.
     pub loop_elements: usize,
+    /// Whether a model that treats each row separately is compiled to one program over tiles of rows. Without it, with a
+    /// `loop_elements` of 0 and on a GPU, models run operator by operator.
+    pub columnar: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { backend: Backend::default(), limits: Limits::default(), loop_elements: 1024 }
+        Options {
+            backend: Backend::default(),
+            limits: Limits::default(),
+            loop_elements: 1024,
+            columnar: true,
+        }
     }
 }
 

@@ -111,6 +111,23 @@ pub(super) fn check(ports: &[Port], given: &[TensorView<'_>]) -> Result<(), Erro
     Ok(())
 }
 
+/// Whether the tensors are any number of rows for ports whose other dimensions are all fixed.
+pub(super) fn fit_in_any_number(ports: &[Port], given: &[TensorView<'_>]) -> bool {
+    let fits = |(port, view): (&Port, &TensorView<'_>)| {
+        let shape = view.shape();
+        view.dtype() == port.dtype
+            && shape.len() == port.shape.len()
+            && port
+                .shape
+                .iter()
+                .zip(shape)
+                .skip(1)
+                .all(|(dim, size)| matches!(dim, Dim::Fixed(fixed) if fixed == size))
+            && shape.iter().try_fold(1_usize, |count, &size| count.checked_mul(size)) == Some(view.len())
+    };
+    ports.len() == given.len() && ports.iter().zip(given).all(fits)
+}
+
 fn mismatch(port: &Port, expected: String, given: String) -> Error {
     Error::Input { name: port.name.clone(), expected, given }
 }

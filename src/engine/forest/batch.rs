@@ -1,177 +1,132 @@
-//! Rows through all trees: eight trees at a time for a few rows, eight rows at a time for many, and small trees at once for a
-//! whole tile.
+//! Rows through all trees: one row through eight trees at a time, or a tile of rows through one tree after the other.
 
-use super::combine::Combine;
+use smallvec::SmallVec;
+
 use super::compile::Flat;
 use super::descend::{descend, descend_tile};
 use super::ensemble::Aggregate;
 use super::fold::{self, Fold};
-use super::layout::{Index, Slots};
-use super::quickscorer;
+use super::layout::Index;
 use super::scalar::Scalar;
-use super::{Forest, LANES};
+use super::{Forest, LANES, TILE};
+use crate::{scratch, simd::vectorized};
 
-/// So many rows go as eight: five one by one take less time, six take more.
-const ALMOST: usize = 6;
+/// Fewer rows go one by one.
+const MIN_TILE_ROWS: usize = 6;
 
-/// Rows that pass through one tree before the next, while its nodes are in the nearest cache.
-const TILE: usize = quickscorer::ROWS;
+/// The distances between two rows and between two columns of a matrix.
+#[derive(Clone, Copy)]
+pub(super) struct Strides {
+    pub(super) row: usize,
+    pub(super) column: usize,
+}
 
-pub(super) fn sum<X: Scalar, I: Index>(
-    forest: &Forest<X>,
-    flat: &Flat<X, I>,
-    x: &[X],
-    columns: usize,
-    out: &mut [X],
-) {
+/// Features, and the place for their results.
+pub(super) struct Batch<'a, X> {
+    pub(super) rows: usize,
+    pub(super) x: (&'a [X], Strides),
+    pub(super) out: (&'a mut [X], Strides),
+}
+
+pub(super) fn sum<X: Scalar, I: Index>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
     match forest.aggregate {
-        Aggregate::Sum => fold::<X, I, fold::Sum>(forest, flat, x, columns, out),
-        Aggregate::Running => fold::<X, I, fold::Running>(forest, flat, x, columns, out),
-        Aggregate::Average => fold::<X, I, fold::Average>(forest, flat, x, columns, out),
-        Aggregate::Min => fold::<X, I, fold::Min>(forest, flat, x, columns, out),
-        Aggregate::Max => fold::<X, I, fold::Max>(forest, flat, x, columns, out),
+        _ if forest.targets == 0 => {}
+        Aggregate::Sum => fold::<X, I, fold::Sum>(forest, flat, batch),
+        Aggregate::Running => fold::<X, I, fold::Running>(forest, flat, batch),
+        Aggregate::Average => fold::<X, I, fold::Average>(forest, flat, batch),
+        Aggregate::Min => fold::<X, I, fold::Min>(forest, flat, batch),
+        Aggregate::Max => fold::<X, I, fold::Max>(forest, flat, batch),
     }
 }
 
-fn fold<X: Scalar, I: Index, F: Fold<X>>(
-    forest: &Forest<X>,
-    flat: &Flat<X, I>,
-    x: &[X],
-    columns: usize,
-    out: &mut [X],
-) {
-    if forest.targets == 0 {
-        return;
-    }
-    let rows = out.len() / forest.targets;
-    let start: Vec<F::Sum> = forest.base.iter().map(|base| F::start(*base)).collect();
-    let mut sums = start.repeat(rows.next_multiple_of(LANES).min(TILE));
-    let mut room = Room { row: vec![[X::LEAST]; forest.slots.count()], blocks: Vec::new(), tile: Vec::new() };
-    let combine = Combine::<X, I, F>::new(forest, flat);
-    let tiles = out.chunks_mut(TILE * forest.targets);
-    for (number, out) in tiles.enumerate() {
-        let tile = out.len() / forest.targets;
-        let row = |row: usize| &x[(number * TILE + row) * columns..][..columns];
-        sums.chunks_exact_mut(forest.targets).for_each(|sums| sums.copy_from_slice(&start));
-        if tile > TILE / 2 {
-            whole(&combine, tile, row, &mut room, &mut sums);
+fn fold<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
+    let Batch { rows, x: (x, from), out: (out, to) } = batch;
+    let mut first = 0;
+    while first < rows {
+        let rows = if rows - first < MIN_TILE_ROWS { 1 } else { TILE.min(rows - first) };
+        let part = Batch { rows, x: (&x[first * from.row..], from), out: (&mut out[first * to.row..], to) };
+        if rows == 1 {
+            fold_row::<X, I, F>(forest, flat, part)
         } else {
-            part(&combine, tile, row, &mut room, &mut sums);
+            fold_tile::<X, I, F>(forest, flat, part)
         }
-        combine.finish(&sums, out);
+        first += rows;
     }
 }
 
-/// Where rows are laid out for the descent, slot by slot; the constant is there from the beginning.
-struct Room<X> {
-    row: Vec<[X; 1]>,
-    blocks: Vec<[X; LANES]>,
-    tile: Vec<[X; TILE]>,
-}
-
-/// So many rows that they go as a whole tile.
-fn whole<'a, X: Scalar, I: Index, F: Fold<X>>(
-    combine: &Combine<'_, X, I, F>,
-    rows: usize,
-    row: impl Fn(usize) -> &'a [X],
-    room: &mut Room<X>,
-    sums: &mut [F::Sum],
-) {
-    room.tile.resize(combine.forest.slots.count(), [X::LEAST; TILE]);
-    transpose(combine.forest.slots, |lane| row(lane.min(rows - 1)), &mut room.tile);
-    each_tree_of_tile(combine, &room.tile, rows, sums);
-}
-
-/// Fewer rows: eights, then those that are left.
-fn part<'a, X: Scalar, I: Index, F: Fold<X>>(
-    combine: &Combine<'_, X, I, F>,
-    rows: usize,
-    row: impl Fn(usize) -> &'a [X],
-    room: &mut Room<X>,
-    sums: &mut [F::Sum],
-) {
-    let (slots, targets) = (combine.forest.slots, combine.forest.targets);
-    let blocks = (rows + LANES - ALMOST) / LANES;
-    if blocks > 0 {
-        room.blocks.resize(blocks * slots.count(), [X::LEAST; LANES]);
-        for (block, expanded) in room.blocks.chunks_exact_mut(slots.count()).enumerate() {
-            transpose(slots, |lane| row((block * LANES + lane).min(rows - 1)), expanded);
-        }
-        each_tree(combine, &room.blocks, &mut sums[..blocks * LANES * targets]);
-    }
-    for number in blocks * LANES..rows {
-        transpose(slots, |_| row(number), &mut room.row);
-        each_row(combine, room.row.as_flattened(), &mut sums[number * targets..][..targets]);
-    }
-}
-
-fn transpose<'a, X: Scalar, const N: usize>(
-    slots: Slots,
-    row: impl Fn(usize) -> &'a [X],
-    expanded: &mut [[X; N]],
-) {
-    let (plain, rest) = expanded.split_at_mut(slots.features);
-    for lane in 0..N {
-        for (slot, value) in plain.iter_mut().zip(row(lane)) {
-            slot[lane] = *value;
-        }
-    }
-    for (nan_left, value) in rest[1..].as_flattened_mut().iter_mut().zip(plain.as_flattened()) {
-        *nan_left = if value.is_nan() { X::LEAST } else { *value };
-    }
-}
-
-/// One row through eight trees at a time.
-fn each_row<X: Scalar, I: Index, F: Fold<X>>(combine: &Combine<'_, X, I, F>, row: &[X], sums: &mut [F::Sum]) {
-    let flat = combine.flat;
-    let mut tree = 0;
+fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
+    let mut row = SmallVec::<[[X; 1]; 64]>::new();
+    row.resize(forest.slots.count(), [X::LEAST]);
+    forest.slots.load(batch.x, 1, &mut row);
+    let mut sums: SmallVec<[F::Sum; 16]> = forest.base.iter().map(|base| F::start(*base)).collect();
+    sums.resize(flat.leaves.width(forest.targets), F::start(0.0));
+    let (row, sums) = (row.as_flattened(), &mut sums[..]);
     let (eights, rest) = flat.trees.as_chunks::<LANES>();
-    for (roots, depth) in eights.iter().zip(&flat.depths) {
+    for (eight, (roots, depth)) in eights.iter().zip(&flat.depths).enumerate() {
         let leaves = descend(&flat.cells, roots.map(|root| root.cell as usize), *depth, |_, slot| row[slot]);
-        for leaf in leaves {
-            combine.add(tree, leaf.into(), sums);
-            tree += 1;
+        for (lane, leaf) in leaves.into_iter().enumerate() {
+            flat.leaves.add::<X, F>(eight * LANES + lane, leaf, sums);
         }
     }
-    for root in rest {
+    for (lane, root) in rest.iter().enumerate() {
         let [leaf] = descend(&flat.cells, [root.cell as usize], root.depth, |_, slot| row[slot]);
-        combine.add(tree, leaf.into(), sums);
-        tree += 1;
+        flat.leaves.add::<X, F>(eights.len() * LANES + lane, leaf, sums);
+    }
+    let (out, to) = batch.out;
+    for (target, (sum, base)) in sums.iter().zip(&forest.base).enumerate() {
+        out[target * to.column] = F::end(*sum, *base, flat.trees.len());
     }
 }
 
-/// Eight rows at a time through one tree, and all rows through it before the next.
-fn each_tree<X: Scalar, I: Index, F: Fold<X>>(
-    combine: &Combine<'_, X, I, F>,
-    blocks: &[[X; LANES]],
-    sums: &mut [F::Sum],
-) {
-    let flat = combine.flat;
-    for (tree, root) in flat.trees.iter().enumerate() {
-        let sums = sums.chunks_exact_mut(LANES * combine.forest.targets);
-        for (block, sums) in blocks.chunks_exact(combine.forest.slots.count()).zip(sums) {
-            let at = [root.cell as usize; LANES];
-            let leaves = descend(&flat.cells, at, root.depth, |lane, slot| block[slot][lane]);
-            combine.add_all(tree, &leaves, sums);
+fn fold_tile<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
+    let Batch { rows, x, out: (out, to) } = batch;
+    let width = flat.leaves.width(forest.targets);
+    let at = flat.leaves.strides(width);
+    scratch::with(width * TILE, |sums: &mut [F::Sum]| {
+        sums.fill(F::start(0.0));
+        if forest.aggregate == Aggregate::Running {
+            for (target, base) in forest.base.iter().enumerate() {
+                (0..rows).for_each(|row| sums[target * at.column + row * at.row] = F::start(*base));
+            }
         }
-    }
+        scratch::with(forest.slots.count(), |tile| {
+            forest.slots.load(x, rows, tile);
+            each_tree(flat, tile, rows, &mut |tree, leaves| {
+                flat.leaves.add_tile::<X, F>(tree, leaves, rows, sums)
+            });
+        });
+        for (target, base) in forest.base.iter().enumerate() {
+            let (sums, out) = (&sums[target * at.column..], &mut out[target * to.column..]);
+            let end = |sum| F::end(sum, *base, flat.trees.len());
+            match (at.row, to.row) {
+                (1, 1) => out[..rows].iter_mut().zip(sums).for_each(|(out, sum)| *out = end(*sum)),
+                _ => (0..rows).for_each(|row| out[row * to.row] = end(sums[row * at.row])),
+            }
+        }
+    });
 }
 
-/// A whole tile through one tree before the next: all of it at once if the tree is small.
-fn each_tree_of_tile<X: Scalar, I: Index, F: Fold<X>>(
-    combine: &Combine<'_, X, I, F>,
+/// Calls `reached` with the number of each tree and the leaves that the rows reach in it, found by the fastest method.
+fn each_tree<X: Scalar, I: Index>(
+    flat: &Flat<X, I>,
     tile: &[[X; TILE]],
     rows: usize,
-    sums: &mut [F::Sum],
+    reached: &mut dyn FnMut(usize, &[X; TILE]),
 ) {
-    let flat = combine.flat;
-    let mut leaves = [0.0; TILE];
-    for ((tree, root), small) in flat.trees.iter().enumerate().zip(flat.small.iter()) {
-        let cells = &flat.cells[root.cell as usize..];
-        if small.is_some_and(|small| small.reach(cells, tile, &mut leaves)) {
-            combine.add_all(tree, &leaves[..rows], sums);
-        } else {
-            combine.add_all(tree, &descend_tile(cells, *root, tile, rows)[..rows], sums);
+    let is_binned = flat.binned.pays_for(rows);
+    scratch::with(flat.binned.registers(), |registers| {
+        if is_binned {
+            vectorized!(flat.binned.prepare(tile, registers));
         }
-    }
+        let mut leaves = [X::LEAST; TILE];
+        for ((tree, root), small) in flat.trees.iter().enumerate().zip(flat.small.iter()) {
+            let cells = &flat.cells[root.cell as usize..];
+            let is_done = small.is_some_and(|small| rows > TILE / 2 && small.reach(cells, tile, &mut leaves))
+                || is_binned && vectorized!(flat.binned.reach(tree, registers, &mut leaves));
+            if !is_done {
+                leaves = descend_tile(cells, *root, tile, rows);
+            }
+            reached(tree, &leaves);
+        }
+    });
 }

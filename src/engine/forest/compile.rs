@@ -1,9 +1,11 @@
 //! From an [`Ensemble`] to a [`Forest`]: checked, lowered, laid out.
 
 use super::LANES;
-use super::ensemble::{Aggregate, Ensemble, Limits, Node, Tree, Weight};
+use super::binned::Binned;
+use super::ensemble::{Aggregate, Ensemble, Limits, Node, Tree};
 use super::layout::{Cell, Index, Slots, append};
-use super::lower::{Lean, Lowered};
+use super::leaves::{Leaves, LeavesBuilder};
+use super::lower::Lowered;
 use super::quickscorer::SmallTrees;
 use super::scalar::Scalar;
 use embergrid_base::types::{Error, Result};
@@ -19,6 +21,7 @@ pub(super) struct Flat<X, I> {
     pub(super) depths: Vec<u32>,
     pub(super) leaves: Leaves,
     pub(super) small: SmallTrees,
+    pub(super) binned: Binned<X>,
 }
 
 /// Where a tree starts among the cells, and how many steps every row takes in it.
@@ -28,15 +31,6 @@ pub(super) struct Root {
     pub(super) depth: u32,
     /// Steps after which many rows have ended.
     pub(super) crowded: u32,
-}
-
-/// What a reached leaf means.
-#[derive(Clone, Debug)]
-pub(super) enum Leaves {
-    /// Its threshold is its weight, for the one target that the tree (by position in `trees`) has.
-    Weight { targets: Vec<u32> },
-    /// Its threshold is a position in `ranges`.
-    Weights { ranges: Vec<(u32, u32)>, weights: Vec<Weight> },
 }
 
 /// Refuses what is too large or inconsistent; gives the number of columns that the splits need.
@@ -106,88 +100,41 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
     Ok(trees)
 }
 
-/// Whether any split sends NaN left, so that rows need their second half.
-pub(super) fn nan_left<X>(trees: &[(usize, Lowered<X>)]) -> bool {
-    let goes_left = |node: &Lean<X>| matches!(node, Lean::Split { nan_left: true, .. });
-    trees.iter().any(|(_, tree)| tree.nodes.iter().any(goes_left))
-}
-
 impl<X: Scalar, I: Index> Flat<X, I> {
     /// None if `I` is too narrow.
-    pub(super) fn of(ensemble: &Ensemble, trees: &[(usize, Lowered<X>)], slots: Slots) -> Option<Flat<X, I>> {
-        let kinds: Option<Vec<u32>> =
-            trees.iter().map(|(number, _)| lone_target::<X>(&ensemble.trees[*number])).collect();
-        let deepest = |eight: &[(usize, Lowered<X>)]| eight.iter().map(|(_, tree)| tree.depth()).max();
-        let mut flat = Flat {
-            cells: Vec::new(),
-            trees: Vec::with_capacity(trees.len()),
-            depths: trees.chunks(LANES).filter_map(deepest).collect(),
-            leaves: Leaves::none(),
-            small: SmallTrees::default(),
-        };
-        for (number, lowered) in trees {
-            let weights = &ensemble.trees[*number].weights;
-            let first = flat.cells.len();
-            let cell = u32::try_from(first).ok()?;
-            let fits = match (&kinds, &mut flat.leaves) {
-                (None, Leaves::Weights { ranges, weights: all }) => {
-                    let offset = u32::try_from(all.len()).ok()?;
-                    all.extend_from_slice(weights);
-                    let keep = |first: u32, count: u32| {
-                        ranges.push((offset + first, offset + first + count));
-                        X::nearest((ranges.len() - 1) as f64)
-                    };
-                    append(lowered, slots, keep, &mut flat.cells) && X::exact(ranges.len() as f64).is_some()
-                }
-                _ => append(
-                    lowered,
-                    slots,
-                    |first, _| X::nearest(weights[first as usize].value),
-                    &mut flat.cells,
-                ),
-            };
-            if !fits {
-                return None;
-            }
-            let mean = mean_steps(&flat.cells[first..]) as u32;
-            let crowded = mean.clamp(lowered.depth() / 2, lowered.depth());
-            flat.trees.push(Root { cell, depth: lowered.depth(), crowded });
-            flat.small.push(&flat.cells[first..]);
+    pub(super) fn of(
+        ensemble: &Ensemble,
+        lowered: &[(usize, Lowered<X>)],
+        slots: &Slots,
+    ) -> Option<Flat<X, I>> {
+        let mut leaves =
+            LeavesBuilder::new::<X>(ensemble, lowered.iter().map(|(number, _)| &ensemble.trees[*number]));
+        let (mut cells, mut trees, mut small) =
+            (Vec::new(), Vec::with_capacity(lowered.len()), SmallTrees::default());
+        for (number, tree) in lowered {
+            let first = cells.len();
+            leaves.begin(&ensemble.trees[*number]);
+            append(tree, slots, |first, count| leaves.keep(first, count), &mut cells).then_some(())?;
+            let crowded = (mean_steps(&cells[first..]) as u32).clamp(tree.depth() / 2, tree.depth());
+            trees.push(Root { cell: first.try_into().ok()?, depth: tree.depth(), crowded });
+            small.push(&cells[first..]);
         }
-        if let Some(targets) = kinds {
-            flat.leaves = Leaves::Weight { targets };
-        }
-        flat.shrink_to_fit();
-        Some(flat)
-    }
-
-    /// Gives back the room that was taken for more than there is: up to as much again.
-    fn shrink_to_fit(&mut self) {
-        self.cells.shrink_to_fit();
-        if let Leaves::Weights { ranges, weights } = &mut self.leaves {
-            ranges.shrink_to_fit();
-            weights.shrink_to_fit();
-        }
-        self.small.shrink_to_fit();
+        cells.shrink_to_fit();
+        small.shrink_to_fit();
+        let depths =
+            trees.chunks(LANES).filter_map(|eight| eight.iter().map(|root| root.depth).max()).collect();
+        let binned = Binned::new(&cells, &trees, small.iter().map(|tree| tree.is_some()));
+        Some(Flat { cells, trees, depths, leaves: leaves.finish(), small, binned })
     }
 
     pub(super) fn steps(&self) -> usize {
-        let weights = match &self.leaves {
-            Leaves::Weight { .. } => 1,
-            Leaves::Weights { ranges, .. } => {
-                ranges.iter().map(|(from, to)| (to - from) as usize).max().unwrap_or(0)
-            }
-        };
+        let weights = self.leaves.steps();
         self.trees.iter().map(|root| root.depth as usize + weights).sum()
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let leaves = match &self.leaves {
-            Leaves::Weight { targets } => size_of_val(&targets[..]),
-            Leaves::Weights { ranges, weights } => size_of_val(&ranges[..]) + size_of_val(&weights[..]),
-        };
         let trees = size_of_val(&self.trees[..]) + size_of_val(&self.depths[..]);
-        size_of_val(&self.cells[..]) + trees + leaves + self.small.bytes()
+        size_of_val(&self.cells[..]) + trees + self.leaves.bytes() + self.small.bytes() + self.binned.bytes()
     }
 }
 
@@ -209,25 +156,4 @@ fn mean_steps<X: Scalar, I: Index>(cells: &[Cell<X, I>]) -> f64 {
         }
     }
     mean
-}
-
-impl Leaves {
-    fn none() -> Leaves {
-        Leaves::Weights { ranges: Vec::new(), weights: Vec::new() }
-    }
-}
-
-/// The target of a tree whose every leaf holds exactly one weight, all for the same target, that `X` holds exactly.
-fn lone_target<X: Scalar>(tree: &Tree) -> Option<u32> {
-    let mut target = None;
-    for node in &tree.nodes {
-        if let Node::Leaf { first, count } = *node {
-            let weight = tree.weights.get(first as usize).filter(|_| count == 1)?;
-            X::exact(weight.value)?;
-            if *target.get_or_insert(weight.target) != weight.target {
-                return None;
-            }
-        }
-    }
-    target
 }

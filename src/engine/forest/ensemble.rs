@@ -122,9 +122,15 @@ pub struct Set {
 impl Set {
     /// The numbers whose whole part is one of these, which are strictly increasing.
     pub fn of_categories(categories: impl IntoIterator<Item = u32>) -> Set {
+        Set::of_intervals(
+            categories.into_iter().map(|category| (f64::from(category), f64::from(category) + 1.0)),
+        )
+    }
+
+    /// The union of half-open intervals that are in order and do not overlap.
+    pub(super) fn of_intervals(intervals: impl Iterator<Item = (f64, f64)>) -> Set {
         let mut edges: Vec<f64> = Vec::new();
-        for category in categories {
-            let (begin, end) = (f64::from(category), f64::from(category) + 1.0);
+        for (begin, end) in intervals {
             match edges.last_mut() {
                 Some(last) if *last == begin => *last = end,
                 _ => edges.extend([begin, end]),

@@ -1,11 +1,13 @@
 //! How the weights of the leaves that a row reaches become one number a target.
 
+use pulp::bytemuck::Pod;
+
 use super::scalar::Scalar;
 
 /// One way to do it. What is decided here is decided once for all rows, not for each weight.
 pub(super) trait Fold<X> {
     /// What a target is between two trees.
-    type Sum: Copy;
+    type Sum: Pod;
 
     /// What it is before the first one.
     fn start(base: f64) -> Self::Sum;

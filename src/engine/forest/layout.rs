@@ -4,9 +4,10 @@
 //! is the constant [`Scalar::LEAST`], which is `<=` whatever the leaf keeps in its threshold, so that no input,
 //! NaN included, moves a row off it. NaN that goes left is a slot of its own, in which NaN has become that constant.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 
+use super::batch::Strides;
 use super::lower::{Lean, Lowered};
 use super::scalar::Scalar;
 
@@ -44,33 +45,64 @@ impl<X, I: Index> Cell<X, I> {
     }
 }
 
-/// How a row is laid out before the descent: its columns, the constant, then (if any split wants it) its columns
-/// again with NaN as the constant.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// How a row is laid out before the descent: the columns that splits compare, then the constant.
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Slots {
     pub(super) features: usize,
-    pub(super) nan_left: bool,
+    /// Sorted: whether NaN becomes the constant, and the column.
+    sources: Vec<(bool, u32)>,
 }
 
 impl Slots {
-    pub(super) fn count(self) -> usize {
-        if self.nan_left { 2 * self.features + 1 } else { self.features + 1 }
+    pub(super) fn new<'a, X: Scalar>(features: usize, trees: impl Iterator<Item = &'a Lowered<X>>) -> Slots {
+        let mut sources = BTreeSet::new();
+        for node in trees.flat_map(|tree| &tree.nodes) {
+            if let Lean::Split { feature, nan_left, .. } = *node {
+                sources.insert((nan_left, feature));
+            }
+        }
+        Slots { features, sources: sources.into_iter().collect() }
     }
 
-    fn of(self, feature: u32, nan_left: bool) -> usize {
-        if nan_left { self.constant() + 1 + feature as usize } else { feature as usize }
+    pub(super) fn count(&self) -> usize {
+        self.sources.len() + 1
     }
 
-    pub(super) fn constant(self) -> usize {
-        self.features
+    fn of(&self, feature: u32, nan_left: bool) -> usize {
+        self.sources.partition_point(|source| *source < (nan_left, feature))
+    }
+
+    fn constant(&self) -> usize {
+        self.sources.len()
+    }
+
+    /// Lays out the first `rows` rows of a matrix. The other lanes are unspecified.
+    #[inline]
+    pub(super) fn load<X: Scalar, const N: usize>(
+        &self,
+        (x, at): (&[X], Strides),
+        rows: usize,
+        slots: &mut [[X; N]],
+    ) {
+        for (&(nan_left, feature), slot) in self.sources.iter().zip(&mut *slots) {
+            let column = &x[feature as usize * at.column..];
+            match column.first_chunk() {
+                Some(values) if N == 1 || at.row == 1 => *slot = *values,
+                _ => (0..rows).for_each(|row| slot[row] = column[row * at.row]),
+            }
+            if nan_left {
+                slot.iter_mut().for_each(|value| *value = if *value > X::LEAST { *value } else { X::LEAST });
+            }
+        }
+        slots[self.constant()] = [X::LEAST; N];
     }
 }
 
 /// Appends a lowered tree to `cells`; false, with `cells` left unfit for use, if `I` is too narrow for it.
 pub(super) fn append<X: Scalar, I: Index>(
     tree: &Lowered<X>,
-    slots: Slots,
-    mut keep: impl FnMut(u32, u32) -> X,
+    slots: &Slots,
+    mut keep: impl FnMut(u32, u32) -> Option<X>,
     cells: &mut Vec<Cell<X, I>>,
 ) -> bool {
     let pairs = Pairs::of(tree);
@@ -80,10 +112,12 @@ pub(super) fn append<X: Scalar, I: Index>(
         let (threshold, slot, step) = match tree.nodes[node as usize] {
             Lean::Leaf { first, count } => (keep(first, count), slots.constant(), 0),
             Lean::Split { feature, threshold, nan_left, left, right } => {
-                (threshold, slots.of(feature, nan_left), pairs.at[&(left, right)].place - at)
+                (Some(threshold), slots.of(feature, nan_left), pairs.at[&(left, right)].place - at)
             }
         };
-        let (Ok(slot), Ok(step)) = (I::try_from(slot), I::try_from(step)) else { return false };
+        let (Some(threshold), Ok(slot), Ok(step)) = (threshold, I::try_from(slot), I::try_from(step)) else {
+            return false;
+        };
         cells[start + at] = Cell { threshold, slot, step };
         true
     };

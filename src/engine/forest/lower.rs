@@ -9,8 +9,10 @@
 //! Membership in a set becomes a balanced tree of comparisons with the set's edges. It is as deep as the logarithm of
 //! their number, and its many ends share the two nodes that they lead to.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
+use super::chains;
 use super::ensemble::{Mode, Node, Set, Tree, Weight};
 use super::scalar::Scalar;
 use embergrid_base::types::{Error, Result};
@@ -34,6 +36,13 @@ pub(super) struct Lowered<X> {
 impl<X: Scalar> Lowered<X> {
     pub(super) fn of(tree: &Tree) -> Result<Lowered<X>> {
         let order = children_first(tree)?;
+        match chains::merged(tree, &order) {
+            Cow::Borrowed(tree) => Lowered::in_order(tree, order),
+            Cow::Owned(tree) => Lowered::in_order(&tree, children_first(&tree)?),
+        }
+    }
+
+    fn in_order(tree: &Tree, order: Vec<u32>) -> Result<Lowered<X>> {
         let mut lowered = Lowered { nodes: Vec::with_capacity(order.len()), depths: Vec::new(), root: 0 };
         lowered.depths.reserve(order.len());
         let mut place = vec![u32::MAX; tree.nodes.len()];

@@ -5,12 +5,14 @@
 //! row's result does not depend on the rows it came with. They are added in `f64`, unless the ensemble says otherwise.
 
 mod batch;
-mod combine;
+mod binned;
+mod chains;
 mod compile;
 mod descend;
 mod ensemble;
 mod fold;
 mod layout;
+mod leaves;
 mod lower;
 mod quickscorer;
 mod scalar;
@@ -20,12 +22,15 @@ mod tests;
 pub use ensemble::{Aggregate, Ensemble, Limits, Mode, Node, Set, Tree, Weight};
 pub use scalar::Scalar;
 
+use batch::{Batch, Strides};
 use compile::Flat;
 use embergrid_base::types::{Error, Result};
 use layout::Slots;
 
 /// Descents that run side by side, hiding each other's latency.
 const LANES: usize = 8;
+/// Rows that pass through one tree before the next, while its nodes are in the nearest cache.
+pub(crate) const TILE: usize = quickscorer::ROWS;
 
 /// A compiled ensemble over rows of `X`, the width in which values and thresholds are compared.
 #[derive(Clone, Debug)]
@@ -54,11 +59,11 @@ impl<X: Scalar> Forest<X> {
     pub fn compile(ensemble: &Ensemble, limits: &Limits) -> Result<Forest<X>> {
         let features = compile::check(ensemble, limits)?;
         let lowered = compile::lower::<X>(ensemble, limits)?;
-        let slots = Slots { features, nan_left: compile::nan_left(&lowered) };
+        let slots = Slots::new(features, lowered.iter().map(|(_, tree)| tree));
         let trees =
-            match Flat::of(ensemble, &lowered, slots) {
+            match Flat::of(ensemble, &lowered, &slots) {
                 Some(flat) => Trees::Narrow(flat),
-                None => Trees::Wide(Flat::of(ensemble, &lowered, slots).ok_or_else(|| {
+                None => Trees::Wide(Flat::of(ensemble, &lowered, &slots).ok_or_else(|| {
                     Error::invalid("the tree ensemble has more leaves than can be addressed")
                 })?),
             };
@@ -80,9 +85,20 @@ impl<X: Scalar> Forest<X> {
         assert!(columns >= self.slots.features, "a row has the columns that the trees compare");
         assert_eq!(x.len(), rows * columns, "whole rows");
         assert_eq!(out.len(), rows * self.targets, "one place a row and target");
+        let strides = |row| Strides { row, column: 1 };
+        self.run(Batch { rows, x: (x, strides(columns)), out: (out, strides(self.targets)) });
+    }
+
+    /// Like [`Forest::sum`] for column-major matrices, whose columns have `lanes` places.
+    pub(crate) fn sum_columns(&self, x: &[X], rows: usize, lanes: usize, out: &mut [X]) {
+        let strides = Strides { row: 1, column: lanes };
+        self.run(Batch { rows, x: (x, strides), out: (out, strides) });
+    }
+
+    fn run(&self, batch: Batch<'_, X>) {
         match &self.trees {
-            Trees::Narrow(flat) => batch::sum(self, flat, x, columns, out),
-            Trees::Wide(flat) => batch::sum(self, flat, x, columns, out),
+            Trees::Narrow(flat) => batch::sum(self, flat, batch),
+            Trees::Wide(flat) => batch::sum(self, flat, batch),
         }
     }
 

@@ -40,7 +40,7 @@ pub trait Scalar:
 }
 
 mod sealed {
-    pub trait Sealed {}
+    pub trait Sealed: pulp::bytemuck::Pod {}
     impl Sealed for f32 {}
     impl Sealed for f64 {}
 }

@@ -356,20 +356,63 @@ fn depth_is_limited() {
 
 #[test]
 fn trees_beyond_narrow_indices_are_wide() {
-    let wide = Tree {
-        nodes: vec![
-            split(70_000, 1, 2),
-            Node::Leaf { first: 0, count: 1 },
-            Node::Leaf { first: 1, count: 1 },
-        ],
-        weights: vec![Weight { target: 0, value: 1.0 }, Weight { target: 0, value: 2.0 }],
-        ..Tree::default()
-    };
-    let forest = Forest::<f32>::compile(&of_one(wide), &Limits::default()).unwrap();
+    // A complete tree with a column for each split.
+    let splits = (1 << 16) - 1;
+    let mut wide = fibonacci(0);
+    wide.nodes = (0..=splits).map(|at| split(at, 2 * at + 1, 2 * at + 2)).collect();
+    wide.nodes.extend((0..splits + 2).map(|leaf| Node::Leaf { first: leaf % 2, count: 1 }));
+    let forest = Forest::<f32>::compile(&of_one(wide.clone()), &Limits::default()).unwrap();
     assert!(matches!(forest.trees, Trees::Wide(_)));
-    let mut rows = vec![0.0; 2 * 70_001];
-    rows[2 * 70_001 - 1] = 1.0;
-    let mut out = [0.0; 2];
-    forest.sum(&rows, 2, 70_001, &mut out);
-    assert_eq!(out, [1.0, 2.0]);
+    for value in [0.0, 1.0] {
+        let mut out = [0.0];
+        forest.sum(&vec![value; 1 << 16], 1, 1 << 16, &mut out);
+        assert_eq!(f64::from(out[0]), reached(&wide, &vec![value.into(); 1 << 16])[0].value);
+    }
+}
+
+#[test]
+fn a_column_may_have_more_thresholds_than_a_byte_counts() {
+    let shifted = |by: u32| {
+        let mut tree = stairs(100, true);
+        for node in &mut tree.nodes {
+            if let Node::Split { threshold, .. } = node {
+                *threshold = *threshold * 6.0 + f64::from(by);
+            }
+        }
+        tree
+    };
+    let rows: Vec<f64> = (0..640).flat_map(|row| [f64::from(row); FEATURES + 1]).collect();
+    agrees::<f32>(&Ensemble { trees: (0..6).map(shifted).collect(), ..of_one(Tree::default()) }, &rows);
+}
+
+/// `x == a || x == b || ..`; each test says where NaN goes.
+fn chain(tests: &[(f64, bool)]) -> Tree {
+    let on_true = tests.len() as u32 + 1;
+    let test = |(&(threshold, missing_true), on_false)| Node::Split {
+        feature: 0,
+        threshold,
+        mode: Mode::Eq,
+        on_true,
+        on_false,
+        missing_true,
+    };
+    let mut tree = fibonacci(0);
+    tree.nodes.splice(..0, tests.iter().zip(1..).map(test));
+    tree
+}
+
+#[test]
+fn a_chain_of_equalities_is_as_shallow_as_a_set() {
+    let tests: Vec<_> = (0..100).map(|value| (f64::from(value), false)).collect();
+    assert!(
+        Forest::<f32>::compile(&of_one(chain(&tests)), &Limits { depth: 8, ..Limits::default() }).is_ok()
+    );
+}
+
+proptest! {
+    #[test]
+    fn a_chain_of_equalities_keeps_its_meaning(tests in vec((number(), any::<bool>()), 1..8), rows in rows()) {
+        agrees::<f32>(&of_one(chain(&tests)), &rows);
+        agrees::<f64>(&of_one(chain(&tests)), &rows);
+    }
 }

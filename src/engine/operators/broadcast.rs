@@ -8,7 +8,7 @@ use super::super::{Error, Limits, budget, plan::Reason};
 pub(super) type Dims = SmallVec<[usize; 8]>;
 
 /// The shape that both fit, as numpy's broadcasting defines it.
-pub(super) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason> {
+pub(crate) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason> {
     let rank = left.len().max(right.len());
     let size =
         |shape: &[usize], axis: usize| (axis + shape.len()).checked_sub(rank).map_or(1, |at| shape[at]);
@@ -49,7 +49,7 @@ pub(super) fn rank(shape: &[usize], limits: &Limits) -> Result<(), Reason> {
 }
 
 /// How far to step in a tensor of `shape` for a step along each axis of `wide`: 0 where it is stretched.
-pub(super) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
+pub(crate) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
     let mut strides: Dims = SmallVec::from_elem(0, wide.len());
     let mut stride = 1;
     for (axis, &size) in shape.iter().enumerate().rev() {
@@ -62,7 +62,7 @@ pub(super) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
 }
 
 /// How far to step in a tensor of `shape` for a step along each of its axes.
-pub(super) fn row_major(shape: &[usize]) -> Dims {
+pub(crate) fn row_major(shape: &[usize]) -> Dims {
     let mut steps: Dims = SmallVec::from_elem(1, shape.len());
     for axis in (1..shape.len()).rev() {
         steps[axis - 1] = steps[axis] * shape[axis];

@@ -174,7 +174,7 @@ fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
 }
 
 /// The elements as 64-bit floats.
-pub(super) fn to_f64(view: TensorView<'_>) -> Result<Vec<f64>, Reason> {
+pub(crate) fn to_f64(view: TensorView<'_>) -> Result<Vec<f64>, Reason> {
     Ok(each_number!(view, data => each(data), other => match other {
         TensorView::F16 { data, .. } => each(&widened(data)),
         TensorView::Bool { data, .. } => data.iter().map(|&value| f64::from(u8::from(value))).collect(),
@@ -192,7 +192,7 @@ pub(super) fn to_f32(view: TensorView<'_>) -> Result<Vec<f32>, Reason> {
 }
 
 /// 64-bit floats as elements of another type of number.
-pub(super) fn of_f64(values: Vec<f64>, to: DType) -> Result<Data, Reason> {
+pub(crate) fn of_f64(values: Vec<f64>, to: DType) -> Result<Data, Reason> {
     if to == DType::F64 {
         return Ok(Data::F64(values));
     }

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// A type of floats that operators compute with.
-pub(super) trait Float: Element + num_traits::Float + Into<f64> {
+pub(crate) trait Float: Element + num_traits::Float + Into<f64> {
     /// The nearest to a 64-bit one.
     fn nearest(value: f64) -> Self;
 

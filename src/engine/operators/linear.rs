@@ -7,7 +7,7 @@ use super::{
         DType, Data, Tensor, TensorView, budget,
         plan::{Args, Given, Kernel, Reason, reshaped, widen},
     },
-    Operator, Refusal, Spec,
+    Operator, Panels, Refusal, Spec,
     activation::Activation,
     broadcast::{Dims, broadcast, elements},
 };
@@ -157,6 +157,16 @@ fn gemm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
+/// The packed weights and bias of a layer in `f32`, rectified if that is its activation.
+pub(crate) fn dense_panels(spec: &Spec<'_>) -> Option<Panels> {
+    let panels = match spec.constant(2).as_ref().map(|bias| &bias.data) {
+        Some(Data::F32(bias)) => spec.packed(1)?.with_bias(bias),
+        Some(_) => return None,
+        None => spec.packed(1)?,
+    };
+    Some(Activation::named(spec.text("activation", "").ok()?)?.bound(panels))
+}
+
 /// A layer: weights `[inner, columns]` and a bias `[columns]`, both constant, then an activation.
 fn dense<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     let (Some(weights), Some(activation)) =
@@ -168,12 +178,7 @@ fn dense<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         return Err(Refusal::invalid("its weights are no matrix"));
     };
     let wide = spec.flag("wide", false)?;
-    let panels = match (spec.packed(1), spec.constant(2).as_ref().map(|bias| &bias.data)) {
-        (Some(panels), Some(Data::F32(bias))) => Some(panels.with_bias(bias)),
-        (panels, None) => panels,
-        _ => None,
-    };
-    let panels = panels.map(|panels| activation.bound(panels));
+    let panels = dense_panels(spec);
     let limit = spec.limits().elements;
     let packed = spec.packed_elements();
     Ok(Kernel::anywhere(move |args| {

@@ -31,7 +31,6 @@ mod norm;
 mod number;
 mod pad;
 mod panel;
-mod panel_cache;
 mod pick;
 mod pool;
 mod prelu;
@@ -51,6 +50,7 @@ mod text;
 mod trees;
 mod unary;
 mod unique;
+mod weight_cache;
 mod windows;
 
 use burn_backend::Backend;
@@ -60,14 +60,24 @@ use super::{
     plan::{Kernel, Reason},
 };
 
+pub(super) use broadcast::{broadcast, row_major, strides};
+pub(super) use cast::{of_f64, to_f64};
 pub(super) use constants::held;
 pub(super) use conv::{packs, takes_blocks, tiles};
+pub(super) use einsum::einsum_labels;
+pub(super) use elementary::double::powers;
+pub(super) use float::Float;
 pub(super) use flow::formals;
 pub(super) use join::JOIN;
+pub(super) use linear::dense_panels;
 pub(super) use link::{LINK, Link};
-pub(super) use panel_cache::PanelCache;
+pub(super) use ml::{float_key, lowering_rule};
+pub(super) use panel::{Packed, PanelView, Panels};
+pub(super) use pick::{ints, walked};
 pub(super) use spec::{Refusal, Spec};
 pub(super) use trees::{TREES, bounds};
+pub(super) use unary::Loops;
+pub(super) use weight_cache::WeightCache;
 
 /// What a family of operators says of one of them.
 pub(super) struct Operator<B: Backend> {
@@ -152,7 +162,7 @@ fn on_backend(shape: &[usize], loop_elements: usize) -> bool {
 }
 
 /// A dimension that may count from the last.
-fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
+pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
     let place = if at < 0 { at + rank as i64 } else { at };
     let place = usize::try_from(place).ok().filter(|&place| place < rank);
     place.ok_or_else(|| format!("axis {at} is outside of {rank} dimensions"))

@@ -20,13 +20,14 @@ const REGISTERS: usize = 2;
 const TILE: usize = 96;
 
 /// A float of which registers hold several.
-pub(super) trait Packed: Float + bytemuck::Pod {
+pub(crate) trait Packed: Float + bytemuck::Pod {
     /// A register of them.
     type Register<S: Simd>: Copy + bytemuck::Pod;
 
     fn registers<S: Simd>(values: &[Self]) -> &[Self::Register<S>];
     fn splat<S: Simd>(simd: S, value: Self) -> Self::Register<S>;
     fn sum<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
+    fn difference<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
     /// The sum of all its numbers.
     fn total<S: Simd>(simd: S, value: Self::Register<S>) -> Self;
     fn product<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
@@ -53,7 +54,7 @@ pub(super) trait Packed: Float + bytemuck::Pod {
 macro_rules! packed {
     (
         $float:ty, $register:ident, $registers:ident, $splat:ident, $add:ident, $total:ident, $mul:ident, $mul_add:ident, $less:ident,
-        $select:ident, $tanh:path, $logistic:path
+        $select:ident, $sub:ident, $tanh:path, $logistic:path
     ) => {
         impl Packed for $float {
             type Register<S: Simd> = S::$register;
@@ -69,6 +70,10 @@ macro_rules! packed {
             #[inline(always)]
             fn sum<S: Simd>(simd: S, a: S::$register, b: S::$register) -> S::$register {
                 simd.$add(a, b)
+            }
+            #[inline(always)]
+            fn difference<S: Simd>(simd: S, a: S::$register, b: S::$register) -> S::$register {
+                simd.$sub(a, b)
             }
             #[inline(always)]
             fn total<S: Simd>(simd: S, value: S::$register) -> Self {
@@ -109,6 +114,7 @@ packed!(
     mul_add_e_f32s,
     less_than_f32s,
     select_f32s,
+    sub_f32s,
     elementary::tanh,
     elementary::logistic
 );
@@ -123,6 +129,7 @@ packed!(
     mul_add_e_f64s,
     less_than_f64s,
     select_f64s,
+    sub_f64s,
     one_by_one_tanh,
     one_by_one_logistic
 );
@@ -166,7 +173,7 @@ pub(super) fn lanes<T: Packed>(arch: Arch) -> usize {
 
 /// Weights, packed, and a bias. Layers may share the weights.
 #[derive(Clone)]
-pub(super) struct Panels<T = f32> {
+pub(crate) struct Panels<T = f32> {
     arch: Arch,
     inner: usize,
     columns: usize,
@@ -184,7 +191,7 @@ pub(super) struct Panels<T = f32> {
 
 impl<T: Packed> Panels<T> {
     /// Packs row-major weights `[inner, columns]`, without a bias; none if there is no memory for it.
-    pub(super) fn new(weights: &[T], columns: usize) -> Option<Panels<T>> {
+    pub(crate) fn new(weights: &[T], columns: usize) -> Option<Panels<T>> {
         let arch = Arch::new();
         let width = REGISTERS * lanes::<T>(arch);
         let inner = weights.len().checked_div(columns).unwrap_or(0);
@@ -210,7 +217,7 @@ impl<T: Packed> Panels<T> {
     }
 
     /// The same weights, with a bias.
-    pub(super) fn with_bias(mut self, bias: &[T]) -> Panels<T> {
+    pub(crate) fn with_bias(mut self, bias: &[T]) -> Panels<T> {
         self.bias[..bias.len()].copy_from_slice(bias);
         self
     }
@@ -221,9 +228,81 @@ impl<T: Packed> Panels<T> {
     }
 
     /// `out = rows * weights + bias`, for as many rows as there are.
-    pub(super) fn multiply(&self, rows: &[T], out: &mut [T]) {
+    pub(crate) fn multiply(&self, rows: &[T], out: &mut [T]) {
         debug_assert_eq!(rows.len() * self.columns, out.len() * self.inner);
         self.arch.dispatch(Multiply { panels: self, rows, out });
+    }
+
+    /// The squared distance of each row to each column of the weights, plus the bias.
+    pub(crate) fn squared_distances(&self, rows: &[T], out: &mut [T]) {
+        for (row, out) in rows.chunks_exact(self.inner).zip(out.chunks_exact_mut(self.columns)) {
+            self.arch.dispatch(Distances { panels: self, row, out });
+        }
+    }
+
+    /// `[inner, columns]`.
+    pub(crate) fn shape(&self) -> [usize; 2] {
+        [self.inner, self.columns]
+    }
+
+    /// How many sums fit into twelve registers, which leaves some for the operands.
+    pub(crate) fn accumulators(&self) -> usize {
+        12 * self.width / REGISTERS
+    }
+
+    /// The panels, from left to right. There must be weights.
+    #[inline(always)]
+    pub(crate) fn iter(&self) -> impl Iterator<Item = PanelView<'_, T>> {
+        let width = if self.is_narrow { 1 } else { self.width };
+        let parts = self.weights.chunks(self.inner * width).zip(self.bias[..self.columns].chunks(width));
+        parts.map(move |(weights, bias)| PanelView { weights, width, bias, least: &self.least })
+    }
+}
+
+/// One panel.
+#[derive(Clone, Copy)]
+pub(crate) struct PanelView<'a, T> {
+    /// `[inner, width]`.
+    pub(crate) weights: &'a [T],
+    pub(crate) width: usize,
+    /// One number for each column that is not padding.
+    pub(crate) bias: &'a [T],
+    /// The lower bound of the results.
+    pub(crate) least: &'a T,
+}
+
+struct Distances<'a, T> {
+    panels: &'a Panels<T>,
+    row: &'a [T],
+    out: &'a mut [T],
+}
+
+impl<T: Packed> WithSimd for Distances<'_, T> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        for (number, panel) in self.panels.iter().enumerate() {
+            let out = &mut self.out[number * panel.width..];
+            if self.panels.is_narrow {
+                let pairs = self.row.iter().zip(panel.weights);
+                out[0] = pairs.fold(panel.bias[0], |sum, (value, weight)| sum + (*value - *weight).powi(2));
+                continue;
+            }
+            let mut sums = [T::splat(simd, T::zero()); REGISTERS];
+            for (value, weights) in
+                self.row.iter().zip(T::registers::<S>(panel.weights).as_chunks::<REGISTERS>().0)
+            {
+                for (sum, weight) in sums.iter_mut().zip(weights) {
+                    let difference = T::difference(simd, T::splat(simd, *value), *weight);
+                    *sum = T::fused(simd, difference, difference, *sum);
+                }
+            }
+            for ((out, sum), bias) in out.iter_mut().zip(bytemuck::cast_slice::<_, T>(&sums)).zip(panel.bias)
+            {
+                *out = *sum + *bias;
+            }
+        }
     }
 }
 

@@ -96,7 +96,7 @@ pub(super) fn found<T: Clone>(data: &[T], places: &[usize]) -> Vec<T> {
 }
 
 /// The elements that a walk over `shape` with these steps comes by.
-pub(super) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> Vec<T> {
+pub(crate) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> Vec<T> {
     let mut out = Vec::with_capacity(shape.iter().product());
     // What lies side by side is copied together.
     let (mut rank, mut run) = (shape.len(), 1);
@@ -109,7 +109,7 @@ pub(super) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> 
 }
 
 /// Integers of either width.
-pub(super) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
+pub(crate) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
     match view {
         TensorView::I64 { data, .. } => Ok(data.to_vec()),
         TensorView::I32 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),

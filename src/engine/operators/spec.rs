@@ -9,7 +9,7 @@ use super::{
         graph::{Attribute, Body, Graph, Node, OpName, Type, ValueId},
         plan::{self, Routine},
     },
-    Link, PanelCache, half,
+    Link, WeightCache, half,
     panel::Panels,
 };
 
@@ -38,19 +38,19 @@ pub(crate) struct Spec<'g> {
     node: &'g Node,
     options: &'g Options,
     /// Where layers find weights that others have packed.
-    panels: Option<&'g PanelCache>,
+    cache: Option<&'g WeightCache>,
     /// Whether 16-bit floats are seen as 32-bit ones.
     is_widened: bool,
 }
 
 impl<'g> Spec<'g> {
     pub(crate) fn new(graph: &'g Graph, node: &'g Node, options: &'g Options) -> Self {
-        Spec { graph, node, options, panels: None, is_widened: false }
+        Spec { graph, node, options, cache: None, is_widened: false }
     }
 
     /// The node as one of many that share what they pack.
-    pub(crate) fn sharing(self, panels: &'g PanelCache) -> Self {
-        Spec { panels: Some(panels), ..self }
+    pub(crate) fn sharing(self, cache: &'g WeightCache) -> Self {
+        Spec { cache: Some(cache), ..self }
     }
 
     /// The node as it is once its 16-bit floats have been made 32-bit ones.
@@ -178,9 +178,20 @@ impl<'g> Spec<'g> {
                 _ => None,
             }
         };
-        match self.panels {
-            Some(panels) => panels.get(self.graph.constant(self.id(input)?)?, pack),
+        match self.cache {
+            Some(cache) => cache.get(self.graph.constant(self.id(input)?)?, pack),
             None => pack(),
+        }
+    }
+
+    /// Compiles the node once for the plan and the columnar program.
+    pub(super) fn shared<T: Send + Sync + 'static>(
+        &self,
+        compile: fn(&Spec<'_>) -> Result<T, Refusal>,
+    ) -> Result<Arc<T>, Refusal> {
+        match self.cache {
+            Some(cache) => cache.of_node(self.node, || compile(self)),
+            None => compile(self).map(Arc::new),
         }
     }
 
@@ -299,7 +310,7 @@ impl<'g> Spec<'g> {
 
     /// One of them as it is executed.
     pub(crate) fn routine<B: burn_backend::Backend>(&self, body: &Body) -> Result<Routine<B>, Error> {
-        plan::routine(&body.graph, self.options, self.panels.unwrap_or(&PanelCache::default()))
+        plan::routine(&body.graph, self.options, self.cache.unwrap_or(&WeightCache::default()))
     }
 }
 

@@ -6,58 +6,43 @@ use super::{
     super::{
         DType, Data, Tensor,
         plan::{Given, Kernel, Reason},
+        simd::vectorized,
     },
     Operator, Refusal, Spec,
-    elementary::Elementary,
+    elementary::{Elementary, double},
     on_backend,
 };
 
 /// Applies a function to each element.
 type Loop<T> = Box<dyn Fn(&mut [T]) + Send + Sync>;
 
-/// A function of one number: as a loop applies it, and as the backend does.
-struct Function<B: Backend> {
-    f32: Loop<f32>,
-    f64: Loop<f64>,
-    /// None where the backend's differs at infinities, NaN or ties.
-    backend: Option<fn(B::FloatTensorPrimitive) -> B::FloatTensorPrimitive>,
-    /// Whether the loop takes a register of 32-bit floats at a time.
-    is_wide: bool,
+/// A function of one number, as a loop for each type.
+pub(crate) struct Loops {
+    pub(crate) f32: Loop<f32>,
+    pub(crate) f64: Loop<f64>,
 }
 
-impl<B: Backend> Function<B> {
-    /// The same, computed faster where the floats are of 32 bits.
-    fn wide(self, function: Elementary) -> Self {
-        Function { f32: Box::new(move |data| function.apply(data)), is_wide: true, ..self }
-    }
+/// A loop over an expression.
+macro_rules! each {
+    ($type:ty, |$x:ident: $float:ident| $body:expr) => {
+        Box::new(move |data: &mut [$type]| {
+            #[allow(dead_code)]
+            type $float = $type;
+            vectorized!(for value in data {
+                let $x = *value;
+                *value = $body;
+            });
+        })
+    };
 }
 
-/// A function written once for both types.
+/// A function written once for both types; or for `f64`, followed by its vector form for `f32`.
 macro_rules! function {
     (|$x:ident: $float:ident| $body:expr) => {
-        function!(|$x: $float| $body, None)
+        Loops { f32: each!(f32, |$x: $float| $body), f64: each!(f64, |$x: $float| $body) }
     };
-    (|$x:ident: $float:ident| $body:expr, $backend:expr) => {
-        Function::<B> {
-            f32: Box::new(move |data| {
-                #[allow(dead_code)]
-                type $float = f32;
-                data.iter_mut().for_each(|value| {
-                    let $x = *value;
-                    *value = $body;
-                });
-            }),
-            f64: Box::new(move |data| {
-                #[allow(dead_code)]
-                type $float = f64;
-                data.iter_mut().for_each(|value| {
-                    let $x = *value;
-                    *value = $body;
-                });
-            }),
-            backend: $backend,
-            is_wide: false,
-        }
+    (|$x:ident: $float:ident| $body:expr, $vector:expr) => {
+        Loops { f32: Box::new(move |data| $vector.apply(data)), f64: each!(f64, |$x: $float| $body) }
     };
 }
 
@@ -106,53 +91,92 @@ fn test_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     float_types(spec).map(|_| vec![DType::Bool])
 }
 
-/// The functions without parameters.
-fn plain<B: Backend>(name: &str) -> Option<Function<B>> {
+impl Loops {
+    /// Whether the operator is a function of each element.
+    pub(crate) fn exist_for(name: &str) -> bool {
+        find::<burn_flex::Flex>(name).is_some()
+    }
+
+    pub(crate) fn of(spec: &Spec<'_>) -> Result<Loops, Refusal> {
+        Loops::named(&spec.op().name).map_or_else(|| shaped(spec), Ok)
+    }
+
+    /// The functions without parameters.
+    pub(crate) fn named(name: &str) -> Option<Loops> {
+        Some(match name {
+            "Abs" => function!(|x: F| x.abs()),
+            "Neg" => function!(|x: F| -x),
+            "Sign" => function!(|x: F| if x == 0.0 { x } else { x.signum() }),
+            "Relu" => function!(|x: F| if x <= 0.0 { 0.0 } else { x }),
+            "Exp" => function!(|x: F| double::exp(x), Elementary::Exp),
+            "Log" => function!(|x: F| double::ln(x), Elementary::Log),
+            "Erf" => function!(|x: F| libm::erf(x), Elementary::Erf),
+            "Sin" => Loops { f32: Box::new(double::sines), f64: each!(f64, |x: F| x.sin()) },
+            "Cos" => Loops { f32: Box::new(double::cosines), f64: each!(f64, |x: F| x.cos()) },
+            "Reciprocal" => function!(|x: F| x.recip()),
+            "Round" => function!(|x: F| x.round_ties_even()),
+            "Sqrt" => function!(|x: F| x.sqrt()),
+            "Floor" => function!(|x: F| x.floor()),
+            "Ceil" => function!(|x: F| x.ceil()),
+            "Tan" => function!(|x: F| x.tan()),
+            "Asin" => function!(|x: F| x.asin()),
+            "Acos" => function!(|x: F| x.acos()),
+            "Atan" => function!(|x: F| x.atan()),
+            "Sinh" => function!(|x: F| x.sinh()),
+            "Cosh" => function!(|x: F| x.cosh()),
+            "Asinh" => function!(|x: F| x.asinh()),
+            "Acosh" => function!(|x: F| x.acosh()),
+            "Atanh" => function!(|x: F| x.atanh()),
+            "Tanh" => function!(|x: F| double::tanh(x), Elementary::Tanh),
+            "Sigmoid" => function!(|x: F| 1.0 / (1.0 + double::exp(-x)), Elementary::Logistic),
+            "Softplus" => function!(|x: F| softplus(x), Elementary::Softplus),
+            "Softsign" => function!(|x: F| x / (1.0 + x.abs())),
+            "HardSwish" => function!(|x: F| x * (x / 6.0 + 0.5).clamp(0.0, 1.0)),
+            "Mish" => function!(|x: F| x * softplus(x).tanh(), Elementary::Mish),
+            _ => return None,
+        })
+    }
+}
+
+fn softplus(x: f64) -> f64 {
+    if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() }
+}
+
+/// The backend's form of a function; none where that differs at infinities, NaN or ties.
+fn on_device<B: Backend>(name: &str) -> Option<fn(B::FloatTensorPrimitive) -> B::FloatTensorPrimitive> {
     Some(match name {
-        "Exp" => function!(|x: F| x.exp(), Some(B::float_exp)).wide(Elementary::Exp),
-        "Log" => function!(|x: F| x.ln(), Some(B::float_log)),
-        "Sqrt" => function!(|x: F| x.sqrt(), Some(B::float_sqrt)),
-        "Reciprocal" => function!(|x: F| x.recip(), Some(B::float_recip)),
-        "Floor" => function!(|x: F| x.floor(), Some(B::float_floor)),
-        "Ceil" => function!(|x: F| x.ceil(), Some(B::float_ceil)),
-        "Round" => function!(|x: F| x.round_ties_even()),
-        "Sin" => function!(|x: F| x.sin(), Some(B::float_sin)),
-        "Cos" => function!(|x: F| x.cos(), Some(B::float_cos)),
-        "Tan" => function!(|x: F| x.tan(), Some(B::float_tan)),
-        "Asin" => function!(|x: F| x.asin(), Some(B::float_asin)),
-        "Acos" => function!(|x: F| x.acos(), Some(B::float_acos)),
-        "Atan" => function!(|x: F| x.atan(), Some(B::float_atan)),
-        "Sinh" => function!(|x: F| x.sinh(), Some(B::float_sinh)),
-        "Cosh" => function!(|x: F| x.cosh(), Some(B::float_cosh)),
-        "Tanh" => function!(|x: F| x.tanh(), Some(B::float_tanh)).wide(Elementary::Tanh),
-        "Asinh" => function!(|x: F| x.asinh()),
-        "Acosh" => function!(|x: F| x.acosh()),
-        "Atanh" => function!(|x: F| x.atanh()),
-        "Sigmoid" => function!(|x: F| 1.0 / (1.0 + (-x).exp()), Some(B::sigmoid)).wide(Elementary::Logistic),
-        "Softplus" => function!(|x: F| if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() }),
-        "Softsign" => function!(|x: F| x / (1.0 + x.abs())),
-        "HardSwish" => function!(|x: F| x * (x / 6.0 + 0.5).clamp(0.0, 1.0)),
-        "Mish" => function!(|x: F| {
-            let softplus: F = if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() };
-            x * softplus.tanh()
-        }),
+        "Abs" => B::float_abs,
+        "Neg" => B::float_neg,
+        "Exp" => B::float_exp,
+        "Log" => B::float_log,
+        "Sqrt" => B::float_sqrt,
+        "Floor" => B::float_floor,
+        "Ceil" => B::float_ceil,
+        "Sin" => B::float_sin,
+        "Cos" => B::float_cos,
+        "Tan" => B::float_tan,
+        "Asin" => B::float_asin,
+        "Acos" => B::float_acos,
+        "Atan" => B::float_atan,
+        "Sinh" => B::float_sinh,
+        "Cosh" => B::float_cosh,
+        "Tanh" => B::float_tanh,
+        "Reciprocal" => B::float_recip,
+        "Sigmoid" => B::sigmoid,
         _ => return None,
     })
 }
 
-/// `erf(x * factor)`, computed in 64 bits.
-fn error_function(x: impl Into<f64>, factor: f64) -> f64 {
-    libm::erf(x.into() * factor)
-}
-
 /// The functions whose parameters are attributes.
-fn shaped<B: Backend>(spec: &Spec<'_>) -> Result<Function<B>, Refusal> {
+fn shaped(spec: &Spec<'_>) -> Result<Loops, Refusal> {
     let alpha = |default| spec.float("alpha", default);
     Ok(match spec.op().name.as_str() {
-        "Erf" => function!(|x: F| error_function(x, 1.0) as F),
         "Elu" => {
             let alpha = alpha(1.0)?;
-            function!(|x: F| if x < 0.0 { F::from(alpha) * x.exp_m1() } else { x })
+            function!(
+                |x: F| if x < 0.0 { F::from(alpha) * x.exp_m1() } else { x },
+                Elementary::Elu { above: 1.0, below: alpha, width: 1.0 }
+            )
         }
         "LeakyRelu" => {
             let alpha = alpha(0.01)?;
@@ -160,7 +184,17 @@ fn shaped<B: Backend>(spec: &Spec<'_>) -> Result<Function<B>, Refusal> {
         }
         "Selu" => {
             let (alpha, gamma) = (alpha(1.673_263_2)?, spec.float("gamma", 1.050_701)?);
-            function!(|x: F| F::from(gamma) * if x <= 0.0 { F::from(alpha) * x.exp_m1() } else { x })
+            function!(
+                |x: F| F::from(gamma) * if x <= 0.0 { F::from(alpha) * x.exp_m1() } else { x },
+                Elementary::Elu { above: gamma, below: gamma * alpha, width: 1.0 }
+            )
+        }
+        "Celu" if alpha(1.0)? >= f32::MIN_POSITIVE => {
+            let alpha = alpha(1.0)?;
+            function!(
+                |x: F| if x < 0.0 { F::from(alpha) * (x / F::from(alpha)).exp_m1() } else { x },
+                Elementary::Elu { above: 1.0, below: alpha, width: alpha }
+            )
         }
         "Celu" => {
             let alpha = alpha(1.0)?;
@@ -189,28 +223,28 @@ fn shaped<B: Backend>(spec: &Spec<'_>) -> Result<Function<B>, Refusal> {
         }
         "Swish" => {
             let alpha = alpha(1.0)?;
-            function!(|x: F| x / (1.0 + (-F::from(alpha) * x).exp())).wide(Elementary::Swish(alpha))
+            function!(|x: F| x / (1.0 + (-F::from(alpha) * x).exp()), Elementary::Swish(alpha))
         }
-        "Gelu" if spec.text("approximate", "none")? == "tanh" => function!(|x: F| {
-            let inner = (2.0 / std::f64::consts::PI).sqrt() as F * (x + 0.044715 * x * x * x);
-            0.5 * x * (1.0 + inner.tanh())
-        }),
-        "Gelu" => function!(|x: F| {
-            let erf = error_function(x, std::f64::consts::FRAC_1_SQRT_2) as F;
-            0.5 * x * (1.0 + erf)
-        }),
+        "Gelu" if spec.text("approximate", "none")? == "tanh" => function!(
+            |x: F| {
+                let inner = (2.0 / std::f64::consts::PI).sqrt() * (x + 0.044715 * x * x * x);
+                0.5 * x * (1.0 + inner.tanh())
+            },
+            Elementary::GeluTanh
+        ),
+        "Gelu" => function!(
+            |x: F| 0.5 * x * (1.0 + libm::erf(x * std::f64::consts::FRAC_1_SQRT_2)),
+            Elementary::Gelu
+        ),
         name => return Err(Refusal::unsupported(format!("{name} is not known"))),
     })
 }
 
 fn float<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let function = match plain::<B>(&spec.op().name) {
-        Some(function) => function,
-        None => shaped::<B>(spec)?,
-    };
-    let small = if function.is_wide { spec.packed_elements() } else { spec.loop_elements() };
+    let (function, backend) = (Loops::of(spec)?, on_device::<B>(&spec.op().name));
+    let small = spec.packed_elements();
     Ok(Kernel::anywhere(move |args| {
-        if let Some(backend) = function.backend
+        if let Some(backend) = backend
             && (args.at_home(0).is_none() || on_backend(&args.shape(0)?, small))
         {
             return Ok(Given::Float(backend(args.float(0)?)));
@@ -234,55 +268,45 @@ enum Simple {
 }
 
 fn number<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+    if spec.dtype(0)?.is_float() {
+        return float(spec);
+    }
     let op = match spec.op().name.as_str() {
         "Abs" => Simple::Abs,
         "Neg" => Simple::Neg,
         "Sign" => Simple::Sign,
         _ => Simple::Relu,
     };
-    let small = spec.loop_elements();
-    Ok(Kernel::anywhere(move |args| {
-        if args.dtype(0)?.is_float() && (args.at_home(0).is_none() || on_backend(&args.shape(0)?, small)) {
-            match op {
-                Simple::Abs => return Ok(Given::Float(B::float_abs(args.float(0)?))),
-                Simple::Neg => return Ok(Given::Float(B::float_neg(args.float(0)?))),
-                // The backend's send NaN to zero.
-                Simple::Sign | Simple::Relu => {}
-            }
-        }
+    Ok(Kernel::host(move |args| {
         let mut tensor = args.take(0)?;
         simple(&mut tensor, op)?;
-        Ok(tensor.into())
+        Ok(tensor)
     }))
 }
 
 fn simple(tensor: &mut Tensor, op: Simple) -> Result<(), Reason> {
     macro_rules! each {
-        ($data:expr, $zero:expr, $nan:expr, $abs:expr, $neg:expr, $sign:expr) => {
+        ($data:expr, $abs:expr, $neg:expr, $sign:expr) => {
             $data.iter_mut().for_each(|value| {
                 *value = match op {
                     Simple::Abs => $abs(*value),
                     Simple::Neg => $neg(*value),
                     Simple::Sign => $sign(*value),
-                    Simple::Relu if *value > $zero || $nan(*value) => *value,
-                    Simple::Relu => $zero,
+                    Simple::Relu if *value > 0 => *value,
+                    Simple::Relu => 0,
                 }
             })
         };
     }
-    let sign_f32 = |x: f32| if x == 0.0 || x.is_nan() { x } else { x.signum() };
-    let sign_f64 = |x: f64| if x == 0.0 || x.is_nan() { x } else { x.signum() };
     match &mut tensor.data {
-        Data::F32(data) => each!(data, 0.0, f32::is_nan, f32::abs, |x: f32| -x, sign_f32),
-        Data::F64(data) => each!(data, 0.0, f64::is_nan, f64::abs, |x: f64| -x, sign_f64),
-        Data::I64(data) => each!(data, 0, |_| false, i64::wrapping_abs, i64::wrapping_neg, i64::signum),
-        Data::I32(data) => each!(data, 0, |_| false, i32::wrapping_abs, i32::wrapping_neg, i32::signum),
-        Data::I16(data) => each!(data, 0, |_| false, i16::wrapping_abs, i16::wrapping_neg, i16::signum),
-        Data::I8(data) => each!(data, 0, |_| false, i8::wrapping_abs, i8::wrapping_neg, i8::signum),
-        Data::U64(data) => each!(data, 0, |_| false, |x| x, u64::wrapping_neg, |x: u64| x.min(1)),
-        Data::U32(data) => each!(data, 0, |_| false, |x| x, u32::wrapping_neg, |x: u32| x.min(1)),
-        Data::U16(data) => each!(data, 0, |_| false, |x| x, u16::wrapping_neg, |x: u16| x.min(1)),
-        Data::U8(data) => each!(data, 0, |_| false, |x| x, u8::wrapping_neg, |x: u8| x.min(1)),
+        Data::I64(data) => each!(data, i64::wrapping_abs, i64::wrapping_neg, i64::signum),
+        Data::I32(data) => each!(data, i32::wrapping_abs, i32::wrapping_neg, i32::signum),
+        Data::I16(data) => each!(data, i16::wrapping_abs, i16::wrapping_neg, i16::signum),
+        Data::I8(data) => each!(data, i8::wrapping_abs, i8::wrapping_neg, i8::signum),
+        Data::U64(data) => each!(data, |x| x, u64::wrapping_neg, |x: u64| x.min(1)),
+        Data::U32(data) => each!(data, |x| x, u32::wrapping_neg, |x: u32| x.min(1)),
+        Data::U16(data) => each!(data, |x| x, u16::wrapping_neg, |x: u16| x.min(1)),
+        Data::U8(data) => each!(data, |x| x, u8::wrapping_neg, |x: u8| x.min(1)),
         other => return Err(format!("it does not compute with {}", other.dtype())),
     }
     Ok(())

@@ -8,7 +8,7 @@ use super::{
     super::{
         DType, Error, Options, Tensor,
         graph::{Graph, ValueId},
-        operators::{PanelCache, Refusal, Spec, compile},
+        operators::{Refusal, Spec, WeightCache, compile},
     },
     Constant, Kernel, Plan, Routine, Source, Step,
 };
@@ -30,15 +30,16 @@ pub(crate) fn build<B: Backend>(
     graph: &Graph,
     options: &Options,
     device: B::Device,
+    cache: &WeightCache,
 ) -> Result<Plan<B>, Error> {
-    Ok(Plan { device, routine: routine(graph, options, &PanelCache::default())?, limits: options.limits })
+    Ok(Plan { device, routine: routine(graph, options, cache)?, limits: options.limits })
 }
 
 /// Makes what a plan executes.
 pub(crate) fn routine<B: Backend>(
     graph: &Graph,
     options: &Options,
-    panels: &PanelCache,
+    cache: &WeightCache,
 ) -> Result<Routine<B>, Error> {
     let mut builder = Builder {
         graph,
@@ -55,7 +56,7 @@ pub(crate) fn routine<B: Backend>(
     }
     let mut steps = Vec::with_capacity(graph.nodes.len());
     for node in &graph.nodes {
-        let spec = Spec::new(graph, node, options).sharing(panels);
+        let spec = Spec::new(graph, node, options).sharing(cache);
         let kernel = kernel::<B>(&spec).map_err(|refusal| match refusal {
             Refusal::Unsupported(reason) => {
                 let operator = node.op.to_string();
@@ -71,7 +72,7 @@ pub(crate) fn routine<B: Backend>(
         let mut targets: Vec<_> = node.outputs.iter().map(|output| builder.target(*output)).collect();
         // What comes after the last result that is read need not be given.
         targets.truncate(targets.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
-        steps.push(Step { place, kernel, sources, targets });
+        steps.push(Step { place, operator: node.op.name.clone(), kernel, sources, targets });
     }
     let outputs = builder.outputs();
     Ok(Routine { constants: builder.constants, steps, slots: builder.slots as usize, outputs })

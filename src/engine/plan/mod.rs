@@ -18,6 +18,7 @@ pub(super) use slot::{Given, Reason, Slot, download};
 struct Step<B: Backend> {
     /// How messages name it.
     place: String,
+    operator: String,
     kernel: Kernel<B>,
     sources: Vec<Source>,
     /// The slot of each result; none where nobody reads it.

@@ -55,23 +55,31 @@ pub(super) fn evaluate_in<B: Backend>(
 
 impl<B: Backend> Plan<B> {
     /// Computes the outputs. The inputs are those of the model, checked already.
-    pub(crate) fn run(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {
-        let at = Cell::new(0);
+    pub(crate) fn run(
+        &self,
+        inputs: &[TensorView<'_>],
+        finished: &mut dyn FnMut(&str),
+    ) -> Result<Vec<Tensor>, Error> {
+        let mut at = 0;
+        let mut count = |operator: &str| {
+            at += 1;
+            finished(operator);
+        };
         let inputs = inputs.iter().map(|view| Slot::Borrowed(*view));
         let run = Run { device: &self.device, rounds: &Cell::new(0), before: 0 };
         let _budget = Budget::new(&self.limits);
         // A panic leaves nothing behind: slots are local, and a constant is set whole or not at all.
-        match catch_unwind(AssertUnwindSafe(|| self.routine.execute(inputs, run, &at))) {
-            Ok(result) => result,
-            Err(panic) => {
-                let reason = panic.downcast_ref::<String>().map(String::as_str);
-                let reason = reason.or_else(|| panic.downcast_ref::<&str>().copied());
-                Err(Error::Panic {
-                    node: self.routine.place(at.get()),
-                    reason: reason.unwrap_or("no message").to_owned(),
-                })
-            }
-        }
+        catch_unwind(AssertUnwindSafe(|| self.routine.execute(inputs, run, &mut count)))
+            .map_err(|panic| Error::panic(self.routine.place(at), &*panic))?
+    }
+
+    /// Calls the kernel of the graph's node with this number by itself.
+    pub(crate) fn evaluate_step(
+        &self,
+        step: usize,
+        inputs: &[Option<Arc<Tensor>>],
+    ) -> Result<Vec<Tensor>, Reason> {
+        evaluate(&self.routine.steps[step].kernel, inputs, &self.device)
     }
 }
 
@@ -80,12 +88,12 @@ impl<B: Backend> Routine<B> {
         self.steps.get(step).map_or_else(|| "`outputs`".to_owned(), |step| step.place.clone())
     }
 
-    /// Computes the outputs as a part of a run. `at` tells the step that it is at.
+    /// Computes the outputs as a part of a run. `finished` is told the operator of each step, after it.
     pub(crate) fn execute<'a>(
         &self,
         inputs: impl Iterator<Item = Slot<'a, B>>,
         run: Run<'_, B>,
-        at: &Cell<usize>,
+        finished: &mut dyn FnMut(&str),
     ) -> Result<Vec<Tensor>, Error> {
         let mut slots: SmallVec<[Slot<'_, B>; 8]> = SmallVec::with_capacity(self.slots);
         slots.extend(inputs);
@@ -93,8 +101,7 @@ impl<B: Backend> Routine<B> {
         // What a loop hands to its next round is counted here, not by the graph around it.
         budget::add(slots.iter().map(Slot::bytes).sum());
         slots.resize_with(self.slots, || Slot::Empty);
-        for (index, step) in self.steps.iter().enumerate() {
-            at.set(index);
+        for step in &self.steps {
             let fail = |reason| Error::Run { node: step.place.clone(), reason };
             let mut args =
                 Args { slots: &mut slots, constants: &self.constants, sources: &step.sources, run };
@@ -115,8 +122,8 @@ impl<B: Backend> Routine<B> {
                     slots[*target as usize] = slot;
                 }
             }
+            finished(&step.operator);
         }
-        at.set(self.steps.len());
         let fail = |reason| Error::Run { node: self.place(self.steps.len()), reason };
         let output = |source: &Source| {
             Args { slots: &mut slots, constants: &self.constants, sources: &[*source], run }
@@ -139,10 +146,16 @@ mod tests {
     #[test]
     fn a_fault_in_a_kernel_is_an_error_that_names_its_node() {
         let kernel = Kernel::<burn_flex::Flex>::host(|_| panic!("a fault in a kernel"));
-        let step = Step { place: "`scores`".to_owned(), kernel, sources: Vec::new(), targets: Vec::new() };
+        let step = Step {
+            place: "`scores`".to_owned(),
+            operator: String::new(),
+            kernel,
+            sources: Vec::new(),
+            targets: Vec::new(),
+        };
         let routine = Routine { constants: Vec::new(), steps: vec![step], slots: 0, outputs: Vec::new() };
         let plan = Plan { device: Default::default(), routine, limits: Limits::default() };
-        let Err(Error::Panic { node, reason }) = plan.run(&[]) else { panic!("it must fail") };
+        let Err(Error::Panic { node, reason }) = plan.run(&[], &mut |_| {}) else { panic!("it must fail") };
         assert_eq!((&*node, &*reason), ("`scores`", "a fault in a kernel"));
     }
 }

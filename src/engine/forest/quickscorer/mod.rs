@@ -151,8 +151,9 @@ impl SmallTree<'_> {
         self,
         cells: &[Cell<X, I>],
         rows: &[[X; ROWS]],
-        reached: &mut [f32; ROWS],
+        reached: &mut [X; ROWS],
     ) -> bool {
-        X::as_f32(rows).is_some_and(|rows| avx512::reach(self, cells, rows, reached))
+        X::as_f32(rows)
+            .is_some_and(|rows| avx512::reach(self, cells, rows, pulp::bytemuck::cast_mut(reached)))
     }
 }

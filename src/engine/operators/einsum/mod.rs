@@ -59,6 +59,18 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
+/// Numbers the labels of an equation, those of the result first. Returns the labels of each tensor, and the size of each label.
+pub(crate) fn einsum_labels(equation: &str, shapes: &[&[usize]]) -> Option<(Vec<Vec<usize>>, Vec<usize>)> {
+    let labels = Equation::parse(equation, shapes.len()).ok()?.labels(shapes).ok()?;
+    let summed = labels.sizes.keys().filter(|label| !labels.output.contains(label));
+    let order: Vec<_> = labels.output.iter().chain(summed).collect();
+    let numbered = labels
+        .inputs
+        .iter()
+        .map(|own| own.iter().map(|label| order.iter().position(|other| *other == label)).collect());
+    Some((numbered.collect::<Option<_>>()?, order.iter().map(|label| labels.sizes[label]).collect()))
+}
+
 /// The sum of products that an equation asks for.
 fn summed<T: Number>(
     equation: &Equation,

@@ -8,8 +8,6 @@ mod stack;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
-
 use burn_backend::Backend;
 
 use super::{
@@ -103,7 +101,7 @@ impl<B: Backend> Inner<B> {
         for &capture in &self.captures {
             inputs.push(Slot::Borrowed(args.view(capture)?));
         }
-        let outputs = self.routine.execute(inputs.into_iter(), args.run(), &Cell::new(0));
+        let outputs = self.routine.execute(inputs.into_iter(), args.run(), &mut |_| {});
         outputs.map_err(|error| error.to_string())
     }
 }

@@ -4,6 +4,7 @@ use super::{
     super::super::{DType, Data, Labels, Tensor},
     Refusal, Spec,
 };
+use crate::columnar::{Builder, Lines, Order, Term};
 
 /// The classes that a classifier names, as the attributes of either kind.
 pub(super) fn classes(spec: &Spec<'_>, ints: &str) -> Result<Labels, Refusal> {
@@ -21,6 +22,18 @@ impl Labels {
             Labels::Ints(_) => DType::I64,
             Labels::Strings(_) => DType::Str,
         }
+    }
+
+    /// The columnar form of [`Labels::of`].
+    pub(super) fn lower(&self, builder: &mut Builder, class: &[Term]) -> Option<Vec<Term>> {
+        let all = builder.literals(&self.of(&Vec::from_iter(0..self.len())).data)?;
+        builder.take(&all, 1, class)
+    }
+
+    /// The label of the first of the greatest scores.
+    pub(super) fn lower_greatest(&self, builder: &mut Builder, scores: &[Term]) -> Option<Vec<Term>> {
+        let class = builder.best_index(Order::Largest, scores, Lines::one(scores))?;
+        self.lower(builder, &class)
     }
 
     /// The labels of the classes of that many rows.

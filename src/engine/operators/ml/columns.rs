@@ -11,6 +11,7 @@ use super::{
     super::broadcast::elements,
     Operator, Refusal, Spec, axis, cast, matrix, pick,
 };
+use crate::columnar::{Builder, Call, Lowered, Precision};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     Some(match name {
@@ -91,4 +92,12 @@ fn vectorizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         }
         Ok(Tensor::f32([rows, total], out))
     }))
+}
+
+pub(super) fn lower_vectorizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let mut joined = Vec::new();
+    for (index, &width) in call.spec.ints("inputdimensions").ok()??.iter().enumerate() {
+        joined.extend(call.features(builder, index).filter(|terms| terms.len() as i64 == width)?);
+    }
+    call.gives([builder.convert(&joined, Precision::Single)?])
 }

@@ -1,6 +1,11 @@
 //! Probabilities of classes from those of pairs: the second method of Wu, Lin and Weng, "Probability Estimates for
 //! Multi-class Classification by Pairwise Coupling" (2004), to the tolerance and the number of rounds of libsvm.
 
+use smallvec::{SmallVec, smallvec};
+
+/// One number for each class or pair: on the stack for few classes.
+pub(super) type Numbers = SmallVec<[f64; 16]>;
+
 /// Probabilities are kept this far from certainty.
 const LEAST: f64 = 1e-7;
 /// Rounds after which the estimate is taken as it is.
@@ -23,35 +28,39 @@ impl Platt {
 }
 
 /// For each of `classes` its probability, where `first(i, j)` tells how probable class `i` is against `j`.
-pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Vec<f64> {
+pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Numbers {
     let against = |i: usize, j: usize| if i < j { first(i, j) } else { 1.0 - first(j, i) };
-    let mut matrix = vec![vec![0.0; classes]; classes];
-    for (i, row) in matrix.iter_mut().enumerate() {
+    let mut numbers: Numbers = smallvec![0.0; classes * (classes + 1)];
+    let (products, matrix) = numbers.split_at_mut(classes);
+    for (i, row) in matrix.chunks_mut(classes).enumerate() {
         for j in (0..classes).filter(|&j| j != i) {
             row[i] += against(j, i).powi(2);
             row[j] = -against(j, i) * against(i, j);
         }
     }
-    let mut p = vec![1.0 / classes as f64; classes];
+    let mut estimate: Numbers = smallvec![1.0 / classes as f64; classes];
+    let p = &mut estimate[..];
     let tolerance = 0.005 / classes as f64;
     for _ in 0..rounds(classes) {
-        let mut products: Vec<f64> =
-            matrix.iter().map(|row| row.iter().zip(&p).map(|(q, p)| q * p).sum()).collect();
-        let mut whole: f64 = p.iter().zip(&products).map(|(p, product)| p * product).sum();
+        for (i, product) in products.iter_mut().enumerate() {
+            *product = matrix[i * classes..].iter().zip(&*p).map(|(q, p)| q * p).sum();
+        }
+        let mut whole: f64 = p.iter().zip(&*products).map(|(p, product)| p * product).sum();
         if products.iter().all(|product| (product - whole).abs() < tolerance) {
             break;
         }
         for i in 0..classes {
-            let step = (whole - products[i]) / matrix[i][i];
+            let row = &matrix[i * classes..][..classes];
+            let step = (whole - products[i]) / row[i];
             p[i] += step;
-            whole = (whole + step * (step * matrix[i][i] + 2.0 * products[i])) / (1.0 + step).powi(2);
+            whole = (whole + step * (step * row[i] + 2.0 * products[i])) / (1.0 + step).powi(2);
             for j in 0..classes {
-                products[j] = (products[j] + step * matrix[i][j]) / (1.0 + step);
+                products[j] = (products[j] + step * row[j]) / (1.0 + step);
                 p[j] /= 1.0 + step;
             }
         }
     }
-    p
+    estimate
 }
 
 #[cfg(test)]

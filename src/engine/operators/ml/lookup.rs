@@ -1,8 +1,9 @@
 //! LabelEncoder and CategoryMapper: replace each element by what a table says.
 
-use std::{collections::HashMap, hash::Hash};
+use std::hash::Hash;
 
 use burn_backend::Backend;
+use foldhash::HashMap;
 
 use super::{
     super::super::{
@@ -12,6 +13,7 @@ use super::{
     },
     Operator, Refusal, Spec,
 };
+use crate::columnar::{Builder, Call, Lowered};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     matches!(name, "LabelEncoder" | "CategoryMapper").then_some(Operator { types, kernel })
@@ -118,12 +120,14 @@ fn exact<T: Element + Eq + Hash>(keys: Vec<T>) -> Find {
     Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(value).copied()).collect()))
 }
 
-/// Floats are equal by value, NaN to NaN.
+/// Bits by which floats are equal by value, and NaN to NaN.
+#[inline]
+pub(crate) fn float_key(value: f64) -> u64 {
+    if value.is_nan() { f64::NAN.to_bits() } else { (value + 0.0).to_bits() }
+}
+
 fn by_value<T: Element + Copy + Into<f64>>(keys: Vec<T>) -> Find {
-    let key = |value: T| {
-        let value = value.into();
-        if value.is_nan() { f64::NAN.to_bits() } else { (value + 0.0).to_bits() }
-    };
+    let key = |value: T| float_key(value.into());
     let places = places(keys.into_iter().map(key));
     Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(&key(*value)).copied()).collect()))
 }
@@ -145,6 +149,14 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         let data = data.ok_or("its default is not one of its values' type")?;
         Ok(Tensor { shape: view.shape().to_vec(), data })
     }))
+}
+
+pub(super) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let Table { keys, values, default } = table(call.spec).ok()?;
+    let terms = call.terms(builder, 0)?;
+    let indices = builder.find(&keys, &terms)?;
+    let table = [builder.literals(&values)?, builder.literals(&default.data)?].concat();
+    call.gives([builder.take(&table, 1, &indices)?])
 }
 
 #[cfg(test)]

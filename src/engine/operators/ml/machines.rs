@@ -13,11 +13,14 @@ use super::{
     super::broadcast::elements,
     Operator, Refusal, Spec, cast,
     classes::classes,
-    coupling::{self, Platt, couple},
+    coupling::{self, Numbers, Platt, couple},
     matrix, numbers,
     post::Post,
     similarity::Similarity,
     wide,
+};
+use crate::columnar::{
+    Binary, Builder, Call, Lines, Lowered, Math, Metric, Precision, Reduction, Term, constants,
 };
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
@@ -64,7 +67,8 @@ fn weighted(similarities: &[f64], coefficients: &[f64]) -> f64 {
     similarities.iter().zip(coefficients).map(|(similarity, coefficient)| similarity * coefficient).sum()
 }
 
-fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+/// The support vectors of a regressor, their coefficients, and the intercept.
+fn regression(spec: &Spec<'_>) -> Result<(Similarity, Vec<f64>, f32), Refusal> {
     if Post::new(spec)? != Post::None {
         return Err(Refusal::unsupported("post_transform of a single score"));
     }
@@ -77,6 +81,11 @@ fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     let Some(&[intercept]) = spec.floats("rho")? else {
         return Err(Refusal::invalid("it has not one `rho`"));
     };
+    Ok((similarity, coefficients, intercept))
+}
+
+fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+    let (similarity, coefficients, intercept) = regression(spec)?;
     let one_class = spec.flag("one_class", false)?;
     Ok(Kernel::host(move |args| {
         let mut scores = Vec::new();
@@ -151,6 +160,11 @@ fn pairs(classes: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..classes).flat_map(move |i| (i + 1..classes).map(move |j| (i, j)))
 }
 
+/// The position of the pair `i < j` among [`pairs`].
+fn pair_number(classes: usize, i: usize, j: usize) -> usize {
+    i * (2 * classes - i - 1) / 2 + j - i - 1
+}
+
 fn pair_count(classes: usize) -> usize {
     classes.saturating_mul(classes.saturating_sub(1)) / 2
 }
@@ -185,15 +199,14 @@ impl Beside {
         Ok(Beside::Probabilities(a.iter().zip(b).map(platt).collect()))
     }
 
-    fn of(&self, classes: usize, scores: &[f64]) -> Vec<f64> {
+    fn of(&self, classes: usize, scores: &[f64]) -> Numbers {
         match (self, scores) {
-            (Beside::Scores, [score]) => vec![-score, *score],
-            (Beside::Scores, scores) => scores.to_vec(),
+            (Beside::Scores, [score]) => smallvec![-score, *score],
+            (Beside::Scores, scores) => scores.into(),
             (Beside::Probabilities(platts), scores) => {
-                let first: Vec<f64> =
+                let first: Numbers =
                     platts.iter().zip(scores).map(|(platt, score)| platt.first(*score)).collect();
-                // How many pairs come before those of class `i`, and before that with `j` among them.
-                couple(classes, |i, j| first[i * (2 * classes - i - 1) / 2 + j - i - 1])
+                couple(classes, |i, j| first[pair_number(classes, i, j)])
             }
         }
     }
@@ -227,6 +240,65 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
+pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let ((similarity, coefficients, intercept), row) =
+        (regression(call.spec).ok()?, call.features(builder, 0)?);
+    let mut math = builder.math(Precision::Double);
+    let similarities = similarity.lower(&mut math, &row)?;
+    let mut score = math.multiply(&similarities, &coefficients, 1, &[intercept.into()])?;
+    if call.spec.flag("one_class", false).ok()? {
+        let is_inside = math.binary(Binary::Less, &[Term::Constant(0.0)], &score)?;
+        score = math.select(&is_inside, &[Term::Constant(1.0)], &[Term::Constant(-1.0)])?;
+    }
+    call.gives([builder.convert(&score, Precision::Single)?])
+}
+
+pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (labels, row) = (classes(call.spec, "classlabels_ints").ok()?, call.features(builder, 0)?);
+    let classes = labels.len();
+    let mut math = builder.math(Precision::Double);
+    let scores = lower_pairs(&mut math, &Pairs::new(call.spec, classes).ok()?, &row)?;
+    let votes = lower_votes(&mut math, classes, &scores)?;
+    let scores = match Beside::new(call.spec, classes).ok()? {
+        Beside::Scores if classes == 2 => [math.function("Neg", &scores)?, scores].concat(),
+        Beside::Scores => scores,
+        coupled @ Beside::Probabilities(_) => {
+            let work = classes * classes * coupling::rounds(classes) / budget::PRODUCTS;
+            builder.each_row(&scores, classes, work, move |scores, out| {
+                out.copy_from_slice(&coupled.of(classes, scores))
+            })?
+        }
+    };
+    call.gives([labels.lower_greatest(builder, &votes)?, Post::new(call.spec).ok()?.lower(builder, &scores)?])
+}
+
+/// The columnar form of [`Pairs::scores`].
+fn lower_pairs(math: &mut Math<'_>, machines: &Pairs, row: &[Term]) -> Option<Vec<Term>> {
+    let similarities = machines.similarity.lower(math, row)?;
+    let against_others = |own: &Range<usize>| {
+        let coefficients: Vec<f64> =
+            machines.coefficients.iter().flat_map(|row| &row[own.clone()]).copied().collect();
+        math.project(Metric::Product, &similarities[own.clone()], own.len(), &coefficients, &[])
+    };
+    let sums: Vec<Vec<Term>> = machines.vectors.iter().map(against_others).collect::<Option<_>>()?;
+    let (first, second): (Vec<Term>, Vec<Term>) =
+        pairs(sums.len()).map(|(i, j)| (sums[i][j - 1], sums[j][i])).unzip();
+    let both = math.binary(Binary::Add, &first, &second)?;
+    math.binary(Binary::Add, &both, &constants(&machines.intercepts))
+}
+
+/// How many pairs each class wins.
+fn lower_votes(math: &mut Math<'_>, classes: usize, scores: &[Term]) -> Option<Vec<Term>> {
+    let first = math.binary(Binary::Less, &[Term::Constant(0.0)], scores)?;
+    let second = math.scalar(Binary::Equal, &first, 0.0)?;
+    let mut wins = vec![Vec::new(); classes];
+    for (number, (i, j)) in pairs(classes).enumerate() {
+        wins[i].push(first[number]);
+        wins[j].push(second[number]);
+    }
+    math.reduce(Reduction::Sum, &wins.concat(), Lines { outer: classes, along: classes - 1, inner: 1 })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,7 +309,7 @@ mod tests {
         assert_eq!(all, [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)]);
         assert_eq!(all.len(), pair_count(4));
         for (number, (i, j)) in all.into_iter().enumerate() {
-            assert_eq!(number, i * (2 * 4 - i - 1) / 2 + j - i - 1);
+            assert_eq!(number, pair_number(4, i, j));
         }
     }
 

@@ -21,6 +21,9 @@ use super::{
     super::DType, Operator, Refusal, Spec, axis, cast, elementary::probabilities, pick::pick,
     softmax::softmax_f32,
 };
+use crate::columnar::Rule;
+
+pub(crate) use lookup::float_key;
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     regression::find(name)
@@ -31,6 +34,26 @@ pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
         .or_else(|| machines::find(name))
         .or_else(|| one_hot::find(name))
         .or_else(|| maps::find(name))
+}
+
+/// The rule that gives an operator its columnar form.
+pub(crate) fn lowering_rule(name: &str) -> Option<Rule> {
+    Some(match name {
+        "LinearRegressor" => regression::lower_regressor,
+        "LinearClassifier" => regression::lower_classifier,
+        "TreeEnsembleRegressor" | "TreeEnsemble" => trees::lower_regressor,
+        "TreeEnsembleClassifier" => trees::lower_classifier,
+        "SVMRegressor" => machines::lower_regressor,
+        "SVMClassifier" => machines::lower_classifier,
+        "Scaler" => scale::lower_scaler,
+        "Normalizer" => scale::lower_normalizer,
+        "Imputer" => scale::lower_imputer,
+        "Binarizer" => scale::lower_binarizer,
+        "FeatureVectorizer" => columns::lower_vectorizer,
+        "LabelEncoder" | "CategoryMapper" => lookup::lower,
+        "OneHotEncoder" => one_hot::lower,
+        _ => return None,
+    })
 }
 
 /// Rows and columns of a matrix; a vector is one row.

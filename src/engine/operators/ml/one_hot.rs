@@ -1,13 +1,12 @@
 //! OneHotEncoder: for each element a row of zeros with a one in the column of its category.
 
-use std::collections::HashMap;
-
 use burn_backend::Backend;
+use foldhash::HashMap;
 
 use super::{
     super::{
         super::{
-            DType, Tensor, TensorView,
+            DType, Data, Tensor, TensorView,
             plan::{Kernel, Reason},
         },
         broadcast::elements,
@@ -15,6 +14,7 @@ use super::{
     Operator, Refusal, Spec, cast,
     lookup::places,
 };
+use crate::columnar::{Builder, Call, Lowered};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     (name == "OneHotEncoder").then_some(Operator { types, kernel })
@@ -89,4 +89,17 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         }
         Ok(Tensor::f32(shape, out))
     }))
+}
+
+pub(super) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let terms = call.terms(builder, 0)?;
+    let (keys, terms) = match call.spec.dtype(0).ok()? {
+        DType::Str => (Data::Str(call.spec.texts("cats_strings").ok()??.to_vec()), terms),
+        _ => (Data::I64(call.spec.ints("cats_int64s").ok()??.to_vec()), builder.cast(&terms, DType::I64)?),
+    };
+    let mut indices = builder.find(&keys, &terms)?;
+    if !call.spec.flag("zeros", true).ok()? {
+        indices = builder.truncate(&indices, 0..keys.len() as i64)?;
+    }
+    call.gives([builder.one_hot(&indices, keys.len())?])
 }

@@ -1,6 +1,7 @@
 //! What a model does with its scores before it gives them.
 
 use super::{Refusal, Spec, probabilities, softmax_f32};
+use crate::columnar::{Builder, Lines, Precision, Term};
 
 /// The attribute `post_transform`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,16 @@ impl Post {
             // Runtimes approximate the inverse error function differently.
             "PROBIT" => Err(Refusal::unsupported("post_transform PROBIT")),
             other => Err(Refusal::invalid(format!("post_transform `{other}` does not exist"))),
+        }
+    }
+
+    /// The columnar form of [`Post::apply`], for one row.
+    pub(super) fn lower(self, builder: &mut Builder, scores: &[Term]) -> Option<Vec<Term>> {
+        match self {
+            Post::None => builder.convert(scores, Precision::Single),
+            Post::Logistic => builder.in_place(scores, probabilities),
+            Post::Softmax => builder.math(Precision::Single).softmax(scores, Lines::one(scores)),
+            Post::SoftmaxZero => None,
         }
     }
 

@@ -16,6 +16,7 @@ use super::{
     post::Post,
     wide,
 };
+use crate::columnar::{Binary, Builder, Call, Lowered, Metric, Precision, Term};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     Some(match name {
@@ -212,6 +213,32 @@ fn one_score<B: Backend>(labels: Labels, linear: Linear, post: Post) -> Result<K
         let both = scores.iter().flat_map(|&second| [1.0 - second, second]).collect();
         Ok(smallvec![labels.of(&chosen), Tensor::f32([rows, 2], both)])
     }))
+}
+
+fn lower_scores(builder: &mut Builder, call: &Call<'_>) -> Option<Vec<Term>> {
+    let terms = call.features(builder, 0)?;
+    let floats = |name| Some(wide(call.spec.floats(name).ok()?.unwrap_or_default()));
+    let mut math = builder.math(Precision::Double);
+    let scores =
+        math.project(Metric::Product, &terms, terms.len(), &floats("coefficients")?, &floats("intercepts")?)?;
+    builder.convert(&scores, Precision::Single)
+}
+
+pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let scores = lower_scores(builder, call)?;
+    call.gives([if scores.len() > 1 { Post::new(call.spec).ok()?.lower(builder, &scores)? } else { scores }])
+}
+
+pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (labels, post) = (classes(call.spec, "classlabels_ints").ok()?, Post::new(call.spec).ok()?);
+    let scores = lower_scores(builder, call)?;
+    if scores.len() > 1 {
+        return call.gives([labels.lower_greatest(builder, &scores)?, post.lower(builder, &scores)?]);
+    }
+    let class = builder.math(Precision::Single).binary(Binary::Less, &[Term::Constant(0.0)], &scores)?;
+    let second = if post == Post::Logistic { post.lower(builder, &scores)? } else { scores };
+    let first = builder.math(Precision::Single).binary(Binary::Sub, &[Term::Constant(1.0)], &second)?;
+    call.gives([labels.lower(builder, &class)?, [first, second].concat()])
 }
 
 #[cfg(test)]

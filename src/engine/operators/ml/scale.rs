@@ -9,6 +9,7 @@ use super::{
     },
     Operator, Refusal, Spec, cast, matrix,
 };
+use crate::columnar::{Binary, Builder, Call, Lines, Lowered, Precision, Reduction, Term, constants};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     Some(match name {
@@ -185,6 +186,59 @@ fn binarizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             cast::to_f64(view)?.into_iter().map(|value| if value > threshold { 1.0 } else { 0.0 }).collect();
         Ok(Tensor { shape: view.shape().to_vec(), data: cast::of_f64(over, view.dtype())? })
     }))
+}
+
+pub(super) fn lower_scaler(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let parameter = |name, default| Some(constants(call.spec.floats(name).ok()?.unwrap_or(&[default])));
+    let terms = call.features(builder, 0)?;
+    let mut math = builder.math(Precision::Single);
+    let centred = math.binary(Binary::Sub, &terms, &parameter("offset", 0.0)?)?;
+    call.gives([math.binary(Binary::Mul, &centred, &parameter("scale", 1.0)?)?])
+}
+
+pub(super) fn lower_normalizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let terms = call.features(builder, 0)?;
+    let (mut math, lines) = (builder.math(Precision::Single), Lines::one(&terms));
+    let norm = match call.spec.text("norm", "MAX").ok()? {
+        "L1" => math.reduce(Reduction::L1, &terms, lines)?,
+        "L2" => math.reduce(Reduction::L2, &terms, lines)?,
+        _ => {
+            let numbers = math.scalar(Binary::Coalesce, &terms, f32::MIN.into())?;
+            let greatest = math.reduce(Reduction::Max, &numbers, lines)?;
+            math.scalar(Binary::Max, &greatest, f32::MIN.into())?
+        }
+    };
+    call.gives([math.divide_lines(&terms, &norm, lines)?])
+}
+
+pub(super) fn lower_imputer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (spec, terms) = (call.spec, call.features(builder, 0)?);
+    let (values, replaced) = match call.dtype() {
+        DType::F32 | DType::F64 => (
+            constants(spec.floats("imputed_value_floats").ok()??),
+            spec.float("replaced_value_float", 0.0).ok()?.into(),
+        ),
+        DType::I64 => (
+            builder.literals(&Data::I64(spec.ints("imputed_value_int64s").ok()??.to_vec()))?,
+            spec.int("replaced_value_int64", 0).ok()? as f64,
+        ),
+        _ => return None,
+    };
+    let mut math = builder.math(call.precision());
+    if f64::is_nan(replaced) {
+        return call.gives([math.binary(Binary::Coalesce, &terms, &values)?]);
+    }
+    let is_missing = math.scalar(Binary::Equal, &terms, replaced)?;
+    call.gives([math.select(&is_missing, &values, &terms)?])
+}
+
+pub(super) fn lower_binarizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (terms, threshold) = (call.terms(builder, 0)?, call.spec.float("threshold", 0.0).ok()?);
+    call.gives([builder.math(call.precision()).binary(
+        Binary::Less,
+        &[Term::Constant(threshold.into())],
+        &terms,
+    )?])
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The kernels of support vector machines: how alike a row is to each support vector.
 
 use super::{Refusal, Spec, wide};
+use crate::columnar::{Binary, Math, Metric, Term};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
@@ -43,6 +44,29 @@ impl Similarity {
 
     pub(super) fn features(&self) -> usize {
         self.features
+    }
+
+    /// The columnar form of [`Similarity::of`].
+    pub(super) fn lower(&self, math: &mut Math<'_>, row: &[Term]) -> Option<Vec<Term>> {
+        let mut products = |gamma: f64, coef0: f64| {
+            let vectors: Vec<f64> = self.vectors.iter().map(|value| gamma * value).collect();
+            math.project(Metric::Product, row, self.features, &vectors, &vec![coef0; self.count()])
+        };
+        match self.kind {
+            Kind::Linear => products(1.0, 0.0),
+            Kind::Poly { gamma, coef0, degree } => {
+                products(gamma, coef0).and_then(|bases| math.pow(&bases, &[Term::Constant(degree)]))
+            }
+            Kind::Sigmoid { gamma, coef0 } => {
+                products(gamma, coef0).and_then(|sums| math.function("Tanh", &sums))
+            }
+            Kind::Rbf { gamma } => {
+                let distances =
+                    math.project(Metric::SquaredDistance, row, self.features, &self.vectors, &[])?;
+                let exponents = math.scalar(Binary::Mul, &distances, -gamma)?;
+                math.function("Exp", &exponents)
+            }
+        }
     }
 
     /// How alike a row of that many features is to each support vector.

@@ -1,5 +1,7 @@
 //! TreeEnsembleRegressor, TreeEnsembleClassifier and TreeEnsemble over the compiled forest.
 
+use std::sync::Arc;
+
 use burn_backend::Backend;
 use smallvec::smallvec;
 
@@ -16,6 +18,7 @@ use super::{
     matrix,
     post::Post,
 };
+use crate::columnar::{Binary, Builder, Call, Lowered, Precision, Term};
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     Some(match name {
@@ -54,20 +57,20 @@ fn ensemble_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 /// A forest in the width that its numbers are compared in.
 enum Trees {
-    F32(Forest<f32>),
-    F64(Forest<f64>),
+    F32(Arc<Forest<f32>>),
+    F64(Arc<Forest<f64>>),
     /// Of thresholds in 32 bits and features in 64: features are rounded before they are compared. Such thresholds were rounded for
     /// features of 32 bits (scikit-learn's trees know no others), and what lies between the two would go the wrong way.
-    Rounding(Forest<f64>),
+    Rounding(Arc<Forest<f64>>),
 }
 
 impl Trees {
     /// `wide`: the numbers of the ensemble itself have 64 bits.
     fn compile(spec: &Spec<'_>, ensemble: &Ensemble, wide: bool) -> Result<Trees, Refusal> {
         match (wide, spec.dtype(0)?) {
-            (true, _) => compile(ensemble, spec.limits()).map(Trees::F64),
-            (false, DType::F64) => compile(ensemble, spec.limits()).map(Trees::Rounding),
-            _ => compile(ensemble, spec.limits()).map(Trees::F32),
+            (true, _) => compile(ensemble, spec.limits()).map(Arc::new).map(Trees::F64),
+            (false, DType::F64) => compile(ensemble, spec.limits()).map(Arc::new).map(Trees::Rounding),
+            _ => compile(ensemble, spec.limits()).map(Arc::new).map(Trees::F32),
         }
     }
 
@@ -117,6 +120,18 @@ impl Trees {
         }
     }
 
+    /// The columnar form of [`Trees::numbers`].
+    fn lower(&self, builder: &mut Builder, call: &Call<'_>) -> Option<Vec<Term>> {
+        let row = call.features(builder, 0)?;
+        match self {
+            Trees::F32(forest) => builder.forest(Arc::clone(forest), &row),
+            Trees::F64(forest) => builder.forest(Arc::clone(forest), &row),
+            Trees::Rounding(forest) => builder
+                .convert(&row, Precision::Single)
+                .and_then(|row| builder.forest(Arc::clone(forest), &row)),
+        }
+    }
+
     /// The scores of each row, in 32 bits whatever was compared.
     fn scores(&self, view: TensorView<'_>, limit: usize) -> Result<(usize, Vec<f32>), Reason> {
         Ok(match self.numbers(view, limit)? {
@@ -127,7 +142,7 @@ impl Trees {
     }
 }
 
-fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+fn regressor_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
     let mut stated = stated(spec, "target")?;
     let targets = usize::try_from(spec.int("n_targets", 1)?).unwrap_or(0);
     stated.ensemble.targets = targets;
@@ -138,7 +153,12 @@ fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         let given = stated.ensemble.base.len();
         return Err(Refusal::invalid(format!("it has {given} base values for {targets} targets")));
     }
-    let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
+    Trees::compile(spec, &stated.ensemble, stated.wide)
+}
+
+fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+    let trees = spec.shared(regressor_trees)?;
+    let targets = trees.targets();
     let (post, limit) = (Post::new(spec)?, spec.limits().elements);
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = trees.scores(args.view(0)?, limit)?;
@@ -150,14 +170,17 @@ fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
+fn ensemble_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
+    Trees::compile(spec, &arrays::ensemble(spec)?, spec.dtype(0)? == DType::F64)
+}
+
 /// Regression as version 5 has it: what comes in gives the width.
 fn ensemble<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     if spec.int("post_transform", 0)? != 0 {
         // Runtimes leave a single target as it is, or read the attribute not at all.
         return Err(Refusal::unsupported("a post_transform in version 5"));
     }
-    let wide = spec.dtype(0)? == DType::F64;
-    let trees = Trees::compile(spec, &arrays::ensemble(spec)?, wide)?;
+    let trees = spec.shared(ensemble_trees)?;
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (rows, data) = trees.numbers(args.view(0)?, limit)?;
@@ -165,10 +188,28 @@ fn ensemble<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+struct Classifier {
+    labels: Labels,
+    trees: Trees,
+    post: Post,
+    scores: Scores,
+}
+
+/// What the trees of a classifier give.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scores {
+    PerClass,
+    /// That of the second of two classes: no weight is negative, and nothing is applied to the sum.
+    Probability,
+    /// Positive for the second of two classes. With LOGISTIC it is cut at 0, where the probability is one half, even if no weight
+    /// is negative: so do the libraries that such models come from. ONNX Runtime cuts at 0.5 there.
+    Margin,
+}
+
+fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     let mut stated = stated(spec, "class")?;
     let labels = classes(spec, "classlabels_int64s")?;
-    let (post, limit) = (Post::new(spec)?, spec.limits().elements);
+    let post = Post::new(spec)?;
     let named = |class: u32| {
         stated.ensemble.trees.iter().flat_map(|tree| &tree.weights).any(|weight| weight.target == class)
     };
@@ -181,7 +222,9 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             return Err(Refusal::unsupported("two base values for one score"));
         }
         let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
-        return Ok(one_score(labels, trees, post, stated.all_positive, limit));
+        let scores =
+            if stated.all_positive && post != Post::Logistic { Scores::Probability } else { Scores::Margin };
+        return Ok(Classifier { labels, trees, post, scores });
     }
     if count == 2 && !named(0) {
         return Err(Refusal::unsupported("two classes and scores for the second alone"));
@@ -191,7 +234,17 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }
     stated.ensemble.targets = count;
     let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
+    Ok(Classifier { labels, trees, post, scores: Scores::PerClass })
+}
+
+fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+    let (classifier, limit) = (spec.shared(read_classifier)?, spec.limits().elements);
+    if classifier.scores != Scores::PerClass {
+        return Ok(one_score(classifier, limit));
+    }
     Ok(Kernel::host_many(move |args| {
+        let Classifier { labels, trees, post, .. } = &*classifier;
+        let count = labels.len();
         let (rows, mut scores) = trees.scores(args.view(0)?, limit)?;
         let chosen: Vec<_> = scores.chunks_exact(count).map(greatest).collect();
         post.apply(&mut scores, count);
@@ -199,19 +252,11 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-/// One score for two classes: a probability if no weight is negative and nothing is applied to it, else a margin.
-///
-/// With LOGISTIC the margin is cut at 0, where the probability is one half, even if no weight is negative: so do the
-/// libraries that such models come from. ONNX Runtime cuts at 0.5 there.
-fn one_score<B: Backend>(
-    labels: Labels,
-    trees: Trees,
-    post: Post,
-    all_positive: bool,
-    limit: usize,
-) -> Kernel<B> {
-    let probability = all_positive && post != Post::Logistic;
+/// One score for two classes.
+fn one_score<B: Backend>(classifier: Arc<Classifier>, limit: usize) -> Kernel<B> {
+    let probability = classifier.scores == Scores::Probability;
     Kernel::host_many(move |args| {
+        let Classifier { ref labels, ref trees, post, .. } = *classifier;
         let (rows, scores) = trees.scores(args.view(0)?, limit)?;
         let mut both = Vec::with_capacity(2 * rows);
         let mut chosen = Vec::with_capacity(rows);
@@ -224,4 +269,33 @@ fn one_score<B: Backend>(
         }
         Ok(smallvec![labels.of(&chosen), Tensor::f32([rows, 2], both)])
     })
+}
+
+pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    if call.name() == "TreeEnsemble" {
+        return call.gives([call.spec.shared(ensemble_trees).ok()?.lower(builder, call)?]);
+    }
+    let scores = call.spec.shared(regressor_trees).ok()?.lower(builder, call)?;
+    let post = if scores.len() > 1 { Post::new(call.spec).ok()? } else { Post::None };
+    call.gives([post.lower(builder, &scores)?])
+}
+
+pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let Classifier { labels, trees, post, scores: kind } = &*call.spec.shared(read_classifier).ok()?;
+    let scores = trees.lower(builder, call).and_then(|scores| builder.convert(&scores, Precision::Single))?;
+    // The two scores add up to this.
+    let total = match kind {
+        Scores::PerClass => {
+            return call.gives([labels.lower_greatest(builder, &scores)?, post.lower(builder, &scores)?]);
+        }
+        Scores::Probability => 1.0,
+        Scores::Margin => -0.0,
+    };
+    let mut math = builder.math(Precision::Single);
+    let class = math.binary(Binary::Less, &[Term::Constant(total / 2.0)], &scores)?;
+    let both = [math.binary(Binary::Sub, &[Term::Constant(total)], &scores)?, scores].concat();
+    call.gives([
+        labels.lower(builder, &class)?,
+        if *post == Post::Logistic { post.lower(builder, &both)? } else { both },
+    ])
 }

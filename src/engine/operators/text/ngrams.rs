@@ -1,8 +1,9 @@
 //! TfIdfVectorizer: counts the n-grams of a pool in each row, and weights the counts.
 
-use std::{collections::HashMap, hash::Hash, ops::Range};
+use std::{hash::Hash, ops::Range};
 
 use burn_backend::Backend;
+use foldhash::HashMap;
 
 use super::{
     super::super::{
@@ -64,7 +65,7 @@ impl Tokens {
 }
 
 fn numbered<T: Clone + Eq + Hash>(pool: &[T]) -> (HashMap<T, u32>, Vec<u32>) {
-    let mut numbers = HashMap::new();
+    let mut numbers = HashMap::default();
     let number = |token: &T| {
         let next = numbers.len() as u32;
         *numbers.entry(token.clone()).or_insert(next)
@@ -86,7 +87,7 @@ const ROOT: u32 = 0;
 
 impl Grams {
     fn new() -> Grams {
-        Grams { next: HashMap::new(), ends: vec![None] }
+        Grams { next: HashMap::default(), ends: vec![None] }
     }
 
     /// Adds an n-gram; false if it is there already.

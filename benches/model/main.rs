@@ -3,10 +3,14 @@
 //!
 //! `cargo bench --bench model [--features rivals] [-- --json]`. The rival and what trains the eight models are Python's: see
 //! `benches/rivals/requirements.txt`, then `RIVALS_PYTHON=V/bin/python`.
+//!
+//! With `-- DIR` it measures every model in that folder instead, as `tests/model/exports.py` writes them.
 
+mod folder;
+#[path = "../harness/mod.rs"]
 mod harness;
 #[cfg(feature = "rivals")]
-#[path = "rivals/trained.rs"]
+#[path = "../rivals/trained.rs"]
 mod trained;
 
 use std::hint::black_box;
@@ -26,6 +30,14 @@ const ROWS: usize = 2048;
 fn main() {
     let arguments = Arguments::read();
     let mut report = Report::new("model");
+    match &arguments.folder {
+        Some(folder) => folder::measure(folder, &arguments, &mut report),
+        None => measure_subjects(&arguments, &mut report),
+    }
+    report.print(arguments.format);
+}
+
+fn measure_subjects(arguments: &Arguments, report: &mut Report) {
     let folder = tempfile::tempdir().expect("a folder");
     for subject in subjects(folder.path()) {
         let file = std::fs::read(&subject.file).expect("a file");
@@ -53,7 +65,6 @@ fn main() {
             });
         }
     }
-    report.print(arguments.format);
 }
 
 /// What is measured; files that are made for it go into `folder`.

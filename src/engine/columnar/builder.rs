@@ -1,0 +1,142 @@
+//! The program under construction. Each module of [`kernels`](super::kernels) adds the methods that emit its instructions.
+
+use foldhash::HashMap;
+use pulp::bytemuck::Pod;
+use smallvec::SmallVec;
+
+use super::allocate::allocate;
+use super::instruction::{Instruction, Kernel, Layout, Span, Text, Tile};
+use super::output::Output;
+use super::symbol::{Column, Content, INTEGER_LIMIT, Symbol};
+use super::{BLOCK, Precision, Program, RowCost, Term, constants};
+use crate::{Data, Limits, budget};
+
+/// The most elements of one row in a tensor. Wider tensors fill the registers without tiles.
+const MAX_WIDTH: usize = 1 << 16;
+/// The operands and the result of one instruction should fit into the L1 cache.
+const CACHE_BYTES: usize = 32 << 10;
+/// The most working memory of a tile.
+const MAX_MEMORY_BYTES: usize = 4 << 20;
+const MAX_LANES: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Builder {
+    instructions: Vec<Instruction>,
+    texts: Vec<Text>,
+    /// Columns that exist in the other precision too.
+    pub(super) converted: HashMap<Column, Term>,
+    /// The operator that is being lowered.
+    pub(super) operator: String,
+    pub(super) cost: RowCost,
+    pub(super) min_rows: usize,
+    /// Some kernel is slow with fewer lanes.
+    pub(super) min_lanes: usize,
+    /// The most bytes of one row that an instruction touches.
+    footprint: usize,
+}
+
+/// A builder of arithmetic in one precision, to which operands are converted.
+pub(crate) struct Math<'a> {
+    pub(super) builder: &'a mut Builder,
+    pub(super) precision: Precision,
+}
+
+/// Asks the budget for a tensor of so many terms.
+pub(super) fn reserve(terms: usize) -> Option<()> {
+    (terms <= MAX_WIDTH).then_some(())?;
+    budget::hold(terms * size_of::<Term>()).ok()
+}
+
+impl Builder {
+    pub(crate) fn math(&mut self, precision: Precision) -> Math<'_> {
+        Math { builder: self, precision }
+    }
+
+    pub(super) fn terms(&mut self, symbol: &Symbol) -> Option<Vec<Term>> {
+        match &symbol.content {
+            Content::Constant(tensor) => self.literals(&tensor.data),
+            Content::Terms(terms) => reserve(terms.len()).map(|()| terms.clone()),
+        }
+    }
+
+    /// Elements of any supported type as constant terms.
+    pub(crate) fn literals(&mut self, data: &Data) -> Option<Vec<Term>> {
+        reserve(data.len())?;
+        let integer = |value: &i64| {
+            (-INTEGER_LIMIT..INTEGER_LIMIT).contains(value).then_some(Term::Constant(*value as f64))
+        };
+        match data {
+            Data::F32(data) => Some(constants(data)),
+            Data::F64(data) => Some(constants(data)),
+            Data::I32(data) => Some(constants(data)),
+            Data::Bool(data) => Some(constants(data)),
+            Data::I64(data) => data.iter().map(integer).collect(),
+            Data::Str(data) => data.iter().map(|text| self.text(Text::Constant(text.clone()))).collect(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn text(&mut self, text: Text) -> Option<Term> {
+        let bytes = if let Text::Constant(text) = &text { text.len() } else { 0 };
+        budget::hold(size_of::<Text>() + bytes).ok()?;
+        self.cost.longest_text = self.cost.longest_text.max(bytes);
+        self.texts.push(text);
+        Some(Term::Constant((self.texts.len() - 1) as f64))
+    }
+
+    /// Adds an instruction with a result of `width` columns. The kernel gets each operand as contiguous columns of `I`.
+    pub(super) fn emit<I: Pod, O: Pod, const N: usize>(
+        &mut self,
+        operands: [&[Term]; N],
+        width: usize,
+        kernel: impl Fn(&Tile<'_>, [&[I]; N], &mut [O]) -> Option<()> + Send + Sync + 'static,
+    ) -> Option<Vec<Term>> {
+        let operands = self.operands(&operands, Precision::of::<I>())?;
+        let kernel: Kernel = Box::new(move |tile, layout, memory| {
+            let (operands, result) = layout.split(memory, tile.lanes);
+            kernel(tile, operands, result)
+        });
+        self.push(operands, width, Precision::of::<O>(), kernel)
+    }
+
+    fn operands(&mut self, operands: &[&[Term]], precision: Precision) -> Option<SmallVec<[Span; 2]>> {
+        operands.iter().map(|terms| self.operand(terms, precision)).collect()
+    }
+
+    pub(super) fn push(
+        &mut self,
+        operands: SmallVec<[Span; 2]>,
+        width: usize,
+        precision: Precision,
+        kernel: Kernel,
+    ) -> Option<Vec<Term>> {
+        (width > 0).then_some(())?;
+        reserve(width)?;
+        budget::hold(size_of::<Instruction>()).ok()?;
+        let columns = width + operands.iter().map(|span| span.len as usize).sum::<usize>();
+        self.footprint = self.footprint.max(columns * size_of::<f64>() / precision.density());
+        self.cost.work += columns * budget::COMPUTED;
+        let instruction = self.instructions.len() as u32;
+        let layout = Layout { operands, place: 0..0, width, precision };
+        self.instructions.push(Instruction { operator: self.operator.clone(), kernel, layout });
+        Some((0..width as u32).map(|index| Term::Column(Column { instruction, index, precision })).collect())
+    }
+
+    pub(super) fn finish(mut self, mut outputs: Vec<Output>, limits: Limits) -> Option<Program> {
+        let columns = allocate(&mut self.instructions, &mut outputs);
+        let cached = CACHE_BYTES.checked_div(self.footprint)?.clamp(self.min_lanes.max(BLOCK), MAX_LANES);
+        let lanes =
+            1 << MAX_MEMORY_BYTES.checked_div(columns * size_of::<f64>())?.min(cached).checked_ilog2()?;
+        let Builder { instructions, texts, cost, min_rows, .. } = self;
+        (lanes >= BLOCK).then_some(Program {
+            instructions,
+            outputs,
+            texts,
+            columns,
+            lanes,
+            cost,
+            min_rows: min_rows.max(1),
+            limits,
+        })
+    }
+}

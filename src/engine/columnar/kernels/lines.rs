@@ -1,0 +1,111 @@
+//! Iteration along one axis of a tensor, for many lines side by side.
+
+use crate::columnar::{BLOCK, Builder, Term, repeat_each};
+use crate::{operators::Packed, simd::vectorized};
+
+/// A tensor seen as `[outer, along, inner]`: `outer * inner` lines of `along` elements.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lines {
+    pub(crate) outer: usize,
+    pub(crate) along: usize,
+    pub(crate) inner: usize,
+}
+
+impl Lines {
+    /// All terms as one line.
+    pub(crate) fn one(terms: &[Term]) -> Lines {
+        Lines { outer: 1, along: terms.len(), inner: 1 }
+    }
+
+    /// Broadcasts one term a line to all elements of the line.
+    pub(crate) fn spread(self, terms: &[Term]) -> Vec<Term> {
+        match self.inner {
+            1 => repeat_each(terms, self.along),
+            inner => terms.chunks(inner).flat_map(|terms| terms.repeat(self.along)).collect(),
+        }
+    }
+
+    /// Element `index` of each line.
+    pub(crate) fn at(self, terms: &[Term], index: usize) -> Vec<Term> {
+        terms.chunks(self.inner).skip(index).step_by(self.along).flatten().copied().collect()
+    }
+}
+
+/// `N` adjacent lines and their results.
+pub(super) struct Strip<'a, T, const N: usize> {
+    pub(super) values: &'a [T],
+    pub(super) out: &'a mut [T],
+    /// Distance between two elements of a line.
+    pub(super) stride: usize,
+    pub(super) along: usize,
+}
+
+impl<T: Copy, const N: usize> Strip<'_, T, N> {
+    #[inline(always)]
+    pub(super) fn get(&self, index: usize) -> [T; N] {
+        self.values[index * self.stride..][..N].as_chunks().0[0]
+    }
+
+    #[inline(always)]
+    pub(super) fn result(&mut self, index: usize) -> &mut [T; N] {
+        &mut self.out[index * self.stride..][..N].as_chunks_mut().0[0]
+    }
+}
+
+/// A function of a line.
+pub(super) trait LineKernel: Copy + Send + Sync + 'static {
+    fn apply<T: Packed, const N: usize>(self, strip: Strip<'_, T, N>) -> Option<()>;
+}
+
+impl Builder {
+    /// Gives `[outer, results, inner]`.
+    pub(super) fn each_line<T: Packed>(
+        &mut self,
+        kernel: impl LineKernel,
+        terms: &[Term],
+        lines: Lines,
+        results: usize,
+    ) -> Option<Vec<Term>> {
+        self.emit::<T, T, 1>([terms], lines.outer * results * lines.inner, move |tile, [values], out| {
+            let lines = Lines { inner: lines.inner * tile.lanes, ..lines };
+            match lines.inner {
+                BLOCK.. => vectorized!(each_strip::<T, BLOCK>(kernel, values, lines, results, out)),
+                _ => vectorized!(each_strip::<T, 1>(kernel, values, lines, results, out)),
+            }
+        })
+    }
+}
+
+/// The last strip overlaps the one before it.
+#[inline(always)]
+fn each_strip<T: Packed, const N: usize>(
+    kernel: impl LineKernel,
+    values: &[T],
+    lines: Lines,
+    results: usize,
+    out: &mut [T],
+) -> Option<()> {
+    let Lines { outer, along, inner: stride } = lines;
+    for group in 0..outer {
+        for strip in 0..stride.div_ceil(N) {
+            let first = (strip * N).min(stride - N);
+            let (values, out) =
+                (&values[group * along * stride + first..], &mut out[group * results * stride + first..]);
+            kernel.apply(Strip::<T, N> { values, out, stride, along })?;
+        }
+    }
+    Some(())
+}
+
+/// Applies a function to each lane of two arrays.
+#[inline(always)]
+pub(super) fn lanewise<A: Copy, B: Copy, const N: usize>(
+    mut left: [A; N],
+    right: [B; N],
+    function: impl Fn(A, B) -> A,
+) -> [A; N] {
+    for lane in 0..N {
+        left[lane] = function(left[lane], right[lane]);
+    }
+    left
+}

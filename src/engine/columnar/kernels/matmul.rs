@@ -1,0 +1,70 @@
+//! Products of two matrices that both depend on the row, as in attention.
+
+use super::lines::lanewise;
+use crate::columnar::symbol::each_precision;
+use crate::columnar::{BLOCK, Math, Term};
+use crate::{operators::Packed, simd::vectorized};
+
+/// Rows of the left matrix whose sums are in registers together.
+const ROWS: usize = 4;
+
+impl Math<'_> {
+    /// Multiplies each `[rows, inner]` of `left` by the corresponding `[inner, columns]` of `right`.
+    pub(crate) fn matmul(&mut self, left: &[Term], right: &[Term], shape: [usize; 3]) -> Option<Vec<Term>> {
+        let [_, inner, columns] = shape;
+        self.builder.cost.work += left.len() * columns;
+        let width = left.len().checked_div(inner)? * columns;
+        each_precision!(self.precision, T => self.builder.emit::<T, T, 2>([left, right], width, move |tile, factors, out| {
+            match (tile.lanes, columns) {
+                (1, 8..) => vectorized!(multiply::<T, 8>(factors, shape, 1, out)),
+                (1, _) => multiply::<T, 1>(factors, shape, 1, out),
+                (lanes, _) => vectorized!(multiply::<T, BLOCK>(factors, shape, lanes, out)),
+            }
+            Some(())
+        }))
+    }
+}
+
+/// `N` results at a time: a block of lanes, or adjacent columns if there is one lane.
+#[inline(always)]
+fn multiply<T: Packed, const N: usize>(
+    [left, right]: [&[T]; 2],
+    [rows, inner, columns]: [usize; 3],
+    lanes: usize,
+    out: &mut [T],
+) {
+    let (depth, width) = (inner * lanes, columns * lanes);
+    let factors = left.chunks_exact(rows * depth).zip(right.chunks_exact(inner * width));
+    for ((left, right), out) in factors.zip(out.chunks_exact_mut(rows * width)) {
+        for top in (0..rows).step_by(ROWS) {
+            let numbers: [usize; ROWS] = std::array::from_fn(|row| (top + row).min(rows - 1));
+            let mut lines = [left; ROWS];
+            lines.iter_mut().zip(numbers).for_each(|(line, row)| *line = &left[row * depth..][..depth]);
+            let mut lane = 0;
+            for strip in 0..width.div_ceil(N) {
+                let first = (strip * N).min(width - N);
+                let mut sums = [[T::zero(); N]; ROWS];
+                for index in 0..inner {
+                    let right: [T; N] = load(right, index * width + first);
+                    for row in 0..ROWS {
+                        let left = if N == BLOCK {
+                            load(lines[row], index * lanes + lane)
+                        } else {
+                            [lines[row][index]; N]
+                        };
+                        sums[row] = lanewise(sums[row], lanewise(left, right, |a, b| a * b), |a, b| a + b);
+                    }
+                }
+                for row in 0..ROWS {
+                    out[numbers[row] * width + first..][..N].copy_from_slice(&sums[row]);
+                }
+                lane = if lane + N < lanes { lane + N } else { 0 };
+            }
+        }
+    }
+}
+
+#[inline(always)]
+fn load<T: Copy, const N: usize>(values: &[T], at: usize) -> [T; N] {
+    values[at..][..N].as_chunks().0[0]
+}

@@ -1,0 +1,154 @@
+//! Lookups in constant tables: by index, and by key.
+
+use std::sync::Arc;
+
+use foldhash::HashMap;
+
+use crate::columnar::builder::reserve;
+use crate::columnar::symbol::each_precision;
+use crate::columnar::{Binary, Builder, Precision, Term, repeat_each};
+use crate::operators::{Packed, float_key};
+use crate::{Data, Tensor, budget, simd::vectorized, tensor::Element, transpose::transpose};
+
+/// Tables of at most this many entries are searched by comparing each entry with all lanes.
+const SMALL: usize = 8;
+/// Indices are below this. Added to one, it leaves the index in the low bits of an `f32`.
+const MAX_ENTRIES: usize = 1 << 23;
+
+impl Builder {
+    /// For each index that row of a table, of `width` elements. Bails out if there is no such row.
+    pub(crate) fn take_rows(
+        &mut self,
+        table: &Arc<Tensor>,
+        width: usize,
+        indices: &[Term],
+    ) -> Option<Vec<Term>> {
+        match &table.data {
+            Data::F32(_) => self.emit_take::<f32>(Arc::clone(table), width, indices),
+            Data::F64(_) => self.emit_take::<f64>(Arc::clone(table), width, indices),
+            other => self.literals(other).and_then(|table| self.take(&table, width, indices)),
+        }
+    }
+
+    /// The same for a table of constant terms.
+    pub(crate) fn take(&mut self, table: &[Term], width: usize, indices: &[Term]) -> Option<Vec<Term>> {
+        if width == 1 && table.iter().enumerate().all(|(index, term)| *term == Term::Constant(index as f64)) {
+            return self.truncate(indices, 0..table.len() as i64);
+        }
+        each_precision!(Precision::holding(table), T => {
+            let values = table.iter().map(|term| Some(term.constant()? as T)).collect::<Option<_>>()?;
+            self.emit_take::<T>(Arc::new(Tensor::new([table.len()], T::data(values))), width, indices)
+        })
+    }
+
+    fn emit_take<T: Packed>(
+        &mut self,
+        table: Arc<Tensor>,
+        width: usize,
+        indices: &[Term],
+    ) -> Option<Vec<Term>> {
+        let entries = table.data.len().checked_div(width).filter(|entries| *entries < MAX_ENTRIES)?;
+        let indices = self.truncate(indices, 0..entries as i64)?;
+        self.emit::<f32, T, 1>([&indices], indices.len() * width, move |tile, [indices], out| {
+            let (table, lanes) = (T::of(table.view())?, tile.lanes);
+            let row = move |index: f32| &table[position(index) * width..][..width];
+            match (width, lanes) {
+                (1, _) => out.iter_mut().zip(indices).for_each(|(out, index)| *out = table[position(*index)]),
+                (_, 1) => out
+                    .chunks_exact_mut(width)
+                    .zip(indices)
+                    .for_each(|(out, index)| out.copy_from_slice(row(*index))),
+                _ => {
+                    for (indices, out) in indices.chunks_exact(lanes).zip(out.chunks_exact_mut(width * lanes))
+                    {
+                        transpose(move |lane| row(indices[lane]), [lanes, width], out, lanes);
+                    }
+                }
+            }
+            Some(())
+        })
+    }
+
+    /// The index of each term among the keys, the last of equal ones; the number of keys if it is none of them.
+    pub(crate) fn find(&mut self, keys: &Data, terms: &[Term]) -> Option<Vec<Term>> {
+        if let Data::Str(keys) = keys {
+            return self.find_texts(keys, terms);
+        }
+        let keys = self.literals(keys)?;
+        let precision = Precision::holding(keys.iter().chain(terms));
+        let keys = keys.iter().map(Term::constant).collect::<Option<_>>()?;
+        each_precision!(precision, T => self.find_numbers::<T>(keys, terms))
+    }
+
+    fn find_numbers<T: Packed>(&mut self, keys: Vec<f64>, terms: &[Term]) -> Option<Vec<Term>> {
+        let missing = keys.len() as f32;
+        if keys.len() <= SMALL && !keys.iter().any(|key| key.is_nan()) {
+            return self.emit::<T, f32, 1>([terms], terms.len(), move |_, [values], out| {
+                vectorized!(scan(&keys, values, out));
+                Some(())
+            });
+        }
+        let indices: HashMap<u64, f32> =
+            keys.into_iter().enumerate().map(|(index, key)| (float_key(key), index as f32)).collect();
+        self.emit::<T, f32, 1>([terms], terms.len(), move |_, [values], out| {
+            for (out, value) in out.iter_mut().zip(values) {
+                *out = indices.get(&float_key((*value).into())).copied().unwrap_or(missing);
+            }
+            Some(())
+        })
+    }
+
+    fn find_texts(&mut self, keys: &[String], terms: &[Term]) -> Option<Vec<Term>> {
+        reserve(keys.len())?;
+        budget::hold(keys.iter().map(|key| size_of::<String>() + key.len()).sum()).ok()?;
+        self.cost.texts += terms.len();
+        let missing = keys.len() as f32;
+        let indices: HashMap<String, f32> =
+            keys.iter().enumerate().map(|(index, key)| (key.clone(), index as f32)).collect();
+        self.emit([terms], terms.len(), move |tile, [texts], out| {
+            for (texts, out) in texts.chunks_exact(tile.lanes).zip(out.chunks_exact_mut(tile.lanes)) {
+                for (lane, (text, out)) in texts.iter().zip(out).enumerate() {
+                    *out = indices.get(tile.text(*text, lane)?).copied().unwrap_or(missing);
+                }
+            }
+            Some(())
+        })
+    }
+
+    /// 1 where two strings are equal, else 0.
+    pub(crate) fn equal_texts(&mut self, left: &[Term], right: &[Term]) -> Option<Vec<Term>> {
+        self.cost.texts += left.len();
+        self.emit([left, right], left.len(), |tile, [left, right], out| {
+            for (at, lane) in (0..out.len()).zip((0..tile.lanes).cycle()) {
+                out[at] = f32::from(tile.text(left[at], lane)? == tile.text(right[at], lane)?);
+            }
+            Some(())
+        })
+    }
+
+    /// For each index `count` columns, of which that one is 1.
+    pub(crate) fn one_hot(&mut self, indices: &[Term], count: usize) -> Option<Vec<Term>> {
+        reserve(indices.len().checked_mul(count)?)?;
+        let numbers: Vec<Term> = (0..count).map(|index| Term::Constant(index as f64)).collect();
+        self.math(Precision::Single).binary(Binary::Equal, &repeat_each(indices, count), &numbers)
+    }
+}
+
+/// A valid index as an integer, without the checks of a saturating cast.
+#[inline(always)]
+fn position(index: f32) -> usize {
+    (index + MAX_ENTRIES as f32).to_bits() as usize % MAX_ENTRIES
+}
+
+#[inline(always)]
+fn scan<T: Packed>(keys: &[f64], values: &[T], out: &mut [f32]) {
+    out.fill(-1.0);
+    for (index, key) in keys.iter().enumerate() {
+        let (key, index) = (T::nearest(*key), index as f32);
+        for (out, value) in out.iter_mut().zip(values) {
+            *out = out.max(if *value == key { index } else { -1.0 });
+        }
+    }
+    let wrap = keys.len() as f32 + 1.0;
+    out.iter_mut().for_each(|out| *out += if *out < 0.0 { wrap } else { 0.0 });
+}

@@ -1,0 +1,114 @@
+//! Rules for operators that take indices. Negative indices that depend on the row cause a bail-out.
+
+use super::call::transposed;
+use super::movement::moved;
+use super::{Call, Lowered, Rule};
+use crate::columnar::symbol::BatchAxis;
+use crate::columnar::{Binary, Builder, Lines, Precision, Term};
+use crate::operators::{axis, walked};
+
+/// Indexing into a row takes two instructions for each candidate.
+const MAX_CANDIDATES: usize = 64;
+
+pub(super) fn rule(name: &str) -> Option<Rule> {
+    Some(match name {
+        "Gather" => gather,
+        "ArrayFeatureExtractor" => extract,
+        "GatherElements" => gather_elements,
+        "ScatterElements" => scatter_elements,
+        "OneHot" => one_hot,
+        _ => return None,
+    })
+}
+
+fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
+    let lines = call.lines(at..at + 1)?;
+    if indices.constant().is_some() {
+        return moved(
+            builder,
+            call,
+            1,
+            data.batch_at(|old| if old < at { old } else { old + indices.shape.len() - 1 }),
+        );
+    }
+    Some(Lowered::new(indices.batch_at(|old| at + old), [look_up(builder, call, lines)?]))
+}
+
+fn extract(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (data, indices) = (call.input(0)?, call.input(1)?);
+    let lines = call.lines(data.shape.len() - 1..data.shape.len())?;
+    if indices.constant().is_some() {
+        return moved(builder, call, 1, data.batch);
+    }
+    let batch = indices.batch.map(|_| BatchAxis { axis: call.shape().len() - 1, stride: indices.row_run() });
+    Some(Lowered::new(batch, [look_up(builder, call, lines)?]))
+}
+
+/// Gathers from a constant table: `[outer, indices, inner]`.
+fn look_up(
+    builder: &mut Builder,
+    call: &Call<'_>,
+    Lines { outer, along, inner }: Lines,
+) -> Option<Vec<Term>> {
+    let (table, indices) = (call.input(0)?.constant()?, call.terms(builder, 1)?);
+    if outer == 1 {
+        return builder.take_rows(table, inner, &indices);
+    }
+    let swapped =
+        |terms: &[Term], first, second| walked(terms, &[second, first, inner], &[inner, second * inner, 1]);
+    let table = swapped(&builder.literals(&table.data)?, outer, along);
+    Some(swapped(&builder.take(&table, outer * inner, &indices)?, indices.len(), outer))
+}
+
+/// The lines of the data and of the indices, and the checked indices. None unless the two differ along the axis only.
+fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines, Vec<Term>)> {
+    let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
+    let lines = call.lines(at..at + 1)?;
+    let picked = Lines { along: indices.shape[at], ..lines };
+    let is_aligned = data.batch == indices.batch && indices.len() == lines.outer * picked.along * lines.inner;
+    (is_aligned && lines.along.max(picked.along) <= MAX_CANDIDATES).then_some(())?;
+    let indices = builder.terms(indices)?;
+    Some((lines, picked, builder.truncate(&indices, 0..lines.along as i64)?))
+}
+
+fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let ((lines, picked, indices), data) = (indexed_lines(builder, call)?, call.terms(builder, 0)?);
+    let mut math = builder.math(Precision::holding(&data));
+    let candidate = |index| picked.spread(&lines.at(&data, index));
+    let result = (1..lines.along).try_fold(candidate(0), |result, index| {
+        let is_meant = math.scalar(Binary::Equal, &indices, index as f64)?;
+        math.select(&is_meant, &candidate(index), &result)
+    });
+    call.gives([result?])
+}
+
+fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (updates, indices) = (call.input(2)?, call.input(1)?);
+    let is_aligned = updates.batch == indices.batch && updates.shape == indices.shape;
+    (is_aligned && call.spec.text("reduction", "none") == Ok("none")).then_some(())?;
+    let (lines, picked, indices) = indexed_lines(builder, call)?;
+    let (data, updates) = (call.terms(builder, 0)?, builder.terms(updates)?);
+    let places: Vec<Term> =
+        (0..lines.along * lines.inner).map(|at| Term::Constant((at / lines.inner) as f64)).collect();
+    let mut math = builder.math(Precision::holding(data.iter().chain(&updates)));
+    let result = (0..picked.along).try_fold(data, |result, index| {
+        let is_meant = math.binary(Binary::Equal, &lines.spread(&picked.at(&indices, index)), &places)?;
+        math.select(&is_meant, &lines.spread(&picked.at(&updates, index)), &result)
+    });
+    call.gives([result?])
+}
+
+fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    call.input(1)?.constant()?;
+    let values = builder.literals(&call.input(2)?.constant()?.data)?;
+    let at = axis(call.spec.int("axis", -1).ok()?, call.shape().len()).ok()?;
+    let (depth, indices) = (call.shape()[at], call.terms(builder, 0)?);
+    let indices = builder.truncate(&indices, 0..depth as i64)?;
+    let mut marks = builder.one_hot(&indices, depth)?;
+    if values != [Term::Constant(0.0), Term::Constant(1.0)] {
+        marks = builder.math(Precision::holding(&values)).select(&marks, &values[1..], &values[..1])?;
+    }
+    let batch = call.input(0)?.batch_at(|old| old + usize::from(at <= old));
+    Some(Lowered::new(batch, [transposed(&marks, call.shape()[at + 1..].iter().product(), depth)]))
+}

@@ -1,0 +1,86 @@
+//! Rules for operators that move elements to fixed places. None of them emits an instruction.
+
+use std::sync::Arc;
+
+use super::reshape::given_sizes;
+use super::{Call, Lowered, Rule};
+use crate::columnar::symbol::BatchAxis;
+use crate::columnar::{Builder, Term};
+use crate::{Tensor, operators::axis, tensor::Element};
+
+pub(super) fn rule(name: &str) -> Option<Rule> {
+    Some(match name {
+        "Concat" => concat,
+        "Split" => split,
+        "Slice" => slice,
+        "Transpose" => transpose,
+        "Tile" => tile,
+        _ => return None,
+    })
+}
+
+/// Finds out where the elements of the first `count` inputs go, by running the plan's kernel on their numbers.
+pub(super) fn moved(
+    builder: &mut Builder,
+    call: &Call<'_>,
+    count: usize,
+    batch: Option<BatchAxis>,
+) -> Option<Lowered> {
+    let (mut terms, mut inputs) = (Vec::new(), call.samples.clone());
+    for (index, input) in inputs.iter_mut().enumerate().take(count) {
+        let first = terms.len() as i64;
+        terms.extend(call.terms(builder, index)?);
+        *input =
+            Some(Arc::new(Tensor::i64(&call.input(index)?.shape[..], (first..terms.len() as i64).collect())));
+    }
+    let placed = |numbers: &Tensor| {
+        Some(i64::of(numbers.view())?.iter().map(|&number| terms[number as usize]).collect())
+    };
+    Some(Lowered::new(batch, (call.kernel)(&inputs)?.iter().map(placed).collect::<Option<Vec<_>>>()?))
+}
+
+fn concat(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let batch = call.input(0)?.batch;
+    call.inputs.iter().flatten().all(|input| input.batch == batch).then_some(())?;
+    moved(builder, call, call.inputs.len(), batch)
+}
+
+fn split(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let input = call.input(0)?;
+    (call.ints("split", 1).is_some() && !input.is_batch_axis(call.axis(0)?)).then_some(())?;
+    moved(builder, call, 1, input.batch)
+}
+
+fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let input = call.input(0)?;
+    // The kernel reads either the attributes or the inputs.
+    (call.inputs.len() == 1 || !call.spec.has_attribute("axes") && !call.spec.has_attribute("starts"))
+        .then_some(())?;
+    let (starts, ends, axes) = (call.ints("starts", 1)?, call.ints("ends", 2)?, call.ints("axes", 3)?);
+    let steps = call.ints("steps", 4)?;
+    for (index, range) in starts.into_iter().zip(ends).enumerate() {
+        let at = axis(axes.get(index).copied().unwrap_or(index as i64), input.shape.len()).ok()?;
+        let takes_all = range == (0, i64::MAX) && steps.get(index).is_none_or(|step| *step == 1);
+        (takes_all || !input.is_batch_axis(at)).then_some(())?;
+    }
+    moved(builder, call, 1, input.batch)
+}
+
+fn transpose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (input, order) = (call.input(0)?, call.spec.ints("perm").ok()?);
+    let rank = input.shape.len();
+    let listed = |old| order?.iter().position(|&at| axis(at, rank) == Ok(old));
+    moved(builder, call, 1, input.batch_at(|old| listed(old).unwrap_or(rank - 1 - old)))
+}
+
+fn tile(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (input, (repeats, stated)) = (call.input(0)?, given_sizes(builder, call, 1)?);
+    let batch = match (input.batch, stated) {
+        (batch, None) => batch,
+        (None, Some(axis)) if repeats[axis] == Term::Rows(1) => {
+            Some(BatchAxis { axis, stride: input.shape[axis] })
+        }
+        _ => return None,
+    };
+    moved(builder, call, 1, batch)
+}

@@ -1,0 +1,169 @@
+//! Rules for matrix products and distances.
+
+use super::call::{broadcast_batch, stretch, transposed};
+use super::{Call, Lowered, Rule};
+use crate::columnar::builder::reserve;
+use crate::columnar::symbol::{BatchAxis, Symbol};
+use crate::columnar::{Binary, Builder, Math, Metric, Precision, Term};
+use crate::operators::{dense_panels, einsum_labels, row_major, walked};
+
+pub(super) fn rule(name: &str) -> Option<Rule> {
+    Some(match name {
+        "Dense" => dense,
+        "MatMul" => matmul,
+        "Gemm" => gemm,
+        "Einsum" => einsum,
+        "CDist" => distances,
+        _ => return None,
+    })
+}
+
+fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let rank = call.input(0)?.shape.len();
+    call.lines(rank - 1..rank)?;
+    let (terms, activation) = (call.terms(builder, 0)?, call.spec.text("activation", "").ok()?);
+    let sums = match call.precision() {
+        Precision::Single => builder.dense(&terms, dense_panels(call.spec)?)?,
+        Precision::Double => {
+            let bias = if call.spec.has(2) { call.floats(2)? } else { Vec::new() };
+            builder.math(Precision::Double).multiply(
+                &terms,
+                &call.floats(1)?,
+                *call.shape().last()?,
+                &bias,
+            )?
+        }
+    };
+    match (activation, call.precision()) {
+        ("", _) | ("Relu", Precision::Single) => call.gives([sums]),
+        (name, precision) => call.gives([builder.math(precision).function(name, &sums)?]),
+    }
+}
+
+fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (terms, inner) = (call.terms(builder, 0)?, call.lines(1..2)?.along);
+    let mut math = builder.math(Precision::Double);
+    let mut result = math.project(Metric::SquaredDistance, &terms, inner, &call.floats(1)?, &[])?;
+    if call.spec.text("metric", "") == Ok("euclidean") {
+        result = math.function("Sqrt", &result)?;
+    }
+    call.gives([builder.cast(&result, call.dtype())?])
+}
+
+fn matmul(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let equation = match (call.input(0)?.shape.len(), call.input(1)?.shape.len()) {
+        (_, 1) => "...k,k->...",
+        (1, _) => "k,...kj->...j",
+        _ => "...ik,...kj->...ij",
+    };
+    contract(builder, call, equation)
+}
+
+fn einsum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    contract(builder, call, call.spec.text("equation", "").ok().filter(|_| call.dtype().is_float())?)
+}
+
+fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let labels = |flag, plain, turned| Some(if call.spec.flag(flag, false).ok()? { turned } else { plain });
+    let equation = format!("{},{}->ij", labels("transA", "ik", "ki")?, labels("transB", "kj", "jk")?);
+    let Lowered { batch, mut outputs, .. } = contract(builder, call, &equation)?;
+    let (alpha, beta) = (call.spec.float("alpha", 1.0).ok()?, call.spec.float("beta", 1.0).ok()?);
+    let scaled = |math: &mut Math<'_>, terms: Vec<Term>, factor: f32| {
+        if factor == 1.0 { Some(terms) } else { math.scalar(Binary::Mul, &terms, factor.into()) }
+    };
+    let mut math = builder.math(call.precision());
+    let mut result = scaled(&mut math, outputs.pop()?, alpha)?;
+    if let Some(addend) = call.input(2).filter(|_| beta != 0.0) {
+        broadcast_batch(&[(call.shape(), batch), (&addend.shape, addend.batch)], call.shape())
+            .filter(|both| *both == batch)?;
+        let terms = stretch(&math.builder.terms(addend)?, &addend.shape, call.shape())?;
+        let terms = scaled(&mut math, terms, beta)?;
+        result = math.binary(Binary::Add, &result, &terms)?;
+    }
+    Some(Lowered::new(batch, [result]))
+}
+
+/// A factor with one dimension for each label of an equation: those of the result, then those that are summed.
+struct Factor {
+    terms: Vec<Term>,
+    /// 1 for a label that it does not have.
+    shape: Vec<usize>,
+    /// 0 where the size is 1.
+    strides: Vec<usize>,
+    batch: Option<BatchAxis>,
+}
+
+impl Factor {
+    /// `axes` has the position of each of the symbol's dimensions among `rank` labels.
+    fn new(builder: &mut Builder, symbol: &Symbol, axes: &[usize], rank: usize) -> Option<Factor> {
+        let is_diagonal = (0..axes.len()).any(|at| axes[..at].contains(&axes[at]));
+        (!is_diagonal && symbol.len() > 0).then_some(())?;
+        let (mut shape, mut strides) = (vec![1; rank], vec![0; rank]);
+        for ((&axis, &size), stride) in axes.iter().zip(&symbol.shape).zip(row_major(&symbol.shape)) {
+            (shape[axis], strides[axis]) = (size, if size == 1 { 0 } else { stride });
+        }
+        Some(Factor {
+            terms: builder.terms(symbol)?,
+            shape,
+            strides,
+            batch: symbol.batch_at(|old| axes[old]),
+        })
+    }
+
+    fn arranged(&self, order: &[usize], sizes: &[usize]) -> Option<Vec<Term>> {
+        reserve(picked(sizes, order).iter().product())?;
+        Some(walked(&self.terms, &picked(sizes, order), &picked(&self.strides, order)))
+    }
+}
+
+fn picked(values: &[usize], axes: &[usize]) -> Vec<usize> {
+    axes.iter().map(|&axis| values[axis]).collect()
+}
+
+/// An Einstein sum of the first two inputs, as a batch of matrix products.
+fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lowered> {
+    let (left, right, kept) = (call.input(0)?, call.input(1)?, call.shape().len());
+    let (axes, sizes) = einsum_labels(equation, &[&left.shape, &right.shape])?;
+    let left = Factor::new(builder, left, &axes[0], sizes.len())?;
+    let right = Factor::new(builder, right, &axes[1], sizes.len())?;
+    let batch = broadcast_batch(&[(&left.shape, left.batch), (&right.shape, right.batch)], &sizes)?;
+    batch.is_none_or(|batch| batch.axis < kept).then_some(())?;
+    let held_by = |who| {
+        (0..kept).filter(|&axis| (left.shape[axis] > 1, right.shape[axis] > 1) == who).collect::<Vec<_>>()
+    };
+    let (shared, rows, columns) = (held_by((true, true)), held_by((true, false)), held_by((false, true)));
+    let inner: Vec<usize> = (kept..sizes.len()).collect();
+    let left = left.arranged(&[&shared[..], &rows, &inner].concat(), &sizes)?;
+    let right = right.arranged(&[&shared[..], &inner, &columns].concat(), &sizes)?;
+    let shape = [&rows, &inner, &columns].map(|axes| picked(&sizes, axes).iter().product());
+    let products = multiply(&mut builder.math(call.precision()), &left, &right, shape)?;
+    let (order, mut strides) = ([shared, rows, columns].concat(), vec![0; kept]);
+    order.iter().zip(row_major(&picked(&sizes, &order))).for_each(|(&axis, stride)| strides[axis] = stride);
+    Some(Lowered::new(batch, [walked(&products, &sizes[..kept], &strides)]))
+}
+
+/// Like [`Math::matmul`], but a constant factor becomes packed weights.
+fn multiply(
+    math: &mut Math<'_>,
+    left: &[Term],
+    right: &[Term],
+    [rows, inner, columns]: [usize; 3],
+) -> Option<Vec<Term>> {
+    let values = |terms: &[Term]| terms.iter().map(Term::constant).collect::<Option<Vec<f64>>>();
+    if let Some(weights) = values(right) {
+        let pairs = left.chunks(rows * inner).zip(weights.chunks(inner * columns));
+        let products: Option<Vec<_>> =
+            pairs.map(|(terms, weights)| math.multiply(terms, weights, columns, &[])).collect();
+        return Some(products?.concat());
+    }
+    if values(left).is_some() {
+        let turned = multiply(
+            math,
+            &transposed(right, inner, columns),
+            &transposed(left, rows, inner),
+            [columns, inner, rows],
+        )?;
+        return Some(transposed(&turned, columns, rows));
+    }
+    math.matmul(left, right, [rows, inner, columns])
+}

@@ -1,0 +1,118 @@
+//! Rules for operators that read or change shapes. None of them emits an instruction.
+
+use super::call::{broadcast_batch, stretch};
+use super::{Call, Lowered, Rule};
+use crate::columnar::symbol::BatchAxis;
+use crate::columnar::{Builder, Term};
+
+pub(super) fn rule(name: &str) -> Option<Rule> {
+    Some(match name {
+        "Shape" => shape,
+        "Reshape" => reshape,
+        "Flatten" => flatten,
+        "Squeeze" => squeeze,
+        "Unsqueeze" => unsqueeze,
+        "Expand" => expand,
+        "ConstantOfShape" => fill,
+        _ => return None,
+    })
+}
+
+fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let input = call.input(0)?;
+    let start = call.spec.int("start", 0).ok()?;
+    let start = if start < 0 { start.saturating_add(input.shape.len() as i64).max(0) } else { start };
+    let size = |(axis, &size): (usize, &usize)| {
+        if input.is_batch_axis(axis) { Term::Rows(size as u32) } else { Term::Constant(size as f64) }
+    };
+    let sizes = input.shape.iter().enumerate().map(size).skip(start as usize).take(call.shape()[0]);
+    Some(Lowered::new(None, [sizes.collect()]))
+}
+
+/// A shape that is given as an input, and the position of the batch size in it. None if it depends on the values of a row.
+pub(super) fn given_sizes(
+    builder: &mut Builder,
+    call: &Call<'_>,
+    input: usize,
+) -> Option<(Vec<Term>, Option<usize>)> {
+    let sizes = builder.terms(call.input(input).filter(|input| input.batch.is_none())?)?;
+    match (0..sizes.len()).filter(|&axis| sizes[axis].constant().is_none()).collect::<Vec<_>>()[..] {
+        [] => Some((sizes, None)),
+        [axis] if matches!(sizes[axis], Term::Rows(_)) => Some((sizes, Some(axis))),
+        _ => None,
+    }
+}
+
+/// The first input in the result's shape, in which `axis` grows with the batch. None if that would cut through rows.
+fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Option<Lowered> {
+    let (input, shape) = (call.input(0)?, call.shape());
+    let batch = match (input.batch, axis) {
+        (None, None) => None,
+        (Some(_), Some(axis)) => {
+            let (run, after) = (input.row_run(), shape[axis + 1..].iter().product());
+            (run.is_multiple_of(after) && (shape[axis] * after).is_multiple_of(run)).then_some(())?;
+            Some(BatchAxis { axis, stride: run / after })
+        }
+        _ => return None,
+    };
+    Some(Lowered::new(batch, [builder.terms(input)?]))
+}
+
+fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (sizes, stated) = given_sizes(builder, call, 1).filter(|_| !call.spec.has_attribute("shape"))?;
+    let old = call.input(0)?.batch.map(|batch| batch.axis);
+    let copied = old.filter(|&axis| sizes.get(axis) == Some(&Term::Constant(0.0)));
+    let inferred = old.and(sizes.iter().position(|size| *size == Term::Constant(-1.0)));
+    (stated.is_none() || copied.is_none()).then_some(())?;
+    regroup(builder, call, stated.or(copied).or(inferred))
+}
+
+fn flatten(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (input, at) = (call.input(0)?, call.spec.int("axis", 1).ok()?);
+    let at = if at < 0 { at + input.shape.len() as i64 } else { at };
+    regroup(builder, call, input.batch.map(|batch| usize::from(batch.axis as i64 >= at)))
+}
+
+fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let input = call.input(0)?;
+    let all = 0..input.shape.len();
+    let mut axes = call.axes(all.len())?;
+    if !call.spec.has(1) && !call.spec.has_attribute("axes") {
+        axes = all.clone().filter(|&axis| input.shape[axis] == 1 && !input.is_batch_axis(axis)).collect();
+        if input.batch.is_some() {
+            // A batch of one row would lose its batch axis too.
+            builder.min_rows = 2;
+        }
+    }
+    (!axes.iter().any(|&axis| input.is_batch_axis(axis))).then_some(())?;
+    let batch = input.batch_at(|old| old - axes.partition_point(|&axis| axis < old));
+    let shape = all.filter(|axis| !axes.contains(axis)).map(|axis| input.shape[axis]).collect();
+    Some(Lowered { shape: Some(shape), ..Lowered::new(batch, [builder.terms(input)?]) })
+}
+
+fn unsqueeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let axes = call.axes(call.shape().len())?;
+    let batch = call.input(0)?.batch_at(|old| axes.iter().fold(old, |at, &new| at + usize::from(new <= at)));
+    Some(Lowered::new(batch, [call.terms(builder, 0)?]))
+}
+
+/// The batch axis of a tensor that is made to a given shape. Its elements are the same along that axis.
+fn made_batch(axis: Option<usize>, shape: &[usize]) -> Option<BatchAxis> {
+    axis.map(|axis| BatchAxis { axis, stride: shape[axis] })
+}
+
+fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (input, (sizes, axis)) = (call.input(0)?, given_sizes(builder, call, 1)?);
+    let size = |term: &Term| {
+        if let Term::Rows(factor) = *term { Some(factor as usize) } else { Some(term.constant()? as usize) }
+    };
+    let sizes: Vec<usize> = sizes.iter().map(size).collect::<Option<_>>()?;
+    let batch =
+        broadcast_batch(&[(&input.shape, input.batch), (&sizes, made_batch(axis, &sizes))], call.shape())?;
+    Some(Lowered::new(batch, [stretch(&builder.terms(input)?, &input.shape, call.shape())?]))
+}
+
+fn fill(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+    let (_, axis) = given_sizes(builder, call, 0)?;
+    Some(Lowered::new(made_batch(axis, call.shape()), [builder.literals(&call.results[0].data)?]))
+}

@@ -1,0 +1,128 @@
+//! Columnar execution: a model that treats each row separately, compiled to one program over tiles of rows.
+//!
+//! A tile stores a tensor column by column, so a SIMD lane is a row, as in a vectorised query engine (Boncz et al.,
+//! "MonetDB/X100", CIDR 2005). Registers are full however narrow the tensor is, reductions need no shuffles, and the tile stays
+//! in the cache from the first operator to the last. Shapes are resolved at load: reshapes, slices and most casts cost nothing,
+//! and a run allocates only its outputs. A single row is a tile of one lane.
+//!
+//! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower) has no program,
+//! and a program that meets an unusual value (an index out of range, a huge integer) *bails out*: the plan runs the batch and
+//! reports any error. `None` means one of these two throughout this module.
+
+mod allocate;
+mod builder;
+mod instruction;
+mod kernels;
+mod lower;
+mod output;
+mod symbol;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use builder::{Builder, Math};
+pub(crate) use kernels::{Binary, Lines, Metric, Order, Reduction};
+pub(crate) use lower::{Call, Lowered, Rule, compile};
+pub(crate) use symbol::{Precision, Term, constants, repeat_each};
+
+use crate::{Limits, Tensor, TensorView, scratch};
+use instruction::{Instruction, Text, Tile};
+use output::Output;
+
+/// The lanes of a tile are one, or a multiple of this.
+const BLOCK: usize = 16;
+/// Fewer rows run one by one.
+const MIN_TILE_ROWS: usize = 4;
+
+/// A compiled model.
+pub(crate) struct Program {
+    instructions: Vec<Instruction>,
+    outputs: Vec<Output>,
+    texts: Vec<Text>,
+    /// Size of the working memory, in columns of `f64`.
+    columns: usize,
+    /// Rows of a full tile.
+    lanes: usize,
+    cost: RowCost,
+    /// Smaller batches are left to the plan.
+    min_rows: usize,
+    limits: Limits,
+}
+
+/// Upper bounds for one row.
+#[derive(Clone, Copy, Default)]
+struct RowCost {
+    /// Elements of the largest tensor.
+    widest: usize,
+    /// Units of [work](Limits::work).
+    work: usize,
+    /// Multiplications in dense layers of `f32`.
+    products: usize,
+    output_bytes: usize,
+    /// Strings that are compared or copied.
+    texts: usize,
+    /// Bytes of the longest constant string.
+    longest_text: usize,
+}
+
+impl Program {
+    /// Computes the outputs, or bails out. The inputs fit their ports, apart from the number of rows.
+    pub(crate) fn run(
+        &self,
+        inputs: &[TensorView<'_>],
+        finished: &mut dyn FnMut(&str),
+    ) -> Option<Vec<Tensor>> {
+        let rows = *inputs.first()?.shape().first()?;
+        let is_batch =
+            rows >= self.min_rows && inputs.iter().all(|input| input.shape().first() == Some(&rows));
+        if !is_batch || self.pads_too_much(rows) || !self.is_within_limits(rows, inputs) {
+            return None;
+        }
+        let mut results: Vec<Tensor> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
+        scratch::with(self.columns * self.lanes_for(rows), |memory| {
+            let mut first = 0;
+            while first < rows {
+                let lanes = self.lanes_for(rows - first);
+                let tile = Tile { inputs, texts: &self.texts, first, rows: lanes.min(rows - first), lanes };
+                for instruction in &self.instructions {
+                    (instruction.kernel)(&tile, &instruction.layout, memory)?;
+                    finished(&instruction.operator);
+                }
+                for (output, result) in self.outputs.iter().zip(&mut results) {
+                    output.store(&tile, memory, &mut result.data)?;
+                }
+                finished("Output");
+                first += tile.rows;
+            }
+            Some(results)
+        })
+    }
+
+    fn lanes_for(&self, rows: usize) -> usize {
+        if rows < MIN_TILE_ROWS { 1 } else { rows.next_multiple_of(BLOCK).min(self.lanes) }
+    }
+
+    /// Whether large dense layers would spend more time on unused lanes than the plan spends on its overhead.
+    fn pads_too_much(&self, rows: usize) -> bool {
+        /// A step of the plan has the overhead of this many multiplications, and this many more for each row.
+        const OVERHEAD: (usize, usize) = (5_000, 500);
+        // A row by itself takes about twice its share of a tile.
+        let wasted = match rows % BLOCK {
+            single @ ..MIN_TILE_ROWS => single.saturating_sub(1),
+            used => BLOCK - used,
+        };
+        wasted * self.cost.products > self.instructions.len().saturating_mul(OVERHEAD.0 + rows * OVERHEAD.1)
+    }
+
+    fn is_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> bool {
+        let RowCost { widest, work, output_bytes, texts, longest_text, .. } = self.cost;
+        let longest = |input: &TensorView<'_>| match input {
+            TensorView::Str { data, .. } => data.iter().map(String::len).max(),
+            _ => None,
+        };
+        let text_bytes = texts * inputs.iter().filter_map(longest).fold(longest_text, usize::max);
+        let working = self.columns * self.lanes_for(rows) * size_of::<f64>();
+        rows.saturating_mul(widest) <= self.limits.elements
+            && rows.saturating_mul(work + text_bytes) <= self.limits.work
+            && rows.saturating_mul(output_bytes + text_bytes).saturating_add(working) <= self.limits.memory
+    }
+}

@@ -1,0 +1,436 @@
+//! Elementary functions of as many numbers at a time as a register holds.
+//!
+//! Most rest on one exponential: `x = n * ln 2 + r` with `n` whole, so that `exp(x) = 2^n * exp(r)` and `r` is small enough
+//! for a short polynomial. `n * ln 2` is taken away in two parts, the first of which is exact (Cody and Waite, "Software
+//! Manual for the Elementary Functions", 1980). The polynomial is of `exp(r) - 1`, which keeps its digits near zero, as a
+//! hyperbolic tangent needs them; its coefficients are the best of their number (Remez's exchange), to 0.12 units in the last
+//! place. What the functions are off by is in the tests.
+
+pub(super) mod double;
+
+use pulp::{Arch, Simd, WithSimd};
+
+/// A register of 32-bit floats.
+type F32s<S> = <S as Simd>::f32s;
+
+/// Added to a number, and taken away again, it leaves the nearest whole one, for there is no room for a fraction beside it.
+/// Its last bits then count from zero.
+const WHOLE: f32 = 12_582_912.0;
+/// `ln 2` in two parts. Of the first, products with whole numbers of up to 14 bits are exact.
+const LN_2: (f32, f32) = (0.693_359_4, -2.121_944_4e-4);
+/// Of `(exp(r) - 1 - r) / r^2` for `r` within `ln 2 / 2` of zero, from the highest power down.
+const POWERS: [f32; 5] = [1.394_759_9e-3, 8.367_247e-3, 4.166_626_6e-2, 0.166_665_38, 0.5];
+
+/// `value`, but `low` where `x` is below and `high` where it is above the bounds; neither where it is NaN.
+#[inline(always)]
+fn beyond<S: Simd>(simd: S, x: F32s<S>, value: F32s<S>, low: (f32, f32), high: (f32, f32)) -> F32s<S> {
+    let of = |value| simd.splat_f32s(value);
+    let value = simd.select_f32s(simd.less_than_f32s(x, of(low.0)), of(low.1), value);
+    simd.select_f32s(simd.less_than_f32s(of(high.0), x), of(high.1), value)
+}
+
+/// Horner's scheme, with the coefficients from the highest power down.
+#[inline(always)]
+fn polynomial<S: Simd, const N: usize>(simd: S, x: F32s<S>, coefficients: [f32; N]) -> F32s<S> {
+    let mut sum = simd.splat_f32s(coefficients[0]);
+    for coefficient in &coefficients[1..] {
+        sum = simd.mul_add_e_f32s(sum, x, simd.splat_f32s(*coefficient));
+    }
+    sum
+}
+
+/// `exp(x) = 2^n * (1 + rest)`: gives the bits of `n + bias` and the rest.
+#[inline(always)]
+fn parts<S: Simd>(simd: S, x: F32s<S>, bias: f32) -> (S::u32s, F32s<S>) {
+    let of = |value| simd.splat_f32s(value);
+    let whole = of(WHOLE + bias);
+    let n = simd.mul_add_e_f32s(x, of(std::f32::consts::LOG2_E), whole);
+    let bits = simd.transmute_u32s_f32s(n);
+    let n = simd.sub_f32s(whole, n);
+    let r = simd.mul_add_e_f32s(n, of(LN_2.1), simd.mul_add_e_f32s(n, of(LN_2.0), x));
+    (bits, simd.mul_add_e_f32s(simd.mul_f32s(r, r), polynomial(simd, r, POWERS), r))
+}
+
+/// The float of which these are the bits of the exponent.
+#[inline(always)]
+fn power<S: Simd>(simd: S, exponent: S::u32s) -> F32s<S> {
+    simd.transmute_f32s_u32s(simd.wrapping_dyn_shl_u32s(exponent, simd.splat_u32s(23)))
+}
+
+/// `exp(x)`.
+#[inline(always)]
+pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let (n, rest) = parts(simd, x, 254.0);
+    // Neither the largest nor the least results are one power times a number near one, but two powers are.
+    let half = simd.wrapping_dyn_shr_u32s(n, simd.splat_u32s(1));
+    let (low, high) = (power(simd, half), power(simd, simd.sub_u32s(n, half)));
+    let exp = simd.mul_f32s(simd.mul_add_e_f32s(low, rest, low), high);
+    beyond(simd, x, exp, (-104.0, 0.0), (89.0, f32::INFINITY))
+}
+
+/// `1 / (1 + exp(-x))`. What is improbable keeps its digits.
+#[inline(always)]
+pub(super) fn logistic<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    // Half the exponential, for the whole one would be infinite too early.
+    let (n, rest) = parts(simd, simd.neg_f32s(x), 126.0);
+    let (half, power) = (simd.splat_f32s(0.5), power(simd, n));
+    let exp = simd.mul_add_e_f32s(power, rest, power);
+    beyond(simd, x, simd.div_f32s(half, simd.add_f32s(half, exp)), (-88.722_84, 0.0), (80.0, 1.0))
+}
+
+/// The hyperbolic tangent, of `exp(2 * x) - 1`.
+#[inline(always)]
+pub(super) fn tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let of = |value| simd.splat_f32s(value);
+    let sign = simd.and_u32s(simd.transmute_u32s_f32s(x), simd.splat_u32s(1 << 31));
+    let size = simd.abs_f32s(x);
+    let (n, rest) = parts(simd, simd.add_f32s(size, size), 127.0);
+    let power = power(simd, n);
+    let less_one = simd.mul_add_e_f32s(power, rest, simd.sub_f32s(power, of(1.0)));
+    let tanh = simd.div_f32s(less_one, simd.add_f32s(less_one, of(2.0)));
+    let tanh = simd.select_f32s(simd.less_than_f32s(of(10.0), size), of(1.0), tanh);
+    simd.transmute_f32s_u32s(simd.or_u32s(simd.transmute_u32s_f32s(tanh), sign))
+}
+
+/// `yes` where `a < b`, else `no`.
+#[inline(always)]
+fn if_less<S: Simd>(simd: S, a: F32s<S>, b: F32s<S>, yes: F32s<S>, no: F32s<S>) -> F32s<S> {
+    simd.select_f32s(simd.less_than_f32s(a, b), yes, no)
+}
+
+/// `exp(x) - 1` for `x` up to 88.
+#[inline(always)]
+fn exp_m1<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let least = simd.splat_f32s(-30.0);
+    let (n, rest) = parts(simd, if_less(simd, x, least, least, x), 127.0);
+    let power = power(simd, n);
+    simd.mul_add_e_f32s(power, rest, simd.sub_f32s(power, simd.splat_f32s(1.0)))
+}
+
+/// `n * ln 2 + ln(1 + f)` for `1 + f` within a factor of `sqrt 2` of one, by the series of `2 atanh(f / (2 + f))`.
+#[inline(always)]
+fn ln_of_parts<S: Simd>(simd: S, n: F32s<S>, f: F32s<S>) -> F32s<S> {
+    let s = simd.div_f32s(f, simd.add_f32s(f, simd.splat_f32s(2.0)));
+    let z = simd.mul_f32s(s, s);
+    let series = simd.mul_add_e_f32s(
+        z,
+        polynomial(simd, z, [2.0 / 9.0, 2.0 / 7.0, 2.0 / 5.0, 2.0 / 3.0]),
+        simd.neg_f32s(f),
+    );
+    let small = simd.mul_add_e_f32s(s, series, simd.mul_f32s(n, simd.splat_f32s(LN_2.1)));
+    simd.mul_add_e_f32s(n, simd.splat_f32s(LN_2.0), simd.add_f32s(f, small))
+}
+
+/// The natural logarithm, of `x = 2^n * (1 + f)`.
+#[inline(always)]
+fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    const LEAST: u32 = std::f32::consts::FRAC_1_SQRT_2.to_bits();
+    let (of, word) = (|value| simd.splat_f32s(value), |value| simd.splat_u32s(value));
+    let normal = if_less(simd, x, of(f32::MIN_POSITIVE), simd.mul_f32s(x, of(16_777_216.0)), x);
+    let bias = if_less(simd, x, of(f32::MIN_POSITIVE), of(WHOLE + 127.0 + 24.0), of(WHOLE + 127.0));
+    let bits = simd.add_u32s(simd.transmute_u32s_f32s(normal), word(1.0_f32.to_bits() - LEAST));
+    let n = simd
+        .transmute_f32s_u32s(simd.or_u32s(simd.wrapping_dyn_shr_u32s(bits, word(23)), word(WHOLE.to_bits())));
+    let mantissa =
+        simd.transmute_f32s_u32s(simd.add_u32s(simd.and_u32s(bits, word((1 << 23) - 1)), word(LEAST)));
+    let ln = ln_of_parts(simd, simd.sub_f32s(n, bias), simd.sub_f32s(mantissa, of(1.0)));
+    let outside = if_less(simd, x, of(0.0), of(f32::NAN), of(f32::NEG_INFINITY));
+    if_less(simd, x, of(f32::INFINITY), if_less(simd, of(0.0), x, ln, outside), x)
+}
+
+/// The error function: an odd polynomial near zero, else `1 - exp(polynomial)`. Both are minimax fits.
+#[inline(always)]
+fn erf<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    const SEAM: f32 = 0.9;
+    /// Of `erf(x) / x - 1` in `x^2`.
+    const NEAR: [f32; 6] =
+        [-6.090_298e-4, 5.011_951_6e-3, -2.677_890_1e-2, 0.112_821_41, -0.376_125_25, 0.128_379_15];
+    /// Of `ln(1 - erf(x))` in `x - SEAM`, up to 4.
+    const FAR: [f32; 7] = [
+        1.971_840_5e-4,
+        -1.990_836_6e-3,
+        1.092_262_75e-2,
+        -4.571_537e-2,
+        -0.830_028_8,
+        -2.471_633_2,
+        -1.594_097_3,
+    ];
+    let of = |value| simd.splat_f32s(value);
+    let size = simd.abs_f32s(x);
+    let sign = simd.xor_f32s(x, size);
+    let size = if_less(simd, of(4.0), size, of(4.0), size);
+    let near = simd.mul_add_e_f32s(polynomial(simd, simd.mul_f32s(size, size), NEAR), size, size);
+    let (n, rest) = parts(simd, polynomial(simd, simd.sub_f32s(size, of(SEAM)), FAR), 127.0);
+    let power = power(simd, n);
+    let far = simd.sub_f32s(of(1.0), simd.mul_add_e_f32s(power, rest, power));
+    simd.or_f32s(if_less(simd, of(SEAM), size, far, near), sign)
+}
+
+#[inline(always)]
+fn gelu<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let erf = erf(simd, simd.mul_f32s(x, simd.splat_f32s(std::f32::consts::FRAC_1_SQRT_2)));
+    simd.mul_f32s(x, polynomial(simd, erf, [0.5, 0.5]))
+}
+
+/// Uses `(1 + tanh(y)) / 2 = logistic(2 y)`.
+#[inline(always)]
+fn gelu_tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    /// `2 sqrt(2 / pi)`.
+    const SCALE: f32 = 1.595_769_2;
+    let inner = simd.mul_f32s(x, polynomial(simd, simd.mul_f32s(x, x), [0.044_715 * SCALE, SCALE]));
+    simd.mul_f32s(x, logistic(simd, inner))
+}
+
+/// `max(x, 0) + ln(1 + exp(-|x|))`.
+#[inline(always)]
+fn softplus<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let of = |value| simd.splat_f32s(value);
+    let (small, seam) = (exp(simd, simd.neg_f32s(simd.abs_f32s(x))), of(std::f32::consts::SQRT_2 - 1.0));
+    let f = if_less(simd, small, seam, small, polynomial(simd, small, [0.5, -0.5]));
+    simd.add_f32s(
+        if_less(simd, x, of(0.0), of(0.0), x),
+        ln_of_parts(simd, if_less(simd, small, seam, of(0.0), of(1.0)), f),
+    )
+}
+
+/// `x * tanh(softplus(x))`, where the tangent is `n / (n + 2)` with `n = exp(x) * (exp(x) + 2)`.
+#[inline(always)]
+fn mish<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
+    let exp = exp(simd, x);
+    let n = simd.mul_add_e_f32s(exp, exp, simd.add_f32s(exp, exp));
+    let tanh = simd.div_f32s(n, simd.add_f32s(n, simd.splat_f32s(2.0)));
+    if_less(simd, simd.splat_f32s(10.0), x, x, simd.mul_f32s(x, tanh))
+}
+
+#[inline(always)]
+fn elu<S: Simd>(simd: S, x: F32s<S>, [above, below, width]: [f32; 3]) -> F32s<S> {
+    let of = |value| simd.splat_f32s(value);
+    let negative = simd.mul_f32s(of(below), exp_m1(simd, simd.mul_f32s(x, of(width.recip()))));
+    if_less(simd, x, of(0.0), negative, simd.mul_f32s(of(above), x))
+}
+
+/// A function of each number of a slice.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Elementary {
+    Exp,
+    Tanh,
+    Logistic,
+    /// `x / (1 + exp(-alpha * x))`.
+    Swish(f32),
+    Log,
+    Erf,
+    Gelu,
+    /// GELU's approximation by a hyperbolic tangent.
+    GeluTanh,
+    Softplus,
+    Mish,
+    /// `above * x` for positive numbers, else `below * (exp(x / width) - 1)`: ELU, SELU and CELU. The width is positive.
+    Elu {
+        above: f32,
+        below: f32,
+        width: f32,
+    },
+}
+
+impl Elementary {
+    /// Replaces each number by what the function gives for it.
+    pub(super) fn apply(self, values: &mut [f32]) {
+        Arch::new().dispatch(Apply { function: self, values });
+    }
+}
+
+struct Apply<'a> {
+    function: Elementary,
+    values: &'a mut [f32],
+}
+
+impl WithSimd for Apply<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        let (registers, rest) = S::as_mut_simd_f32s(self.values);
+        // A macro, because a closure would not be compiled for these registers.
+        macro_rules! each {
+            (|$x:ident| $result:expr) => {{
+                for register in registers {
+                    let $x = *register;
+                    *register = $result;
+                }
+                if !rest.is_empty() {
+                    let $x = simd.partial_load_f32s(rest);
+                    let last = [$result];
+                    rest.copy_from_slice(&pulp::bytemuck::cast_slice(&last)[..rest.len()]);
+                }
+            }};
+        }
+        match self.function {
+            Elementary::Exp => each!(|x| exp(simd, x)),
+            Elementary::Tanh => each!(|x| tanh(simd, x)),
+            Elementary::Logistic => each!(|x| logistic(simd, x)),
+            Elementary::Swish(alpha) => {
+                each!(|x| simd.mul_f32s(x, logistic(simd, simd.mul_f32s(simd.splat_f32s(alpha), x))))
+            }
+            Elementary::Log => each!(|x| ln(simd, x)),
+            Elementary::Erf => each!(|x| erf(simd, x)),
+            Elementary::Gelu => each!(|x| gelu(simd, x)),
+            Elementary::GeluTanh => each!(|x| gelu_tanh(simd, x)),
+            Elementary::Softplus => each!(|x| softplus(simd, x)),
+            Elementary::Mish => each!(|x| mish(simd, x)),
+            Elementary::Elu { above, below, width } => each!(|x| elu(simd, x, [above, below, width])),
+        }
+    }
+}
+
+/// `1 / (1 + exp(-x))` of each number, computed in 64 bits and rounded once: the last digits of a probability may be compared
+/// with those of the library that trained the model.
+pub(super) fn probabilities(scores: &mut [f32]) {
+    Arch::new().dispatch(Probabilities(scores));
+}
+
+struct Probabilities<'a>(&'a mut [f32]);
+
+impl WithSimd for Probabilities<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, _: S) {
+        self.0.iter_mut().for_each(|score| *score = (1.0 / (1.0 + exp_in_64(-f64::from(*score)))) as f32);
+    }
+}
+
+/// `exp(x)` within `1e-11` of it, in steps that a compiler does for a register of numbers at a time; beyond what 32 bits can
+/// tell from zero and infinity as at the bound. The polynomial is Taylor's.
+#[inline(always)]
+fn exp_in_64(x: f64) -> f64 {
+    /// As the other, for 64 bits.
+    const WHOLE: f64 = 6_755_399_441_055_744.0;
+    let x = x.clamp(-200.0, 200.0);
+    let n = x * std::f64::consts::LOG2_E + WHOLE;
+    let r = x - (n - WHOLE) * std::f64::consts::LN_2;
+    // Written out, for a compiler takes no loop that has another in it a register at a time.
+    let sum = ((r * (1.0 / 3_628_800.0) + 1.0 / 362_880.0) * r + 1.0 / 40_320.0) * r + 1.0 / 5_040.0;
+    let sum = ((sum * r + 1.0 / 720.0) * r + 1.0 / 120.0) * r + 1.0 / 24.0;
+    let sum = (((sum * r + 1.0 / 6.0) * r + 0.5) * r + 1.0) * r + 1.0;
+    sum * f64::from_bits(n.to_bits().wrapping_add(1023) << 52)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How far `function` is from `exact`, in units in the last place, over all magnitudes of either sign. What is less than
+    /// the least number that keeps all digits may be off by that.
+    fn error(function: impl Fn(&mut [f32]), exact: impl Fn(f64) -> f64) -> f64 {
+        let inputs = (0..=u32::MAX).step_by(9_973).map(f32::from_bits).filter(|x| !x.is_nan());
+        let inputs: Vec<f32> = inputs.collect();
+        let mut results = inputs.clone();
+        function(&mut results);
+        let off = |(x, result): (&f32, &f32)| {
+            let exact = exact(f64::from(*x));
+            assert_eq!(result.is_nan(), exact.is_nan(), "at {x:e}");
+            let near = exact.abs() as f32;
+            let unit = if near < f32::MIN_POSITIVE { f32::MIN_POSITIVE } else { near.next_up() - near };
+            if *result == exact as f32 { 0.0 } else { (f64::from(*result) - exact).abs() / f64::from(unit) }
+        };
+        inputs.iter().zip(&results).map(off).fold(0.0, f64::max)
+    }
+
+    fn logistic(x: f64) -> f64 {
+        1.0 / (1.0 + (-x).exp())
+    }
+
+    #[test]
+    fn results_are_off_by_a_few_units_in_the_last_place() {
+        let of = |function: Elementary| move |values: &mut [f32]| function.apply(values);
+        // Where a probability begins to be more than zero.
+        let least = f64::from(-88.722_84_f32);
+        let errors = [
+            error(of(Elementary::Exp), f64::exp),
+            error(of(Elementary::Tanh), f64::tanh),
+            error(of(Elementary::Logistic), logistic),
+            error(of(Elementary::Swish(1.0)), |x| if x < least { 0.0 } else { x * logistic(x) }),
+            error(probabilities, logistic),
+        ];
+        let bounds = [1.1, 2.5, 2.5, 3.5, 0.501];
+        assert!(errors.iter().zip(bounds).all(|(error, bound)| *error <= bound), "{errors:?}");
+    }
+
+    #[test]
+    fn the_other_functions_are_within_four_units_in_the_last_place() {
+        let of = |function: Elementary| move |values: &mut [f32]| function.apply(values);
+        let softplus = |x: f64| x.max(0.0) + (-x.abs()).exp().ln_1p();
+        // Further down the exponential is subnormal.
+        let mish = |values: &mut [f32]| {
+            values.iter_mut().for_each(|x| *x = x.max(-87.0));
+            Elementary::Mish.apply(values);
+        };
+        let errors = [
+            error(of(Elementary::Log), f64::ln),
+            error(of(Elementary::Erf), libm::erf),
+            error(of(Elementary::Softplus), softplus),
+            error(mish, |x| x.max(-87.0) * softplus(x.max(-87.0)).tanh()),
+            error(of(Elementary::Elu { above: 1.0, below: 1.5, width: 2.0 }), |x| {
+                if x < 0.0 { 1.5 * (x / 2.0).exp_m1() } else { x }
+            }),
+            error(double::sines, f64::sin),
+            error(double::cosines, f64::cos),
+            error(
+                |values| double::powers(&Vec::from(&*values), &vec![-1.75; values.len()], values),
+                |x| x.powf(-1.75),
+            ),
+        ];
+        assert!(errors.iter().all(|error| *error <= 4.0), "{errors:?}");
+    }
+
+    /// `1 + erf` cancels for negative numbers, as in the operator's definition: the error is relative to the input.
+    #[test]
+    fn gelu_is_within_two_units_in_the_last_place_of_its_input() {
+        for x in (-2_000..2_000).map(|at| f64::from(at) / 128.0) {
+            let inner = std::f64::consts::FRAC_2_PI.sqrt() * (x + 0.044_715 * x.powi(3));
+            for (function, gate) in
+                [(Elementary::Gelu, libm::erf(x / 2.0_f64.sqrt())), (Elementary::GeluTanh, inner.tanh())]
+            {
+                let mut value = [x as f32];
+                function.apply(&mut value);
+                let error = f64::from(value[0]) - 0.5 * x * (1.0 + gate);
+                assert!(error.abs() <= 2.0 * f64::from(f32::EPSILON) * x.abs(), "{function:?} at {x}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_no_number_stays_and_what_is_infinite_has_its_limit() {
+        let of = |function: Elementary| {
+            let mut values = [f32::NAN, f32::NEG_INFINITY, f32::INFINITY, -0.0];
+            function.apply(&mut values);
+            assert!(values[0].is_nan());
+            [values[1], values[2], values[3]]
+        };
+        assert_eq!(of(Elementary::Exp), [0.0, f32::INFINITY, 1.0]);
+        assert_eq!(of(Elementary::Tanh), [-1.0, 1.0, 0.0]);
+        assert_eq!(of(Elementary::Logistic), [0.0, 1.0, 0.5]);
+        assert_eq!(of(Elementary::Log)[1..], [f32::INFINITY, f32::NEG_INFINITY]);
+        assert_eq!(of(Elementary::Erf), [-1.0, 1.0, 0.0]);
+        assert_eq!(of(Elementary::Softplus), [0.0, f32::INFINITY, std::f32::consts::LN_2]);
+        assert_eq!(of(Elementary::Elu { above: 1.0, below: 2.0, width: 1.0 }), [-2.0, f32::INFINITY, 0.0]);
+        for gated in [Elementary::Gelu, Elementary::GeluTanh, Elementary::Mish] {
+            assert_eq!(of(gated)[1..], [f32::INFINITY, 0.0]);
+        }
+        let mut scores = [f32::NAN, f32::NEG_INFINITY, f32::INFINITY];
+        probabilities(&mut scores);
+        assert!(scores[0].is_nan());
+        assert_eq!(scores[1..], [0.0, 1.0]);
+    }
+
+    #[test]
+    fn a_tangent_is_odd() {
+        let mut values: Vec<f32> = (0..1_000).map(|at| at as f32 / 100.0).collect();
+        let mut negative: Vec<f32> = values.iter().map(|value| -value).collect();
+        Elementary::Tanh.apply(&mut values);
+        Elementary::Tanh.apply(&mut negative);
+        assert!(
+            values.iter().zip(&negative).all(|(value, other)| value.to_bits() ^ other.to_bits() == 1 << 31)
+        );
+    }
+}

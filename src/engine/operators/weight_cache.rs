@@ -1,0 +1,66 @@
+//! Weights are packed once, however many layers multiply by them.
+
+use std::{any::Any, cell::RefCell, collections::HashMap, sync::Arc};
+
+use super::{
+    super::{Tensor, graph::Node},
+    panel::Panels,
+};
+
+/// What has been packed or compiled while a model is loaded.
+#[derive(Default)]
+pub(crate) struct WeightCache {
+    /// The panels of each tensor; none where there was no memory for them.
+    panels: RefCell<HashMap<*const Tensor, Packed>>,
+    /// What the plan's kernel for a node shares with the columnar program.
+    nodes: RefCell<HashMap<*const Node, Arc<dyn Any + Send + Sync>>>,
+}
+
+/// A tensor with its panels.
+type Packed = (Arc<Tensor>, Option<Panels>);
+
+impl WeightCache {
+    /// The panels of a tensor, made by `pack` if nobody asked for them before.
+    pub(super) fn get(&self, tensor: &Arc<Tensor>, pack: impl FnOnce() -> Option<Panels>) -> Option<Panels> {
+        let mut packed = self.panels.borrow_mut();
+        // The tensor is kept, so that no other comes to lie where it did.
+        let entry = packed.entry(Arc::as_ptr(tensor)).or_insert_with(|| (Arc::clone(tensor), pack()));
+        entry.1.clone()
+    }
+
+    /// The compiled form of a node, made by `compile` on the first call. The graph outlives the cache.
+    pub(super) fn of_node<T: Any + Send + Sync, E>(
+        &self,
+        node: &Node,
+        compile: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Arc<T>, E> {
+        let known = self.nodes.borrow().get(&std::ptr::from_ref(node)).cloned();
+        if let Some(Ok(known)) = known.map(Arc::downcast) {
+            return Ok(known);
+        }
+        let compiled = Arc::new(compile()?);
+        self.nodes.borrow_mut().insert(node, Arc::clone(&compiled) as _);
+        Ok(compiled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tensor_is_packed_for_the_first_who_asks() {
+        let (cache, packed) = (WeightCache::default(), std::cell::Cell::new(0));
+        let pack = || {
+            packed.set(packed.get() + 1);
+            Panels::new(&[1.0, 2.0], 2)
+        };
+        let [one, other] = [1.0, 2.0].map(|value| Arc::new(Tensor::f32([1], vec![value])));
+        for tensor in [&one, &one, &other, &one] {
+            let mut out = [0.0; 2];
+            cache.get(tensor, pack).unwrap().with_bias(&[0.5, 0.0]).multiply(&[2.0], &mut out);
+            assert_eq!(out, [2.5, 4.0]);
+        }
+        assert_eq!(packed.get(), 2);
+    }
+}
