@@ -10,6 +10,7 @@ mod budget;
 mod burn;
 mod columnar;
 mod contents;
+mod dictionary;
 mod error;
 mod foreign;
 pub mod forest;

@@ -1,11 +1,13 @@
-//! Runtime dispatch for loops that the compiler vectorises.
+//! Runtime dispatch to the widest registers of the processor.
 
-/// Evaluates an expression in a function that is compiled for the widest registers of this processor.
+use pulp::{Arch, WithSimd};
+
+/// Evaluates an expression in a function that is compiled for those registers, so that the compiler vectorises its loops.
 ///
-/// Only inlined code gets those registers: mark the functions that it calls `#[inline(always)]`.
+/// Only inlined code gets them: mark the functions that it calls `#[inline(always)]`.
 macro_rules! vectorized {
     ($body:expr) => {
-        pulp::Arch::new().dispatch(
+        $crate::simd::dispatch(
             #[inline(always)]
             || $body,
         )
@@ -13,3 +15,39 @@ macro_rules! vectorized {
 }
 
 pub(crate) use vectorized;
+
+/// The bound makes the closure an `FnOnce`. Any other kind is called through a shim that is not inlined, and runs as SSE2.
+#[inline(always)]
+pub(crate) fn dispatch<R>(work: impl FnOnce() -> R) -> R {
+    Arch::new().dispatch(work)
+}
+
+/// Dispatches a long chain of dependent operations. With AVX2 each works on two registers, which hides their latency.
+pub(crate) fn dispatch_interleaved<W: WithSimd>(work: W) -> W::Output {
+    match Arch::new() {
+        #[cfg(target_arch = "x86_64")]
+        Arch::V3(simd) => simd.vectorize(
+            #[inline(always)]
+            || work.with_simd(pulp::x86::V3_512b(simd)),
+        ),
+        arch => arch.dispatch(work),
+    }
+}
+
+/// Replaces each register `$x` of a slice, and the elements after the last whole one, by an expression.
+macro_rules! map_registers {
+    ($values:expr, $split:path, |$x:ident| $result:expr) => {{
+        let (registers, rest) = $split($values);
+        let mut last = [pulp::bytemuck::Zeroable::zeroed()];
+        pulp::bytemuck::cast_slice_mut(&mut last)[..rest.len()].copy_from_slice(rest);
+        for part in [registers, &mut last[..rest.len().min(1)]] {
+            for register in part {
+                let $x = *register;
+                *register = $result;
+            }
+        }
+        rest.copy_from_slice(&pulp::bytemuck::cast_slice(&last)[..rest.len()]);
+    }};
+}
+
+pub(crate) use map_registers;

@@ -77,6 +77,8 @@ mod avx {
         stride: usize,
     ) {
         assert!(columns >= 4 && rows >= ROWS, "there is a whole block");
+        // A stride that cannot overflow lets the compiler check the bounds once for a block.
+        let stride = u32::try_from(stride).expect("a tile is small") as usize;
         for block in 0..rows.div_ceil(ROWS) {
             let top = (block * ROWS).min(rows - ROWS);
             let mut lines = [&[][..]; ROWS];
@@ -87,8 +89,9 @@ mod avx {
                 let left = (block * 4).min(columns - 4);
                 let turned =
                     if size_of::<T>() == 4 { singles(simd, lines, left) } else { doubles(simd, lines, left) };
+                let out = &mut out[left * stride + top..][..3 * stride + ROWS];
                 for (column, register) in turned.into_iter().enumerate() {
-                    let start = (left + column) * stride + top;
+                    let start = column * stride;
                     out[start..start + ROWS].copy_from_slice(&cast_slice(&[register])[..ROWS]);
                 }
             }

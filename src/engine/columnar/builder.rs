@@ -5,7 +5,7 @@ use pulp::bytemuck::Pod;
 use smallvec::SmallVec;
 
 use super::allocate::allocate;
-use super::instruction::{Instruction, Kernel, Layout, Span, Text, Tile};
+use super::instruction::{Instruction, Kernel, Layout, Span, Text, TextInput, Tile};
 use super::output::Output;
 use super::symbol::{Column, Content, INTEGER_LIMIT, Symbol};
 use super::{BLOCK, Precision, Program, RowCost, Term, constants};
@@ -82,6 +82,15 @@ impl Builder {
         self.cost.longest_text = self.cost.longest_text.max(bytes);
         self.texts.push(text);
         Some(Term::Constant((self.texts.len() - 1) as f64))
+    }
+
+    /// The element of an input that a string is in every row, if there is one.
+    pub(super) fn text_input(&self, term: Term) -> Option<TextInput> {
+        if let Text::Input(source) = self.texts.get(term.constant()? as usize)? {
+            Some(*source)
+        } else {
+            None
+        }
     }
 
     /// Adds an instruction with a result of `width` columns. The kernel gets each operand as contiguous columns of `I`.

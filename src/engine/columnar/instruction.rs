@@ -70,12 +70,15 @@ impl Layout {
 /// A string. Columns hold indices into the program's list of these.
 pub(super) enum Text {
     Constant(String),
-    /// Element `index` of the current row of an input that has `width` elements a row.
-    Input {
-        input: usize,
-        index: usize,
-        width: usize,
-    },
+    Input(TextInput),
+}
+
+/// Element `index` of the current row of an input that has `width` elements a row.
+#[derive(Clone, Copy)]
+pub(super) struct TextInput {
+    pub(super) input: usize,
+    pub(super) index: usize,
+    pub(super) width: usize,
 }
 
 /// The rows that are being computed.
@@ -100,7 +103,7 @@ impl<'a> Tile<'a> {
     pub(super) fn text(&self, number: f32, lane: usize) -> Option<&'a String> {
         match self.texts.get(number as u32 as usize)? {
             Text::Constant(text) => Some(text),
-            Text::Input { input, index, width } => {
+            Text::Input(TextInput { input, index, width }) => {
                 String::of(self.inputs[*input])?.get((self.first + lane.min(self.rows - 1)) * width + index)
             }
         }

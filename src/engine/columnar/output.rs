@@ -1,12 +1,12 @@
 //! The outputs of a program: columns are written back as rows.
 
-use pulp::bytemuck::cast_slice;
+use pulp::bytemuck::{Pod, cast_slice};
 
 use super::instruction::{Span, Tile};
 use super::symbol::{INTEGER_BIAS, Symbol};
 use super::{Builder, Precision};
 use crate::{
-    DType, Data, Tensor,
+    DType, Data, Tensor, scratch,
     tensor::{Element, each_data},
     transpose::to_rows,
 };
@@ -62,14 +62,21 @@ impl Output {
             Data::F32(data) => to_rows(singles(), tile.lanes, self.grow(tile, data), width),
             Data::F64(data) => to_rows(doubles(), tile.lanes, self.grow(tile, data), width),
             Data::I64(data) => {
-                let rows = self.grow(tile, data);
-                to_rows(cast_slice(doubles()), tile.lanes, rows, width);
-                rows.iter_mut().for_each(|value| *value = integer(f64::from_bits(*value as u64)));
+                self.with_rows(tile, doubles(), |rows| data.extend(rows.iter().map(|value| integer(*value))))
             }
-            Data::I32(data) => self.append(tile, doubles(), data, |value, _| Some(integer(value) as i32))?,
-            Data::Bool(data) => self.append(tile, singles(), data, |value, _| Some(value != 0.0))?,
+            Data::I32(data) => self.with_rows(tile, doubles(), |rows| {
+                data.extend(rows.iter().map(|value| integer(*value) as i32))
+            }),
+            Data::Bool(data) => {
+                self.with_rows(tile, singles(), |rows| data.extend(rows.iter().map(|value| *value != 0.0)))
+            }
             Data::Str(data) => {
-                self.append(tile, singles(), data, |value, lane| tile.text(value, lane).cloned())?
+                let numbers = singles();
+                for lane in 0..tile.rows {
+                    for column in 0..width {
+                        data.push(tile.text(numbers[column * tile.lanes + lane], lane)?.clone());
+                    }
+                }
             }
             _ => return None,
         }
@@ -83,18 +90,15 @@ impl Output {
         &mut data[start..]
     }
 
-    fn append<F: Copy, T>(
-        &self,
-        tile: &Tile<'_>,
-        columns: &[F],
-        data: &mut Vec<T>,
-        convert: impl Fn(F, usize) -> Option<T>,
-    ) -> Option<()> {
-        for lane in 0..tile.rows {
-            for column in 0..self.span.len as usize {
-                data.push(convert(columns[column * tile.lanes + lane], lane)?);
-            }
+    /// Calls `read` with the tile's elements in row-major order.
+    fn with_rows<F: Pod>(&self, tile: &Tile<'_>, columns: &[F], read: impl FnOnce(&[F])) {
+        let width = self.span.len as usize;
+        if width == 1 || tile.lanes == 1 {
+            return read(&columns[..tile.rows * width]);
         }
-        Some(())
+        scratch::with(tile.rows * width, |rows| {
+            to_rows(columns, tile.lanes, rows, width);
+            read(rows);
+        });
     }
 }

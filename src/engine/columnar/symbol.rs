@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{DType, Tensor};
+use crate::{DType, Tensor, budget};
 
 /// The type of a column. Integers, booleans and the numbers of strings are stored as floats that hold them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,6 +106,7 @@ pub(crate) struct BatchAxis {
 }
 
 /// A tensor.
+#[derive(Clone)]
 pub(super) struct Symbol {
     pub(super) dtype: DType,
     /// The shape for a batch of one row.
@@ -115,6 +116,7 @@ pub(super) struct Symbol {
     pub(super) content: Content,
 }
 
+#[derive(Clone)]
 pub(super) enum Content {
     Constant(Arc<Tensor>),
     /// In row-major order.
@@ -133,6 +135,11 @@ impl Symbol {
 
     pub(super) fn constant(&self) -> Option<&Arc<Tensor>> {
         if let Content::Constant(tensor) = &self.content { Some(tensor) } else { None }
+    }
+
+    /// A clone, if the budget allows it.
+    pub(super) fn copy(&self) -> Option<Symbol> {
+        budget::hold(size_of::<Symbol>() + self.len() * size_of::<Term>()).ok().map(|()| self.clone())
     }
 
     pub(super) fn len(&self) -> usize {

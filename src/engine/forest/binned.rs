@@ -163,7 +163,7 @@ impl<X: Scalar> Binned<X> {
         for ((slot, thresholds), bins) in self.columns.iter().zip(bins) {
             for (values, bins) in tile[*slot].as_chunks::<HALF>().0.iter().zip(bins.as_chunks_mut::<HALF>().0)
             {
-                let mut counts = [thresholds.len() as u32; HALF];
+                let (values, mut counts) = (*values, [thresholds.len() as u32; HALF]);
                 for threshold in thresholds {
                     // Keeps the compiler from vectorising across the thresholds instead of the rows.
                     let threshold = *std::hint::black_box(threshold);
@@ -172,7 +172,7 @@ impl<X: Scalar> Binned<X> {
                     }
                 }
                 for row in 0..HALF {
-                    bins[row] = counts[row] as u8;
+                    bins[row] = counts[row].try_into().unwrap_or(u8::MAX);
                 }
             }
         }

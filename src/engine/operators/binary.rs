@@ -142,6 +142,11 @@ fn step(left: TensorView<'_>, right: TensorView<'_>, op: Arithmetic, limit: usiz
         {
             Data::F32(zip((x, a), (y, b), &shape, |left, right| left / right))
         }
+        (TensorView::F64 { shape: x, data: a }, TensorView::F64 { shape: y, data: b })
+            if op == Arithmetic::Div =>
+        {
+            Data::F64(zip((x, a), (y, b), &shape, |left, right| left / right))
+        }
         _ => numbers!(left, right, |a, b| calculate(a, b, &shape, op)?)?,
     };
     Ok(Tensor { shape: shape.to_vec(), data })
@@ -168,7 +173,7 @@ fn arithmetic<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         _ => Arithmetic::Modulo,
     };
     let limit = spec.limits().elements;
-    let small = spec.loop_elements();
+    let small = spec.packed_elements();
     let computable = matches!(op, Arithmetic::Add | Arithmetic::Sub | Arithmetic::Mul | Arithmetic::Div);
     if computable && spec.inputs() == 2 && spec.dtype(0)?.is_float() {
         return Ok(Kernel::anywhere(move |args| {
@@ -218,11 +223,14 @@ fn pow<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         let (base, exponent) = (args.view(0)?, args.view(1)?);
         let shape = broadcast(base.shape(), exponent.shape())?;
         elements(&shape, limit)?;
-        let data = if base.dtype() == exponent.dtype() {
-            numbers!(base, exponent, |a, b| zip(a, b, &shape, Number::pow))?
-        } else {
-            mixed_pow(base, exponent, &shape)?
-        };
+        let data =
+            if let (TensorView::F32 { data, .. }, TensorView::F32 { data: [2.0], .. }) = (base, exponent) {
+                Data::F32(data.iter().map(|value| value * value).collect())
+            } else if base.dtype() == exponent.dtype() {
+                numbers!(base, exponent, |a, b| zip(a, b, &shape, Number::pow))?
+            } else {
+                mixed_pow(base, exponent, &shape)?
+            };
         Ok(Tensor { shape: shape.to_vec(), data })
     }))
 }

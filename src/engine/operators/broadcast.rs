@@ -97,6 +97,53 @@ pub(super) fn walk<const N: usize>(
     }
 }
 
+/// A [`walk`] whose innermost loop is left to the caller, after as many dimensions as possible were merged into it.
+pub(super) struct Runs<const N: usize> {
+    outer: Dims,
+    strides: [Dims; N],
+    /// The elements of a run, and their distance in each tensor.
+    pub(super) len: usize,
+    pub(super) steps: [usize; N],
+}
+
+impl<const N: usize> Runs<N> {
+    pub(super) fn new(wide: &[usize], strides: [&[usize]; N]) -> Self {
+        let (mut rank, mut len, mut steps) = (wide.len(), 1, [1; N]);
+        while let Some(axis) = rank.checked_sub(1) {
+            let own = strides.map(|strides| strides[axis]);
+            match wide[axis] {
+                1 => {}
+                _ if len == 1 => steps = own,
+                _ if own == steps.map(|step| step * len) => {}
+                _ => break,
+            }
+            (rank, len) = (axis, len * wide[axis]);
+        }
+        Runs {
+            outer: Dims::from_slice(&wide[..rank]),
+            strides: strides.map(|strides| Dims::from_slice(&strides[..rank])),
+            len,
+            steps,
+        }
+    }
+
+    /// Calls `visit` with the offsets at which each run starts.
+    pub(super) fn each(&self, visit: &mut dyn FnMut([usize; N])) {
+        match self.outer.split_last() {
+            _ if self.len == 0 => {}
+            None => visit([0; N]),
+            Some((&count, outer)) => {
+                let steps = self.strides.each_ref().map(|strides| strides[outer.len()]);
+                walk(outer, self.strides.each_ref().map(|strides| &strides[..]), |start| {
+                    (0..count).for_each(|run| {
+                        visit(std::array::from_fn(|tensor| start[tensor] + run * steps[tensor]))
+                    });
+                });
+            }
+        }
+    }
+}
+
 /// A borrowed tensor of one type.
 pub(super) type Of<'t, T> = (&'t [usize], &'t [T]);
 
@@ -117,24 +164,31 @@ pub(super) fn zip_by<T, U>(
     wide: &[usize],
     f: impl Fn(&T, &T) -> U,
 ) -> Vec<U> {
-    if left_shape == right_shape {
-        return left.iter().zip(right).map(|(left, right)| f(left, right)).collect();
-    }
-    if let [right] = right
-        && left.len() == wide.iter().product::<usize>()
-    {
-        return left.iter().map(|left| f(left, right)).collect();
-    }
-    if !right.is_empty() && left_shape == wide && left_shape.ends_with(right_shape) {
-        let rows = left.chunks_exact(right.len());
-        return rows.flat_map(|row| row.iter().zip(right).map(|(left, right)| f(left, right))).collect();
-    }
     let mut out = Vec::with_capacity(wide.iter().product());
-    let (left_strides, right_strides) = (strides(left_shape, wide), strides(right_shape, wide));
-    walk(wide, [&left_strides, &right_strides], |[at_left, at_right]| {
-        out.push(f(&left[at_left], &right[at_right]))
+    each_run_of_pair([left_shape, right_shape], wide, &mut |[at_left, at_right], len, steps| {
+        let (left, right) = (&left[at_left..], &right[at_right..]);
+        match steps {
+            [_, 0] => out.extend(left[..len].iter().map(|left| f(left, &right[0]))),
+            [0, _] => out.extend(right[..len].iter().map(|right| f(&left[0], right))),
+            _ => out.extend(left[..len].iter().zip(right).map(|(left, right)| f(left, right))),
+        }
     });
     out
+}
+
+/// One number for each of two tensors.
+type Both = [usize; 2];
+
+/// Calls `visit` with the offsets, the length and the steps (0 or 1) of each run. Compiled once for all types and functions.
+#[inline(never)]
+fn each_run_of_pair(shapes: [&[usize]; 2], wide: &[usize], visit: &mut dyn FnMut(Both, usize, Both)) {
+    let count: usize = wide.iter().product();
+    let lens: Both = shapes.map(|shape| shape.iter().product());
+    if lens.iter().all(|len| *len == count || *len == 1) {
+        return visit([0, 0], count, lens.map(|len| usize::from(len == count)));
+    }
+    let runs = Runs::new(wide, [&strides(shapes[0], wide), &strides(shapes[1], wide)]);
+    runs.each(&mut |offsets| visit(offsets, runs.len, runs.steps));
 }
 
 #[cfg(test)]

@@ -193,6 +193,10 @@ fn dense<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         }
         let count = elements(&shape, limit)?;
         budget::products(count, inner)?;
+        if panels.is_some() && packed == usize::MAX {
+            // On the processor this moves nothing.
+            args.bring_home()?;
+        }
         if let (Some(panels), true) = (&panels, count <= packed || count == 0)
             && let Some(TensorView::F32 { data, .. }) = args.at_home(0)
         {

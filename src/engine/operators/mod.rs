@@ -134,6 +134,7 @@ fn find<B: Backend>(spec: &Spec<'_>) -> Option<Operator<B>> {
             .or_else(|| conv::find_fused(name))
             .or_else(|| align::find(name))
             .or_else(|| join::find(name))
+            .or_else(|| text::find_fused(name))
             .or_else(|| trees::find(name))
             .or_else(|| link::find(name)),
         _ => None,
@@ -152,6 +153,8 @@ pub(super) const OWN: &str = " ";
 pub(super) const DENSE: (&str, &str) = (OWN, "Dense");
 /// The convolution that a pass makes of one with constant filters and of what follows it.
 pub(super) const CONV: (&str, &str) = (OWN, "Conv");
+/// The tokenizer that gives the positions of its tokens in a pool.
+pub(super) const TOKEN_NUMBERS: (&str, &str) = (OWN, "TokenNumbers");
 /// What lays an operand along another from a given dimension on.
 pub(super) const ALIGN: (&str, &str) = (OWN, "Align");
 

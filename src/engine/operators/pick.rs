@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{
     super::{TensorView, plan::Reason},
-    broadcast::{Dims, row_major, walk},
+    broadcast::{Dims, Runs, row_major},
 };
 
 /// Elements before, along and after an axis.
@@ -15,33 +15,66 @@ pub(super) fn around(shape: &[usize], at: usize) -> (usize, usize, usize) {
 /// An index that may count from the end.
 pub(super) fn place(index: i64, size: usize) -> Result<usize, Reason> {
     let at = if index < 0 { index + size as i64 } else { index };
-    usize::try_from(at)
-        .ok()
-        .filter(|&at| at < size)
-        .ok_or_else(|| format!("index {index} is outside of {size}"))
+    usize::try_from(at).ok().filter(|&at| at < size).ok_or_else(|| outside(index, size))
 }
 
 pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, Reason> {
+    /// Checks all indices at the end, so that the loop has no exit.
+    fn checked<T: Copy + Into<i64>>(data: &[T], size: usize) -> Result<Vec<usize>, Reason> {
+        let wrapped = |index: i64| if index < 0 { index + size as i64 } else { index };
+        let places: Vec<usize> = data.iter().map(|&index| wrapped(index.into()) as usize).collect();
+        match places.iter().position(|place| *place >= size) {
+            Some(at) => Err(outside(data[at].into(), size)),
+            None => Ok(places),
+        }
+    }
     match view {
-        TensorView::I64 { data, .. } => data.iter().map(|&index| place(index, size)).collect(),
-        TensorView::I32 { data, .. } => data.iter().map(|&index| place(index.into(), size)).collect(),
+        TensorView::I64 { data, .. } => checked(data, size),
+        TensorView::I32 { data, .. } => checked(data, size),
         other => Err(format!("its indices are {}", other.dtype())),
     }
 }
 
+fn outside(index: i64, size: usize) -> Reason {
+    format!("index {index} is outside of {size}")
+}
+
 /// Picks along an axis: for each of `before`, the blocks of `after` elements at the given places.
-pub(super) fn pick<T: Clone>(
+pub(super) fn pick<T: Clone + Default>(
     data: &[T],
     (before, along, after): (usize, usize, usize),
     at: &[usize],
 ) -> Vec<T> {
+    let is_range = at.len() > 8 && at.is_sorted_by(|a, b| a + 1 == *b);
+    if after == 1 && !is_range {
+        return pick_columns(data, before, along, at);
+    }
     let mut out = Vec::with_capacity(before * at.len() * after);
-    for block in 0..before {
-        for index in at {
-            let start = (block * along + index) * after;
-            out.extend_from_slice(&data[start..start + after]);
+    for block in data.chunks_exact((along * after).max(1)) {
+        match is_range {
+            true => out.extend_from_slice(&block[at[0] * after..][..at.len() * after]),
+            false => at.iter().for_each(|index| out.extend_from_slice(&block[index * after..][..after])),
         }
     }
+    out
+}
+
+/// Picks columns of a matrix. Four rows share the reading and checking of an index.
+fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at: &[usize]) -> Vec<T> {
+    fn of_rows<T: Clone, const N: usize>(data: &[T], columns: usize, at: &[usize], out: &mut &mut [T]) {
+        let from: [&[T]; N] = std::array::from_fn(|row| &data[row * columns..][..columns]);
+        let to: [&mut [T]; N] =
+            std::array::from_fn(|_| out.split_off_mut(..at.len()).expect("a place for each"));
+        for (place, &index) in at.iter().enumerate() {
+            for row in 0..N {
+                to[row][place] = from[row][index].clone();
+            }
+        }
+    }
+    let mut out = vec![T::default(); rows * at.len()];
+    let mut rest = &mut out[..];
+    (0..rows / 4).for_each(|four| of_rows::<T, 4>(&data[four * 4 * columns..], columns, at, &mut rest));
+    (rows / 4 * 4..rows).for_each(|row| of_rows::<T, 1>(&data[row * columns..], columns, at, &mut rest));
     out
 }
 
@@ -98,13 +131,11 @@ pub(super) fn found<T: Clone>(data: &[T], places: &[usize]) -> Vec<T> {
 /// The elements that a walk over `shape` with these steps comes by.
 pub(crate) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> Vec<T> {
     let mut out = Vec::with_capacity(shape.iter().product());
-    // What lies side by side is copied together.
-    let (mut rank, mut run) = (shape.len(), 1);
-    while rank > 0 && (shape[rank - 1] == 1 || steps[rank - 1] == run) {
-        rank -= 1;
-        run *= shape[rank];
-    }
-    walk(&shape[..rank], [&steps[..rank]], |[place]| out.extend_from_slice(&data[place..place + run]));
+    let runs = Runs::new(shape, [steps]);
+    runs.each(&mut |[start]| match runs.steps {
+        [1] => out.extend_from_slice(&data[start..start + runs.len]),
+        [step] => out.extend((0..runs.len).map(move |index| data[start + index * step].clone())),
+    });
     out
 }
 
@@ -128,7 +159,8 @@ pub(super) fn places_along(old: &[usize], chosen: TensorView<'_>, at: usize) -> 
     let mut steps = row_major(old);
     let along = std::mem::take(&mut steps[at]);
     let mut places = Vec::with_capacity(indices.len());
-    walk(new, [&steps], |[place]| places.push(place));
+    let runs = Runs::new(new, [&steps]);
+    runs.each(&mut |[start]| places.extend((0..runs.len).map(|index| start + index * runs.steps[0])));
     places.iter_mut().zip(indices).for_each(|(place, index)| *place += index * along);
     Ok(places)
 }

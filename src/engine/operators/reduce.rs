@@ -1,5 +1,7 @@
 //! Operators that fold dimensions into one value: sums, means, extremes, and where the extremes are.
 
+use std::borrow::Cow;
+
 use burn_backend::Backend;
 
 use super::{
@@ -9,9 +11,12 @@ use super::{
         tensor::{Element, each_number},
     },
     Operator, Refusal, Spec, axis,
-    broadcast::{Dims, walk},
+    broadcast::Dims,
+    float::Float,
+    norm::sum,
     number::Number,
     on_backend,
+    pick::walked,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,7 +120,7 @@ fn fold<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         _ => Fold::LogSumExp,
     };
     let axes = Axes::new(spec)?;
-    let small = spec.loop_elements();
+    let small = spec.packed_elements();
     Ok(Kernel::anywhere(move |args| {
         let shape = args.shape(0)?;
         let folded = axes.folded(args, shape.len())?;
@@ -176,14 +181,8 @@ fn in_loop(tensor: Tensor, op: Fold, folded: &[bool], keep: bool) -> Result<Tens
         Data::U32(data) => Data::U32(layout.integers(data, op)?),
         Data::U16(data) => Data::U16(layout.integers(data, op)?),
         Data::U8(data) => Data::U8(layout.integers(data, op)?),
-        Data::Bool(data) => {
-            let any = op == Fold::Max;
-            Data::Bool(layout.groups(data, |each| {
-                let mut state = !any;
-                each(&mut |value| state = if any { state | value } else { state & value });
-                state
-            }))
-        }
+        Data::Bool(data) if op == Fold::Max => Data::Bool(layout.groups(data, |group| group.contains(&true))),
+        Data::Bool(data) => Data::Bool(layout.groups(data, |group| !group.contains(&false))),
         Data::F16(_) | Data::Str(_) => {
             return Err(format!("it does not compute with {}", tensor.data.dtype()));
         }
@@ -221,64 +220,41 @@ impl Layout {
     }
 
     /// Gives each group of elements that become one.
-    fn groups<T: Copy, U>(
-        &self,
-        data: &[T],
-        mut of: impl FnMut(&mut dyn FnMut(&mut dyn FnMut(T))) -> U,
-    ) -> Vec<U> {
-        let mut out = Vec::with_capacity(self.kept.iter().product());
-        walk(&self.kept, [&self.kept_steps], |[base]| {
-            out.push(of(&mut |visit| {
-                walk(&self.folded, [&self.folded_steps], |[offset]| visit(data[base + offset]))
-            }));
-        });
-        out
+    fn groups<T: Copy, U>(&self, data: &[T], of: impl Fn(&[T]) -> U) -> Vec<U> {
+        let size: usize = self.folded.iter().product();
+        let is_last =
+            self.kept_steps.last().zip(self.folded_steps.first()).is_none_or(|(kept, folded)| kept > folded);
+        let data = match is_last {
+            true => Cow::Borrowed(data),
+            false => Cow::Owned(walked(
+                data,
+                &[&self.kept[..], &self.folded].concat(),
+                &[&self.kept_steps[..], &self.folded_steps].concat(),
+            )),
+        };
+        (0..self.kept.iter().product()).map(|group| of(&data[group * size..][..size])).collect()
     }
 
-    /// Floats are summed in 64 bits: as exact as any order of summation, and independent of it.
-    fn floats<T: Number>(&self, data: &[T], op: Fold) -> Vec<T> {
-        let count: usize = self.folded.iter().product();
-        self.groups(data, |each| {
-            let mut sum = 0.0_f64;
-            let value = match op {
-                Fold::Sum | Fold::Mean | Fold::LogSum => {
-                    each(&mut |value| sum += value.to_f64());
-                    match op {
-                        Fold::Sum => sum,
-                        Fold::Mean => sum / count as f64,
-                        _ => sum.ln(),
-                    }
-                }
-                Fold::L1 => {
-                    each(&mut |value| sum += value.to_f64().abs());
-                    sum
-                }
-                Fold::L2 | Fold::SumSquare => {
-                    each(&mut |value| sum += value.to_f64() * value.to_f64());
-                    if op == Fold::L2 { sum.sqrt() } else { sum }
-                }
-                Fold::Prod => {
-                    let mut product = 1.0;
-                    each(&mut |value| product *= value.to_f64());
-                    product
-                }
-                Fold::Max | Fold::LogSumExp => {
-                    let mut most = f64::NEG_INFINITY;
-                    each(&mut |value| most = Number::max(most, value.to_f64()));
-                    if op == Fold::LogSumExp && most.is_finite() {
-                        each(&mut |value| sum += (value.to_f64() - most).exp());
-                        most + sum.ln()
-                    } else {
-                        most
-                    }
-                }
-                Fold::Min => {
-                    let mut least = f64::INFINITY;
-                    each(&mut |value| least = Number::min(least, value.to_f64()));
-                    least
-                }
-            };
-            T::of_f64(value)
+    /// Floats are summed in 64 bits: as exact as any order of summation.
+    fn floats<T: Float>(&self, data: &[T], op: Fold) -> Vec<T> {
+        self.groups(data, |group| {
+            let values = || group.iter().map(|&value| value.into());
+            let greatest = || values().fold(f64::NEG_INFINITY, Number::max);
+            T::nearest(match op {
+                Fold::Sum => sum(group, |value| value),
+                Fold::Mean => sum(group, |value| value) / group.len() as f64,
+                Fold::LogSum => sum(group, |value| value).ln(),
+                Fold::L1 => sum(group, f64::abs),
+                Fold::L2 => sum(group, |value| value * value).sqrt(),
+                Fold::SumSquare => sum(group, |value| value * value),
+                Fold::Prod => values().product(),
+                Fold::Max => greatest(),
+                Fold::Min => values().fold(f64::INFINITY, Number::min),
+                Fold::LogSumExp => match greatest() {
+                    most if most.is_finite() => most + sum(group, |value| (value - most).exp()).ln(),
+                    most => most,
+                },
+            })
         })
     }
 
@@ -288,20 +264,20 @@ impl Layout {
         if count == 0 && op == Fold::Mean {
             return Err("there is nothing to fold".to_owned());
         }
-        if matches!(op, Fold::Max | Fold::Min) {
-            let better = if op == Fold::Max { Number::max } else { Number::min };
-            // Of nothing the greatest is less than anything, and the least greater.
-            let first = if op == Fold::Max { T::LEAST } else { T::GREATEST };
-            return Ok(self.groups(data, |each| {
-                let mut state = first;
-                each(&mut |value| state = better(state, value));
-                state
-            }));
+        // Of nothing the greatest is less than anything, and the least greater.
+        match op {
+            Fold::Max => {
+                return Ok(self.groups(data, |group| group.iter().copied().fold(T::LEAST, Number::max)));
+            }
+            Fold::Min => {
+                return Ok(self.groups(data, |group| group.iter().copied().fold(T::GREATEST, Number::min)));
+            }
+            _ => {}
         }
-        Ok(self.groups(data, |each| {
+        Ok(self.groups(data, |group| {
             let mut state = i64::from(op == Fold::Prod);
             let mut exponents = 0.0_f64;
-            each(&mut |number: T| {
+            for number in group {
                 let value = number.bits();
                 match op {
                     Fold::Sum | Fold::Mean | Fold::LogSum => state = state.wrapping_add(value),
@@ -311,7 +287,7 @@ impl Layout {
                     Fold::LogSumExp => exponents += number.to_f64().exp(),
                     Fold::Max | Fold::Min => {}
                 }
-            });
+            }
             T::wrap(match op {
                 Fold::Mean => state / count,
                 Fold::L2 => (state as f64).sqrt() as i64,
@@ -426,11 +402,10 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
     for block in 0..before {
         for offset in 0..after {
             let value = |index: usize| data[(block * along + index) * after + offset];
-            order.clear();
-            order.extend(0..along);
-            order.sort_by(|&a, &b| {
-                let ascending = value(a).partial_cmp(&value(b)).unwrap_or(std::cmp::Ordering::Equal);
-                if largest { ascending.reverse() } else { ascending }
+            // NaN counts as greater than every number.
+            let is_less = |a: T, b: T| a < b || (b.is_nan() && !a.is_nan());
+            first_in_order(&mut order, along, k, |a, b| {
+                if largest { is_less(value(b), value(a)) } else { is_less(value(a), value(b)) }
             });
             for (rank, &index) in order[..k].iter().enumerate() {
                 let target = (block * k + rank) * after + offset;
@@ -440,6 +415,32 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
         }
     }
     (values, places)
+}
+
+/// Puts the first `k` of a stable sort of `0..count` at the start of `order`: by insertion if they are few.
+fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl Fn(usize, usize) -> bool) {
+    order.clear();
+    if !(1..=32).contains(&k) {
+        order.extend(0..count);
+        return sort(order, &precedes);
+    }
+    order.resize(k, 0);
+    let order = &mut order[..k];
+    for index in 0..count {
+        if index < k || precedes(index, order[k - 1]) {
+            let mut at = index.min(k - 1);
+            while at > 0 && precedes(index, order[at - 1]) {
+                order[at] = order[at - 1];
+                at -= 1;
+            }
+            order[at] = index;
+        }
+    }
+}
+
+/// Compiled once for all types.
+fn sort(order: &mut [usize], precedes: &dyn Fn(usize, usize) -> bool) {
+    order.sort_by(|&a, &b| precedes(b, a).cmp(&precedes(a, b)));
 }
 
 #[cfg(test)]
@@ -477,5 +478,15 @@ mod tests {
     fn the_best_are_in_order() {
         let (values, places) = best(&[1.0, 9.0, 5.0, 7.0], &[4], 0, 2, true);
         assert_eq!((values, places), (vec![9.0, 7.0], vec![1, 3]));
+    }
+
+    #[test]
+    fn nan_ranks_above_every_number_and_ties_keep_their_order() {
+        let data: Vec<f32> =
+            (0..60_u8).map(|at| if at % 20 == 1 { f32::NAN } else { f32::from(at % 7) }).collect();
+        for k in [5, 40] {
+            assert_eq!(best(&data, &[60], 0, k, true).1[..5], [1, 21, 41, 6, 13]);
+            assert_eq!(best(&data, &[60], 0, k, false).1[..5], [0, 7, 14, 28, 35]);
+        }
     }
 }

@@ -11,7 +11,7 @@ use super::{
         tensor::{Element, each_view},
     },
     Operator, Refusal, Spec, axis,
-    broadcast::{Dims, bounded, broadcast, elements, row_major, strides, walk},
+    broadcast::{Dims, Runs, bounded, broadcast, elements, row_major, strides},
     pick::{around, found, indices, ints, pick, places_along, walked},
 };
 
@@ -118,10 +118,13 @@ fn joined<T: Element>(
     let slices = views.iter().map(|view| view.like(first)).collect::<Option<SmallVec<[_; 8]>>>();
     let slices = slices.ok_or("its inputs are of different types")?;
     let mut out = Vec::with_capacity(count);
+    let sizes: Dims = slices.iter().map(|slice| slice.len() / before.max(1)).collect();
     for block in 0..before {
-        for slice in &slices {
-            let size = slice.len() / before;
-            out.extend_from_slice(&slice[block * size..(block + 1) * size]);
+        for (slice, &size) in slices.iter().zip(&sizes) {
+            match size {
+                1 => out.push(slice[block].clone()),
+                _ => out.extend_from_slice(&slice[block * size..(block + 1) * size]),
+            }
         }
     }
     Ok(T::data(out))
@@ -286,8 +289,13 @@ fn tile<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 /// For each element of `wide` that of `yes` or of `no`.
 fn chosen<T: Clone>(condition: &[bool], yes: &[T], no: &[T], wide: &[usize], steps: [&[usize]; 3]) -> Vec<T> {
     let mut out = Vec::with_capacity(wide.iter().product());
-    walk(wide, steps, |[at, at_yes, at_no]| {
-        out.push(if condition[at] { yes[at_yes].clone() } else { no[at_no].clone() });
+    let runs = Runs::new(wide, steps);
+    let [step, step_yes, step_no] = runs.steps;
+    runs.each(&mut |[at, at_yes, at_no]| {
+        out.extend((0..runs.len).map(move |index| {
+            let (yes, no) = (&yes[at_yes + index * step_yes], &no[at_no + index * step_no]);
+            std::hint::select_unpredictable(condition[at + index * step], yes, no).clone()
+        }));
     });
     out
 }

@@ -1,20 +1,33 @@
 //! Operators on each element of one tensor of floats.
 
 use burn_backend::Backend;
+use pulp::bytemuck::Pod;
 
 use super::{
     super::{
         DType, Data, Tensor,
         plan::{Given, Kernel, Reason},
+        scratch,
         simd::vectorized,
     },
     Operator, Refusal, Spec,
-    elementary::{Elementary, double},
+    elementary::{
+        Elementary,
+        double::{self, Double},
+    },
     on_backend,
 };
 
-/// Applies a function to each element.
-type Loop<T> = Box<dyn Fn(&mut [T]) + Send + Sync>;
+/// Writes a function of each element to a second slice. In place, a compiler would use masked stores, which are slow.
+type Loop<T> = Box<dyn Fn(&[T], &mut [T]) + Send + Sync>;
+
+/// The loop of a function that works in place.
+pub(super) fn on_copy<T: Copy>(function: impl Fn(&mut [T]) + Send + Sync + 'static) -> Loop<T> {
+    Box::new(move |values, out| {
+        out.copy_from_slice(values);
+        function(out);
+    })
+}
 
 /// A function of one number, as a loop for each type.
 pub(crate) struct Loops {
@@ -25,12 +38,11 @@ pub(crate) struct Loops {
 /// A loop over an expression.
 macro_rules! each {
     ($type:ty, |$x:ident: $float:ident| $body:expr) => {
-        Box::new(move |data: &mut [$type]| {
+        Box::new(move |values: &[$type], out: &mut [$type]| {
             #[allow(dead_code)]
             type $float = $type;
-            vectorized!(for value in data {
-                let $x = *value;
-                *value = $body;
+            vectorized!(for (out, &$x) in out.iter_mut().zip(values) {
+                *out = $body;
             });
         })
     };
@@ -42,7 +54,7 @@ macro_rules! function {
         Loops { f32: each!(f32, |$x: $float| $body), f64: each!(f64, |$x: $float| $body) }
     };
     (|$x:ident: $float:ident| $body:expr, $vector:expr) => {
-        Loops { f32: Box::new(move |data| $vector.apply(data)), f64: each!(f64, |$x: $float| $body) }
+        Loops { f32: on_copy(move |data| $vector.apply(data)), f64: each!(f64, |$x: $float| $body) }
     };
 }
 
@@ -101,6 +113,10 @@ impl Loops {
         Loops::named(&spec.op().name).map_or_else(|| shaped(spec), Ok)
     }
 
+    fn vector(single: Elementary, double: Double) -> Loops {
+        Loops { f32: on_copy(move |data| single.apply(data)), f64: on_copy(move |data| double.apply(data)) }
+    }
+
     /// The functions without parameters.
     pub(crate) fn named(name: &str) -> Option<Loops> {
         Some(match name {
@@ -108,11 +124,11 @@ impl Loops {
             "Neg" => function!(|x: F| -x),
             "Sign" => function!(|x: F| if x == 0.0 { x } else { x.signum() }),
             "Relu" => function!(|x: F| if x <= 0.0 { 0.0 } else { x }),
-            "Exp" => function!(|x: F| double::exp(x), Elementary::Exp),
+            "Exp" => Loops::vector(Elementary::Exp, Double::Exp),
             "Log" => function!(|x: F| double::ln(x), Elementary::Log),
             "Erf" => function!(|x: F| libm::erf(x), Elementary::Erf),
-            "Sin" => Loops { f32: Box::new(double::sines), f64: each!(f64, |x: F| x.sin()) },
-            "Cos" => Loops { f32: Box::new(double::cosines), f64: each!(f64, |x: F| x.cos()) },
+            "Sin" => Loops { f32: on_copy(double::sines), f64: each!(f64, |x: F| x.sin()) },
+            "Cos" => Loops { f32: on_copy(double::cosines), f64: each!(f64, |x: F| x.cos()) },
             "Reciprocal" => function!(|x: F| x.recip()),
             "Round" => function!(|x: F| x.round_ties_even()),
             "Sqrt" => function!(|x: F| x.sqrt()),
@@ -127,8 +143,8 @@ impl Loops {
             "Asinh" => function!(|x: F| x.asinh()),
             "Acosh" => function!(|x: F| x.acosh()),
             "Atanh" => function!(|x: F| x.atanh()),
-            "Tanh" => function!(|x: F| double::tanh(x), Elementary::Tanh),
-            "Sigmoid" => function!(|x: F| 1.0 / (1.0 + double::exp(-x)), Elementary::Logistic),
+            "Tanh" => Loops::vector(Elementary::Tanh, Double::Tanh),
+            "Sigmoid" => Loops::vector(Elementary::Logistic, Double::Logistic),
             "Softplus" => function!(|x: F| softplus(x), Elementary::Softplus),
             "Softsign" => function!(|x: F| x / (1.0 + x.abs())),
             "HardSwish" => function!(|x: F| x * (x / 6.0 + 0.5).clamp(0.0, 1.0)),
@@ -251,12 +267,24 @@ fn float<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         }
         let mut tensor = args.take(0)?;
         match &mut tensor.data {
-            Data::F32(data) => (function.f32)(data),
-            Data::F64(data) => (function.f64)(data),
+            Data::F32(data) => in_place(&function.f32, data),
+            Data::F64(data) => in_place(&function.f64, data),
             other => return Err(format!("it does not compute with {}", other.dtype())),
         }
         Ok(tensor.into())
     }))
+}
+
+/// Goes through a buffer that stays in the cache.
+fn in_place<T: Pod>(function: &Loop<T>, data: &mut [T]) {
+    const CHUNK: usize = 2048;
+    scratch::with(data.len().min(CHUNK), |buffer| {
+        for chunk in data.chunks_mut(CHUNK) {
+            let values = &mut buffer[..chunk.len()];
+            values.copy_from_slice(chunk);
+            function(values, chunk);
+        }
+    });
 }
 
 #[derive(Clone, Copy)]

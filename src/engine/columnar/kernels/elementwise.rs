@@ -62,8 +62,8 @@ impl Math<'_> {
 
     pub(crate) fn map(&mut self, loops: Loops, terms: &[Term]) -> Option<Vec<Term>> {
         match self.precision {
-            Precision::Single => self.builder.in_place(terms, loops.f32),
-            Precision::Double => self.builder.in_place(terms, loops.f64),
+            Precision::Single => self.builder.apply(terms, loops.f32),
+            Precision::Double => self.builder.apply(terms, loops.f64),
         }
     }
 
@@ -90,15 +90,14 @@ impl Math<'_> {
 }
 
 impl Builder {
-    /// Applies a function to a copy of each element.
-    pub(crate) fn in_place<T: Packed>(
+    /// Applies an element-wise function from one slice to another.
+    pub(crate) fn apply<T: Packed>(
         &mut self,
         terms: &[Term],
-        function: impl Fn(&mut [T]) + Send + Sync + 'static,
+        function: impl Fn(&[T], &mut [T]) + Send + Sync + 'static,
     ) -> Option<Vec<Term>> {
         self.emit([terms], terms.len(), move |_, [values], out| {
-            out.copy_from_slice(values);
-            function(out);
+            function(values, out);
             Some(())
         })
     }

@@ -2,7 +2,7 @@
 
 use pulp::bytemuck::cast_slice_mut;
 
-use crate::columnar::instruction::Text;
+use crate::columnar::instruction::{Text, TextInput};
 use crate::columnar::symbol::{INTEGER_BIAS, INTEGER_LIMIT};
 use crate::columnar::{Builder, Term};
 use crate::{DType, operators::Packed, simd::vectorized, tensor::Element, transpose::to_columns};
@@ -21,7 +21,9 @@ impl Builder {
             DType::I64 => self.load_integers(input, width),
             DType::I32 => self.load_widened::<i32, f64>(input, width),
             DType::Bool => self.load_widened::<bool, f32>(input, width),
-            DType::Str => (0..width).map(|index| self.text(Text::Input { input, index, width })).collect(),
+            DType::Str => {
+                (0..width).map(|index| self.text(Text::Input(TextInput { input, index, width }))).collect()
+            }
             _ => None,
         }
     }

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use foldhash::HashMap;
 
 use crate::columnar::builder::reserve;
+use crate::columnar::instruction::TextInput;
 use crate::columnar::symbol::each_precision;
 use crate::columnar::{Binary, Builder, Precision, Term, repeat_each};
 use crate::operators::{Packed, float_key};
-use crate::{Data, Tensor, budget, simd::vectorized, tensor::Element, transpose::transpose};
+use crate::{
+    Data, Tensor, budget, dictionary::Dictionary, simd::vectorized, tensor::Element, transpose::transpose,
+};
 
 /// Tables of at most this many entries are searched by comparing each entry with all lanes.
 const SMALL: usize = 8;
@@ -102,14 +105,25 @@ impl Builder {
         reserve(keys.len())?;
         budget::hold(keys.iter().map(|key| size_of::<String>() + key.len()).sum()).ok()?;
         self.cost.texts += terms.len();
-        let missing = keys.len() as f32;
-        let indices: HashMap<String, f32> =
-            keys.iter().enumerate().map(|(index, key)| (key.clone(), index as f32)).collect();
-        self.emit([terms], terms.len(), move |tile, [texts], out| {
-            for (texts, out) in texts.chunks_exact(tile.lanes).zip(out.chunks_exact_mut(tile.lanes)) {
-                for (lane, (text, out)) in texts.iter().zip(out).enumerate() {
-                    *out = indices.get(tile.text(*text, lane)?).copied().unwrap_or(missing);
+        let (dictionary, missing) = (Dictionary::new(keys), keys.len() as u32);
+        // The usual case: the strings come straight from the inputs.
+        if let Some(sources) = terms.iter().map(|term| self.text_input(*term)).collect::<Option<Vec<_>>>() {
+            return self.emit::<f32, f32, 0>([], terms.len(), move |tile, [], out| {
+                for (&TextInput { input, index, width }, out) in
+                    sources.iter().zip(out.chunks_mut(tile.lanes))
+                {
+                    let texts = tile.input::<String>(input, width)?;
+                    for (lane, out) in out[..tile.rows].iter_mut().enumerate() {
+                        *out = dictionary.get(&texts[lane * width + index]).unwrap_or(missing) as f32;
+                    }
                 }
+                tile.pad(out);
+                Some(())
+            });
+        }
+        self.emit([terms], terms.len(), move |tile, [texts], out| {
+            for (at, lane) in (0..out.len()).zip((0..tile.lanes).cycle()) {
+                out[at] = dictionary.get(tile.text(texts[at], lane)?).unwrap_or(missing) as f32;
             }
             Some(())
         })

@@ -11,6 +11,7 @@ mod movement;
 mod product;
 mod reduce;
 mod reshape;
+mod scan;
 mod sizes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,7 +26,7 @@ use super::output::Output;
 use super::symbol::{BatchAxis, Content, Symbol};
 use super::{Builder, Program, Term};
 use crate::budget::{self, Budget};
-use crate::graph::{Graph, Node};
+use crate::graph::{Graph, ValueId};
 use crate::operators::{self, Spec, WeightCache};
 use crate::{DType, Dim, Error, Limits, Options, Port, Tensor, plan::Plan};
 
@@ -52,93 +53,110 @@ pub(crate) fn compile<B: Backend>(
         work: limits.work.min(MAX_WORK),
         ..limits
     });
-    let Some(mut lowering) = Lowering::new(graph) else { return Ok(None) };
-    for (step, node) in graph.nodes.iter().enumerate() {
-        let spec = Spec::new(graph, node, options).sharing(cache);
-        let lower = || lowering.node(node, &spec, &|inputs| plan.evaluate_step(step, inputs).ok());
-        if catch_unwind(AssertUnwindSafe(lower))
-            .map_err(|panic| Error::panic(node.place(), &*panic))?
-            .is_none()
-        {
-            tracing::debug!(
-                node = node.place(),
-                "the model runs operator by operator: this node has no columnar form"
-            );
-            if std::env::var("WHY").is_ok() {
-                eprintln!("STOP {}", node.place());
-            } // TEMP
-            return Ok(None);
-        }
-    }
-    Ok(lowering.finish(graph, limits))
+    let lowering = Lowering { builder: Builder::default(), options, cache, rounds_left: limits.steps };
+    catch_unwind(AssertUnwindSafe(|| lowering.model(graph, plan)))
+        .map_err(|panic| Error::panic("the model".to_owned(), &*panic))
 }
 
-struct Lowering {
+struct Lowering<'a> {
     builder: Builder,
-    /// By the number of the graph's value.
-    symbols: Vec<Option<Symbol>>,
-    /// The batch axis of the inputs.
-    batch: Option<BatchAxis>,
+    options: &'a Options,
+    cache: &'a WeightCache,
+    /// How many more rounds of loops may be unrolled.
+    rounds_left: usize,
 }
 
-impl Lowering {
+impl Lowering<'_> {
     /// None unless the first dimension of every input is the batch, and the others are fixed.
-    fn new(graph: &Graph) -> Option<Lowering> {
+    fn model<B: Backend>(mut self, graph: &Graph, plan: &Plan<B>) -> Option<Program> {
         let all = |test: fn(&Dim) -> bool| {
             graph.inputs.iter().all(|(_, port)| port.shape.first().is_some_and(test))
         };
         let batch = all(|dim| !matches!(dim, Dim::Fixed(_))).then_some(BatchAxis { axis: 0, stride: 1 });
         (batch.is_some() || all(|dim| *dim == Dim::Fixed(1))).then_some(())?;
-        let mut symbols: Vec<_> =
-            graph.values.iter().map(|value| value.constant.clone().map(Symbol::of_constant)).collect();
-        let mut builder = Builder::default();
-        builder.operator = "Input".to_owned();
-        for (number, (value, port)) in graph.inputs.iter().enumerate() {
+        self.builder.operator = "Input".to_owned();
+        let mut inputs = Vec::new();
+        for (number, (_, port)) in graph.inputs.iter().enumerate() {
             let (shape, width) = row_shape(port)?;
             reserve(width)?;
-            let content = Content::Terms(builder.load(number, port.dtype, width)?);
-            symbols[value.index()].get_or_insert(Symbol { dtype: port.dtype, shape, batch, content });
+            let content = Content::Terms(self.builder.load(number, port.dtype, width)?);
+            inputs.push(Symbol { dtype: port.dtype, shape, batch, content });
         }
-        Some(Lowering { builder, symbols, batch })
-    }
-
-    fn node(&mut self, node: &Node, spec: &Spec<'_>, kernel: call::Kernel<'_>) -> Option<()> {
-        let symbol = |input: &Option<_>| {
-            input.map_or(Some(None), |id: crate::graph::ValueId| self.symbols[id.index()].as_ref().map(Some))
-        };
-        let inputs: Vec<Option<&Symbol>> = node.inputs.iter().map(symbol).collect::<Option<_>>()?;
-        let is_constant = inputs.iter().flatten().all(|input| input.constant().is_some());
-        let rule = if is_constant { None } else { Some(rule(spec)?) };
-        let call = Call::probe(spec, inputs, kernel)?;
-        self.builder.operator.clone_from(&node.op.name);
-        let results: Vec<Symbol> = match rule {
-            None => call.results.into_iter().map(|result| Symbol::of_constant(Arc::new(result))).collect(),
-            Some(rule) => {
-                let Lowered { batch, outputs, shape } = rule(&mut self.builder, &call)?;
-                let result = |(terms, sample): (Vec<Term>, Tensor)| {
-                    result(terms, shape.clone().unwrap_or(sample.shape), sample.data.dtype(), batch)
-                };
-                outputs.into_iter().zip(call.results).map(result).collect::<Option<_>>()?
-            }
-        };
-        for (output, result) in node.outputs.iter().zip(results) {
-            self.builder.cost.widest = self.builder.cost.widest.max(result.len());
-            if let Some(output) = output {
-                self.symbols[output.index()] = Some(result);
-            }
-        }
-        Some(())
-    }
-
-    fn finish(mut self, graph: &Graph, limits: Limits) -> Option<Program> {
+        let loading = self.builder.cost.work;
+        let results = self.graph(graph, plan, inputs)?;
+        // One operator that only moves elements is faster without two transpositions around it.
+        let is_worthwhile = graph.nodes.len() > 1 || self.builder.cost.work > loading;
+        (is_worthwhile && results.iter().all(|result| result.batch.is_some() == batch.is_some()))
+            .then_some(())?;
         self.builder.operator = "Output".to_owned();
-        let mut outputs = Vec::new();
-        for output in &graph.outputs {
-            let symbol = self.symbols[output.value.index()].as_ref()?;
-            (symbol.batch.is_some() == self.batch.is_some()).then_some(())?;
-            outputs.push(Output::new(&mut self.builder, symbol)?);
+        let outputs =
+            results.iter().map(|result| Output::new(&mut self.builder, result)).collect::<Option<_>>()?;
+        self.builder.finish(outputs, self.options.limits)
+    }
+
+    /// The outputs of a graph for these inputs.
+    fn graph<B: Backend>(
+        &mut self,
+        graph: &Graph,
+        plan: &Plan<B>,
+        inputs: Vec<Symbol>,
+    ) -> Option<Vec<Symbol>> {
+        budget::work(
+            graph.values.len() * size_of::<Symbol>() + inputs.iter().map(Symbol::len).sum::<usize>(),
+        )
+        .ok()?;
+        let mut symbols: Vec<_> =
+            graph.values.iter().map(|value| value.constant.clone().map(Symbol::of_constant)).collect();
+        for ((value, _), input) in graph.inputs.iter().zip(inputs) {
+            symbols[value.index()].get_or_insert(input);
         }
-        self.builder.finish(outputs, limits)
+        for (step, node) in graph.nodes.iter().enumerate() {
+            let symbol = |input: &Option<ValueId>| {
+                input.map_or(Some(None), |id| symbols[id.index()].as_ref().map(Some))
+            };
+            let inputs = node.inputs.iter().map(symbol).collect::<Option<_>>()?;
+            let spec = Spec::new(graph, node, self.options).sharing(self.cache);
+            let Some(results) = self.node(&spec, inputs, &|inputs| plan.evaluate_step(step, inputs).ok())
+            else {
+                tracing::debug!(node = node.place(), "no columnar form: the model runs operator by operator");
+                return None;
+            };
+            for (output, result) in node.outputs.iter().zip(results) {
+                self.builder.cost.widest = self.builder.cost.widest.max(result.len());
+                if let Some(output) = output {
+                    symbols[output.index()] = Some(result);
+                }
+            }
+        }
+        graph.outputs.iter().map(|output| symbols[output.value.index()].as_ref()?.copy()).collect()
+    }
+
+    fn node(
+        &mut self,
+        spec: &Spec<'_>,
+        inputs: Vec<Option<&Symbol>>,
+        kernel: call::Kernel<'_>,
+    ) -> Option<Vec<Symbol>> {
+        if inputs.iter().flatten().all(|input| input.constant().is_some()) {
+            return Some(
+                Call::probe(spec, inputs, kernel)?
+                    .results
+                    .into_iter()
+                    .map(Arc::new)
+                    .map(Symbol::of_constant)
+                    .collect(),
+            );
+        }
+        if spec.op().name == "Scan" {
+            return self.scan(spec, &inputs);
+        }
+        let (rule, call) = (rule(spec)?, Call::probe(spec, inputs, kernel)?);
+        self.builder.operator.clone_from(&spec.op().name);
+        let Lowered { batch, outputs, shape } = rule(&mut self.builder, &call)?;
+        let result = |(terms, sample): (Vec<Term>, Tensor)| {
+            result(terms, shape.clone().unwrap_or(sample.shape), sample.data.dtype(), batch)
+        };
+        outputs.into_iter().zip(call.results).map(result).collect()
     }
 }
 

@@ -10,6 +10,7 @@ mod halves;
 mod identity;
 #[cfg(test)]
 mod sample;
+mod tokens;
 mod zipmap;
 
 use super::{
@@ -32,6 +33,7 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     halves::keep_wide(graph, options);
     fold::fold(graph, options)?;
     distance::restore(graph);
+    tokens::encode(graph);
     dense::fuse(graph);
     conv::fuse(graph, options);
     dead::remove(graph);

@@ -1,8 +1,11 @@
-//! Elementary functions in `f64`, without branches, so that the compiler vectorises loops over them. The polynomials are Taylor's.
+//! Elementary functions in `f64`, and those of `f32` that are computed in it. The polynomials are Taylor's.
 
 use std::f64::consts::{FRAC_1_PI, FRAC_1_SQRT_2, LOG2_E};
 
-use crate::simd::vectorized;
+use pulp::{Simd, WithSimd};
+
+use crate::operators::panel::{Packed, each};
+use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 
 /// Adding this rounds to an integer, which is then in the low bits.
 const WHOLE: f64 = 6_755_399_441_055_744.0;
@@ -16,32 +19,95 @@ fn cubic(x: f64, c: [f64; 4]) -> f64 {
     (c[0] + c[1] * x) + (c[2] + c[3] * x) * (x * x)
 }
 
+/// A register of 64-bit floats.
+type F64s<S> = <S as Simd>::f64s;
+
 /// `exp(x) = 2^n * (1 + rest)`: returns `n` in the low bits, and the rest.
 #[inline(always)]
-fn parts(x: f64) -> (u64, f64) {
-    let n = x * LOG2_E + WHOLE;
-    let r = x - (n - WHOLE) * LN_2.0 - (n - WHOLE) * LN_2.1;
-    let low = cubic(r, [1.0 / 2.0, 1.0 / 6.0, 1.0 / 24.0, 1.0 / 120.0]);
-    let middle = cubic(r, [1.0 / 720.0, 1.0 / 5_040.0, 1.0 / 40_320.0, 1.0 / 362_880.0]);
-    let high = cubic(r, [1.0 / 3_628_800.0, 1.0 / 39_916_800.0, 1.0 / 479_001_600.0, 1.0 / 6_227_020_800.0]);
-    let fourth = (r * r) * (r * r);
-    (n.to_bits(), r + (r * r) * (low + fourth * (middle + fourth * high)))
+fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
+    /// From 13 down to 2. Odd and even powers are summed side by side.
+    const FACTORIALS: [[f64; 2]; 6] = [
+        [6_227_020_800.0, 479_001_600.0],
+        [39_916_800.0, 3_628_800.0],
+        [362_880.0, 40_320.0],
+        [5_040.0, 720.0],
+        [120.0, 24.0],
+        [6.0, 2.0],
+    ];
+    let of = |value| simd.splat_f64s(value);
+    let bits = simd.mul_add_e_f64s(x, of(LOG2_E), of(WHOLE));
+    let n = simd.sub_f64s(of(WHOLE), bits);
+    let r = simd.mul_add_e_f64s(n, of(LN_2.1), simd.mul_add_e_f64s(n, of(LN_2.0), x));
+    let square = simd.mul_f64s(r, r);
+    let (mut odd, mut even) = (of(1.0 / FACTORIALS[0][0]), of(1.0 / FACTORIALS[0][1]));
+    for [higher, lower] in &FACTORIALS[1..] {
+        odd = simd.mul_add_e_f64s(odd, square, of(1.0 / higher));
+        even = simd.mul_add_e_f64s(even, square, of(1.0 / lower));
+    }
+    (bits, simd.mul_add_e_f64s(square, simd.mul_add_e_f64s(odd, r, even), r))
+}
+
+/// NaN stays.
+#[inline(always)]
+fn at_most<S: Simd>(simd: S, x: F64s<S>, bound: f64) -> F64s<S> {
+    let bound = simd.splat_f64s(bound);
+    simd.select_f64s(simd.less_than_f64s(bound, x), bound, x)
 }
 
 #[inline(always)]
-pub(crate) fn exp(x: f64) -> f64 {
-    let (n, rest) = parts(x.clamp(-746.0, 710.0));
+fn exp<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
+    let (n, rest) = parts(simd, f64::at_least(simd, at_most(simd, x, 710.0), simd.splat_f64s(-746.0)));
     // Two powers of two, so that the result may be subnormal or infinite.
-    let n = n.wrapping_add(2 * 1023);
-    (1.0 + rest) * f64::from_bits((n / 2) << 52) * f64::from_bits((n - n / 2) << 52)
+    let low = each(n, |n: u64| (n.wrapping_add(2046) / 2) << 52);
+    let high = each(n, |n: u64| (n.wrapping_add(2047) / 2) << 52);
+    simd.mul_f64s(simd.mul_add_e_f64s(low, rest, low), high)
 }
 
 #[inline(always)]
-pub(crate) fn tanh(x: f64) -> f64 {
-    let (n, rest) = parts(2.0 * x.abs().clamp(0.0, 20.0));
-    let power = f64::from_bits(n.wrapping_add(1023) << 52);
-    let less_one = power * rest + (power - 1.0);
-    (less_one / (less_one + 2.0)).copysign(x)
+fn logistic<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
+    let one = simd.splat_f64s(1.0);
+    simd.div_f64s(one, simd.add_f64s(one, exp(simd, simd.neg_f64s(x))))
+}
+
+#[inline(always)]
+fn tanh<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
+    let size = simd.abs_f64s(x);
+    let (n, rest) = parts(simd, at_most(simd, simd.add_f64s(size, size), 40.0));
+    let power = each(n, |n: u64| n.wrapping_add(1023) << 52);
+    let less_one = simd.mul_add_e_f64s(power, rest, simd.sub_f64s(power, simd.splat_f64s(1.0)));
+    simd.or_f64s(
+        simd.div_f64s(less_one, simd.add_f64s(less_one, simd.splat_f64s(2.0))),
+        simd.xor_f64s(x, size),
+    )
+}
+
+/// A function of each number of a slice.
+#[derive(Clone, Copy)]
+pub(crate) enum Double {
+    Exp,
+    Logistic,
+    Tanh,
+}
+
+impl Double {
+    pub(crate) fn apply(self, values: &mut [f64]) {
+        dispatch_interleaved(Apply(self, values));
+    }
+}
+
+struct Apply<'a>(Double, &'a mut [f64]);
+
+impl WithSimd for Apply<'_> {
+    type Output = ();
+
+    #[inline(always)]
+    fn with_simd<S: Simd>(self, simd: S) {
+        match self.0 {
+            Double::Exp => map_registers!(self.1, S::as_mut_simd_f64s, |x| exp(simd, x)),
+            Double::Logistic => map_registers!(self.1, S::as_mut_simd_f64s, |x| logistic(simd, x)),
+            Double::Tanh => map_registers!(self.1, S::as_mut_simd_f64s, |x| tanh(simd, x)),
+        }
+    }
 }
 
 /// The natural logarithm, by the method of [`super::ln`].
@@ -67,13 +133,18 @@ pub(crate) fn ln(x: f64) -> f64 {
 
 /// Each base to its exponent, computed in `f64` and rounded once.
 pub(crate) fn powers(bases: &[f32], exponents: &[f32], out: &mut [f32]) {
-    let pairs = || bases.iter().zip(exponents);
-    vectorized!(for (out, (&base, &exponent)) in out.iter_mut().zip(pairs()) {
-        *out = exp(f64::from(exponent) * ln(base.into())) as f32;
-    });
-    for (out, (base, exponent)) in out.iter_mut().zip(pairs()) {
-        if out.is_nan() || base.is_sign_negative() {
-            *out = base.powf(*exponent);
+    const CHUNK: usize = 64;
+    for (out, (bases, exponents)) in
+        out.chunks_mut(CHUNK).zip(bases.chunks(CHUNK).zip(exponents.chunks(CHUNK)))
+    {
+        let wide = &mut [0.0; CHUNK][..out.len()];
+        vectorized!(for (wide, (&base, &exponent)) in wide.iter_mut().zip(bases.iter().zip(exponents)) {
+            *wide = f64::from(exponent) * ln(base.into());
+        });
+        Double::Exp.apply(wide);
+        for (at, out) in out.iter_mut().enumerate() {
+            let is_special = wide[at].is_nan() || bases[at].is_sign_negative();
+            *out = if is_special { bases[at].powf(exponents[at]) } else { wide[at] as f32 };
         }
     }
 }
@@ -112,8 +183,8 @@ fn wave(x: f32, phase: f64) -> f32 {
 mod tests {
     use super::*;
 
-    fn assert_near(function: fn(f64) -> f64, exact: fn(f64) -> f64) {
-        let magnitudes = (0..=u64::MAX).step_by(0xabc_def0_12345).step_by(3).map(f64::from_bits);
+    fn assert_near(function: impl Fn(f64) -> f64, exact: fn(f64) -> f64) {
+        let magnitudes = (0..=u64::MAX).step_by(0x0002_0369_cd03_69cf).map(f64::from_bits);
         let ordinary = (-75_000..75_000).map(|at| f64::from(at) / 99.7);
         for x in magnitudes.chain(ordinary).chain([f64::INFINITY, f64::NEG_INFINITY, f64::NAN, -0.0, 1.0]) {
             let (given, exact) = (function(x), exact(x));
@@ -124,9 +195,15 @@ mod tests {
 
     #[test]
     fn results_are_within_four_units_in_the_last_place() {
-        assert_near(exp, libm::exp);
+        let of = |function: Double| {
+            move |mut x| {
+                function.apply(std::slice::from_mut(&mut x));
+                x
+            }
+        };
+        assert_near(of(Double::Exp), libm::exp);
         assert_near(ln, libm::log);
-        assert_near(tanh, libm::tanh);
+        assert_near(of(Double::Tanh), libm::tanh);
     }
 
     #[test]

@@ -10,6 +10,8 @@ pub(super) mod double;
 
 use pulp::{Arch, Simd, WithSimd};
 
+use crate::simd::{dispatch_interleaved, map_registers};
+
 /// A register of 32-bit floats.
 type F32s<S> = <S as Simd>::f32s;
 
@@ -235,7 +237,7 @@ pub(super) enum Elementary {
 impl Elementary {
     /// Replaces each number by what the function gives for it.
     pub(super) fn apply(self, values: &mut [f32]) {
-        Arch::new().dispatch(Apply { function: self, values });
+        dispatch_interleaved(Apply { function: self, values });
     }
 }
 
@@ -249,20 +251,10 @@ impl WithSimd for Apply<'_> {
 
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
-        let (registers, rest) = S::as_mut_simd_f32s(self.values);
-        // A macro, because a closure would not be compiled for these registers.
         macro_rules! each {
-            (|$x:ident| $result:expr) => {{
-                for register in registers {
-                    let $x = *register;
-                    *register = $result;
-                }
-                if !rest.is_empty() {
-                    let $x = simd.partial_load_f32s(rest);
-                    let last = [$result];
-                    rest.copy_from_slice(&pulp::bytemuck::cast_slice(&last)[..rest.len()]);
-                }
-            }};
+            (|$x:ident| $result:expr) => {
+                map_registers!(self.values, S::as_mut_simd_f32s, |$x| $result)
+            };
         }
         match self.function {
             Elementary::Exp => each!(|x| exp(simd, x)),

@@ -2,6 +2,7 @@
 
 use super::{Refusal, Spec, probabilities, softmax_f32};
 use crate::columnar::{Builder, Lines, Precision, Term};
+use crate::operators::unary::on_copy;
 
 /// The attribute `post_transform`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ impl Post {
     pub(super) fn lower(self, builder: &mut Builder, scores: &[Term]) -> Option<Vec<Term>> {
         match self {
             Post::None => builder.convert(scores, Precision::Single),
-            Post::Logistic => builder.in_place(scores, probabilities),
+            Post::Logistic => builder.apply(scores, on_copy(probabilities)),
             Post::Softmax => builder.math(Precision::Single).softmax(scores, Lines::one(scores)),
             Post::SoftmaxZero => None,
         }

@@ -85,9 +85,9 @@ fn normalized<T: Float, B: Backend>(
             of[index - 1] = current;
         }
     }
-    for (number, plane) in data.chunks_exact_mut(size.max(1)).enumerate() {
-        let [scale, bias, mean, variance] = [0, 1, 2, 3].map(|index| of[index][number % channels]);
-        let scale = scale / (variance + epsilon).sqrt();
+    let channel = |at: usize| [of[0][at] / (of[3][at] + epsilon).sqrt(), of[1][at], of[2][at]];
+    let factors: Vec<[f64; 3]> = (0..channels).map(channel).collect();
+    for (plane, &[scale, bias, mean]) in data.chunks_exact_mut(size.max(1)).zip(factors.iter().cycle()) {
         for value in plane {
             *value = T::nearest(((*value).into() - mean) * scale + bias);
         }

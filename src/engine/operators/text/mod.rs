@@ -1,5 +1,6 @@
 //! Operators on strings: joining, splitting, matching, and turning texts into vectors of numbers.
 
+mod class;
 mod hash;
 mod ngrams;
 mod normalize;
@@ -14,6 +15,8 @@ use super::{
     Operator, Refusal, Spec,
     broadcast::{broadcast, elements, limited, zip_by},
 };
+
+pub(super) use tokenize::find_fused;
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     strings::find(name).or_else(|| normalize::find(name)).or_else(|| ngrams::find(name))
@@ -53,7 +56,7 @@ fn divided<'t>(
     let of = |text: &'t String| {
         budget::work(text.len())?;
         let parts = parts(text)?;
-        budget::hold(parts.len() * size_of::<&str>())?;
+        budget::hold(parts.capacity() * size_of::<&str>())?;
         Ok(parts)
     };
     texts.iter().map(of).collect()

@@ -75,43 +75,28 @@ fn numbered<T: Clone + Eq + Hash>(pool: &[T]) -> (HashMap<T, u32>, Vec<u32>) {
 }
 
 /// The n-grams as a tree: each token leads one step further.
-#[derive(Default)]
 struct Grams {
+    /// The place after a place and a token. The place after the first token is that token's number.
     next: HashMap<(u32, u32), u32>,
     /// For each place in the tree the number of the n-gram that ends there.
     ends: Vec<Option<usize>>,
 }
 
-/// Where every walk starts.
-const ROOT: u32 = 0;
-
 impl Grams {
-    fn new() -> Grams {
-        Grams { next: HashMap::default(), ends: vec![None] }
+    fn new(tokens: usize) -> Grams {
+        Grams { next: HashMap::default(), ends: vec![None; tokens] }
     }
 
     /// Adds an n-gram; false if it is there already.
     fn insert(&mut self, gram: &[u32], number: usize) -> bool {
-        let mut at = ROOT;
-        for &token in gram {
+        let mut at = gram[0];
+        for &token in &gram[1..] {
             at = *self.next.entry((at, token)).or_insert_with(|| {
                 self.ends.push(None);
                 self.ends.len() as u32 - 1
             });
         }
         self.ends[at as usize].replace(number).is_none()
-    }
-
-    /// Visits each n-gram that starts at the first of these tokens, with its length and number.
-    fn walk(&self, tokens: impl Iterator<Item = Option<u32>>, mut visit: impl FnMut(usize, usize)) {
-        let mut at = ROOT;
-        for (length, token) in tokens.enumerate() {
-            let Some(&next) = token.and_then(|token| self.next.get(&(at, token))) else { return };
-            at = next;
-            if let Some(number) = self.ends[at as usize] {
-                visit(length + 1, number);
-            }
-        }
     }
 }
 
@@ -135,7 +120,7 @@ impl Counter {
         let lengths = size("min_gram_length")?..=size("max_gram_length")?;
         let (tokens, pool) = Tokens::new(spec)?;
         let columns = columns(spec)?;
-        let mut grams = Grams::new();
+        let mut grams = Grams::new(pool.iter().max().map_or(0, |last| *last as usize + 1));
         let (mut number, mut longest) = (0, 0);
         for (index, range) in ranges(spec, pool.len())?.into_iter().enumerate() {
             let length = index + 1;
@@ -173,15 +158,19 @@ impl Counter {
         budget::work(rows.saturating_mul(walks.saturating_add(self.columns.len())))
     }
 
-    /// Counts the n-grams of one row by their numbers. A single token is counted once, whatever may be left out.
-    fn count(&self, row: &[Option<u32>], counts: &mut [u32]) {
-        for step in 1..=self.steps(row.len()) {
-            for start in 0..row.len() {
-                self.grams.walk(row[start..].iter().copied().step_by(step), |length, number| {
-                    if length > 1 || step == 1 {
-                        counts[number] = counts[number].saturating_add(1);
-                    }
-                });
+    /// Visits the number of each n-gram in a row. A single token is visited once, whatever may be left out.
+    fn each_gram(&self, row: &[Option<u32>], mut visit: impl FnMut(usize)) {
+        for (start, first) in row.iter().enumerate() {
+            let Some(first) = *first else { continue };
+            self.grams.ends[first as usize].into_iter().for_each(&mut visit);
+            for step in 1..self.steps(row.len()) + 1 {
+                let mut at = first;
+                for length in 1..self.longest {
+                    let Some(&Some(token)) = row.get(start + length * step) else { break };
+                    let Some(&next) = self.grams.next.get(&(at, token)) else { break };
+                    at = next;
+                    self.grams.ends[at as usize].into_iter().for_each(&mut visit);
+                }
             }
         }
     }
@@ -260,13 +249,19 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         };
         let mut out = vec![0.0; elements(&shape, limit)?];
         counter.ask(view.len() / columns.max(1), columns)?;
-        let mut counts = vec![0; counter.columns.len()];
+        // The n-grams of a row are listed without a branch, so the list has one place to spare.
+        let (mut counts, mut found) =
+            (vec![0_u32; counter.columns.len()], vec![0; counter.columns.len() + 1]);
         let tokens = counter.tokens.of(view)?;
         for (row, out) in tokens.chunks(columns.max(1)).zip(out.chunks_exact_mut(width)) {
-            counts.fill(0);
-            counter.count(row, &mut counts);
-            for (gram, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
-                out[counter.columns[gram]] += weighting.of(gram, *count);
+            let mut distinct = 0;
+            counter.each_gram(row, |gram| {
+                found[distinct] = gram;
+                distinct += usize::from(counts[gram] == 0);
+                counts[gram] = counts[gram].saturating_add(1);
+            });
+            for &gram in &found[..distinct] {
+                out[counter.columns[gram]] += weighting.of(gram, std::mem::take(&mut counts[gram]));
             }
         }
         Ok(Tensor::f32(shape, out))

@@ -8,6 +8,8 @@ use regex_automata::{
     meta::{Config, Regex},
 };
 
+use super::class::CharClass;
+
 /// Bytes that a compiled pattern may take.
 const SIZE: usize = 10 << 20;
 
@@ -31,6 +33,7 @@ pub(super) struct Longest {
     first: Regex,
     /// Tells all matches at a place, the longest last.
     all: Regex,
+    class: Option<Box<CharClass>>,
 }
 
 impl Longest {
@@ -40,7 +43,13 @@ impl Longest {
         Ok(Longest {
             first: compile(&pattern, MatchKind::LeftmostFirst)?,
             all: compile(&pattern, MatchKind::All)?,
+            class: CharClass::new(&pattern).map(Box::new),
         })
+    }
+
+    /// The pattern as a character class, if it is one.
+    pub(super) fn class(&self) -> Option<&CharClass> {
+        self.class.as_deref()
     }
 
     /// The first match from byte `at` on.

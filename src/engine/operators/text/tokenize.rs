@@ -8,6 +8,8 @@ use regex_automata::Span;
 use super::{
     super::super::{
         DType, Data, Tensor, budget,
+        dictionary::Dictionary,
+        operators::TOKEN_NUMBERS,
         plan::{Kernel, Reason},
     },
     Operator, Refusal, Spec, bytes, divided, limited,
@@ -18,6 +20,10 @@ use super::{
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     (name == "Tokenizer").then_some(Operator { types, kernel })
+}
+
+pub(in crate::operators) fn find_fused<B: Backend>(name: &str) -> Option<Operator<B>> {
+    (name == TOKEN_NUMBERS.1).then_some(Operator { types: |_| Ok(vec![DType::I64]), kernel })
 }
 
 fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -69,7 +75,7 @@ fn next(text: &str, at: usize) -> usize {
 }
 
 fn long_enough(token: &str, least: usize) -> bool {
-    token.chars().nth(least.saturating_sub(1)).is_some()
+    !token.is_empty() && (least <= 1 || token.chars().nth(least - 1).is_some())
 }
 
 /// Letters that are searched in one unit of work.
@@ -83,6 +89,9 @@ fn find_in(text: &str, at: usize, pattern: &Longest) -> Result<Option<Span>, Rea
 
 /// After a match that is too short the search goes on one letter further.
 fn matched<'t>(text: &'t str, pattern: &Longest, least: usize) -> Result<Vec<&'t str>, Reason> {
+    if let Some(class) = pattern.class() {
+        return Ok(class.matches(text, |token| long_enough(token, least)));
+    }
     let mut tokens = Vec::new();
     let mut at = 0;
     while at <= text.len()
@@ -130,6 +139,11 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             "letters have not the {least} letters that a token is to have"
         )));
     }
+    let pool = if spec.op().parts() == TOKEN_NUMBERS {
+        spec.texts("pool_strings")?.map(Dictionary::new)
+    } else {
+        None
+    };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -151,14 +165,22 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             row.iter().map(|token| token.len()).fold(pads, usize::saturating_add)
         };
         bytes(count, rows.iter().map(length), limit)?;
-        let mut all = Vec::with_capacity(count);
-        for row in rows {
-            let pads = width - row.len();
-            all.extend(row.into_iter().map(str::to_owned));
-            all.extend(std::iter::repeat_n(&pad, pads).cloned());
-        }
-        Ok(Tensor::new(shape, Data::Str(all)))
+        let data = match &pool {
+            Some(pool) => Data::I64(padded(rows, width, &pad, |token| pool.get(token).map_or(-1, i64::from))),
+            None => Data::Str(padded(rows, width, &pad, str::to_owned)),
+        };
+        Ok(Tensor::new(shape, data))
     }))
+}
+
+/// The elements for the tokens of all rows, each row padded to `width`.
+fn padded<T: Clone>(rows: Vec<Vec<&str>>, width: usize, pad: &str, element: impl Fn(&str) -> T) -> Vec<T> {
+    let (mut all, pad) = (Vec::with_capacity(rows.len() * width), element(pad));
+    for row in rows {
+        all.extend(row.iter().map(|token| element(token)));
+        all.extend(std::iter::repeat_n(&pad, width - row.len()).cloned());
+    }
+    all
 }
 
 #[cfg(test)]
@@ -180,6 +202,18 @@ mod tests {
         assert_eq!(pattern("ab|bcd").of("xabcd", 3).unwrap(), ["bcd"]);
         assert_eq!(pattern("b*").of("ab ab é", 1).unwrap(), ["b", "b"]);
         assert_eq!(pattern(".").of("é b", 1).unwrap(), ["é", " ", "b"]);
+    }
+
+    #[test]
+    fn a_class_is_matched_as_the_regex_engine_matches_it() {
+        let text = "Ab c\ndéf_9 – ÄÖü x";
+        for (re2, least) in [".", ".+", r"\w+", "[^ ]+?", "(?i)[a-cä]+", r"\pL"]
+            .into_iter()
+            .flat_map(|re2| [(re2, 1), (re2, 2)])
+        {
+            assert!(Longest::new(re2).unwrap().class().is_some(), "{re2}");
+            assert_eq!(pattern(re2).of(text, least), pattern(&format!("({re2})")).of(text, least), "{re2}");
+        }
     }
 
     #[test]

@@ -1,0 +1,76 @@
+//! `Scan` is unrolled: its body is lowered once for each slice.
+
+use super::{Lowering, result};
+use crate::columnar::Builder;
+use crate::columnar::symbol::{Content, Symbol};
+use crate::{
+    Tensor,
+    operators::Spec,
+    plan,
+    tensor::{Element, each_data},
+};
+
+impl Lowering<'_> {
+    /// Only scans forwards along the first dimension, which must not be the batch.
+    pub(super) fn scan(&mut self, spec: &Spec<'_>, inputs: &[Option<&Symbol>]) -> Option<Vec<Symbol>> {
+        let is_default =
+            |name| spec.ints(name).is_ok_and(|list| list.unwrap_or_default().iter().all(|value| *value == 0));
+        let options =
+            ["scan_input_axes", "scan_input_directions", "scan_output_axes", "scan_output_directions"];
+        (spec.version() >= 9 && options.into_iter().all(is_default)).then_some(())?;
+        let (body, inputs) = (spec.body("body").ok()?, inputs.iter().copied().collect::<Option<Vec<_>>>()?);
+        let (initial, scanned) =
+            inputs[..body.own].split_at(body.own - spec.int("num_scan_inputs", 0).ok()? as usize);
+        let rounds = *scanned.first()?.shape.first()?;
+        scanned
+            .iter()
+            .all(|input| input.shape.first() == Some(&rounds) && !input.is_batch_axis(0))
+            .then_some(())?;
+        self.rounds_left = self.rounds_left.checked_sub(rounds)?;
+        let plan =
+            plan::build::<burn_flex::Flex>(&body.graph, self.options, Default::default(), self.cache).ok()?;
+        let mut states: Vec<Symbol> = initial.iter().map(|state| state.copy()).collect::<Option<_>>()?;
+        let mut collected = vec![Vec::new(); body.graph.outputs.len() - initial.len()];
+        for round in 0..rounds {
+            let slices = scanned.iter().map(|input| slice(input, round).copy());
+            let captured = body.captures.iter().map(|&capture| inputs[capture].copy());
+            states.extend(slices.chain(captured).collect::<Option<Vec<_>>>()?);
+            states = self.graph(&body.graph, &plan, states)?;
+            collected
+                .iter_mut()
+                .zip(states.drain(initial.len()..))
+                .for_each(|(all, output)| all.push(output));
+        }
+        states
+            .into_iter()
+            .map(Some)
+            .chain(collected.iter().map(|all| stack(&mut self.builder, all)))
+            .collect()
+    }
+}
+
+fn slice(symbol: &Symbol, index: usize) -> Symbol {
+    let shape = symbol.shape[1..].to_vec();
+    let len: usize = shape.iter().product();
+    let range = index * len..(index + 1) * len;
+    let content = match &symbol.content {
+        Content::Terms(terms) => Content::Terms(terms[range].to_vec()),
+        Content::Constant(tensor) => {
+            let data = each_data!(&tensor.data, data => Element::data(data[range].to_vec()));
+            Content::Constant(Tensor::new(&shape[..], data).into())
+        }
+    };
+    Symbol { dtype: symbol.dtype, shape, batch: symbol.batch_at(|old| old - 1), content }
+}
+
+fn stack(builder: &mut Builder, slices: &[Symbol]) -> Option<Symbol> {
+    let first = slices.first()?;
+    slices.iter().all(|slice| slice.shape == first.shape && slice.batch == first.batch).then_some(())?;
+    let terms: Vec<_> = slices.iter().map(|slice| builder.terms(slice)).collect::<Option<_>>()?;
+    result(
+        terms.concat(),
+        [&[slices.len()], &first.shape[..]].concat(),
+        first.dtype,
+        first.batch_at(|old| old + 1),
+    )
+}

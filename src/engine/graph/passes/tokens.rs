@@ -1,0 +1,46 @@
+//! Dictionary encoding of tokens: a tokenizer whose tokens are only counted gives their numbers instead of a string for each.
+
+use super::super::{Attribute, Graph, OpName, Type};
+use super::dense::Readers;
+use crate::{DType, dictionary::Dictionary, operators::TOKEN_NUMBERS};
+
+pub(super) fn encode(graph: &mut Graph) {
+    let readers = Readers::new(graph);
+    for index in 0..graph.nodes.len() {
+        if graph.nodes[index].op.parts() == ("com.microsoft", "Tokenizer")
+            && let Some((path, counter)) = path_to_counter(graph, &readers, index)
+        {
+            rewrite(graph, &path, counter);
+        }
+    }
+}
+
+/// The nodes that give the tokens, from the tokenizer on, and the node that counts them. None if another node reads them.
+fn path_to_counter(graph: &Graph, readers: &Readers, tokenizer: usize) -> Option<(Vec<usize>, usize)> {
+    let mut path = vec![tokenizer];
+    loop {
+        let last = &graph.nodes[*path.last()?];
+        let next =
+            readers.of(last).filter(|&next| graph.nodes[next].inputs.first() == last.outputs.first())?;
+        match graph.nodes[next].op.parts() {
+            ("ai.onnx", "Flatten" | "Reshape" | "Squeeze") => path.push(next),
+            ("ai.onnx", "TfIdfVectorizer") => return Some((path, next)),
+            _ => return None,
+        }
+    }
+}
+
+fn rewrite(graph: &mut Graph, path: &[usize], counter: usize) {
+    let attributes = &mut graph.nodes[counter].attributes;
+    let Some(Attribute::Texts(pool)) = attributes.get("pool_strings") else { return };
+    let dictionary = Dictionary::new(pool);
+    let numbers = pool.iter().filter_map(|token| dictionary.get(token)).map(i64::from).collect();
+    attributes.insert("pool_int64s".to_owned(), Attribute::Ints(numbers));
+    let pool = attributes.remove_entry("pool_strings");
+    let tokenizer = &mut graph.nodes[path[0]];
+    tokenizer.op = OpName { domain: TOKEN_NUMBERS.0.to_owned(), name: TOKEN_NUMBERS.1.to_owned() };
+    tokenizer.attributes.extend(pool);
+    for value in path.iter().filter_map(|&node| graph.nodes[node].outputs[0]) {
+        graph.values[value.index()].kind = Type::Tensor(DType::I64);
+    }
+}

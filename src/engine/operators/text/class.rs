@@ -1,0 +1,48 @@
+//! Patterns of one character class, such as `.` or `[a-z]+`. Most tokenizers have one, and a scan is several times as fast as a
+//! search for each token.
+
+use regex_syntax::hir::{Class, ClassUnicode, HirKind, Repetition};
+
+pub(super) struct CharClass {
+    ascii: [bool; 128],
+    all: ClassUnicode,
+    /// Whether a match is a whole run of such characters.
+    repeats: bool,
+}
+
+impl CharClass {
+    /// None for any other pattern.
+    pub(super) fn new(pattern: &str) -> Option<CharClass> {
+        let (kind, repeats) = match regex_syntax::parse(pattern).ok()?.into_kind() {
+            HirKind::Repetition(Repetition { min: 1, max: None, sub, .. }) => (sub.into_kind(), true),
+            kind => (kind, false),
+        };
+        let HirKind::Class(Class::Unicode(all)) = kind else { return None };
+        Some(CharClass {
+            ascii: std::array::from_fn(|code| contains(&all, char::from(code as u8))),
+            all,
+            repeats,
+        })
+    }
+
+    /// The longest matches that `keep` accepts, in order.
+    pub(super) fn matches<'t>(&self, text: &'t str, keep: impl Fn(&str) -> bool) -> Vec<&'t str> {
+        let is_member = |letter: char| {
+            self.ascii.get(letter as usize).copied().unwrap_or_else(|| contains(&self.all, letter))
+        };
+        let mut matches = Vec::with_capacity(text.len().min(if self.repeats { 16 } else { 64 }));
+        match self.repeats {
+            true => matches
+                .extend(text.split(|letter| !is_member(letter)).filter(|run| !run.is_empty() && keep(run))),
+            false => matches.extend(text.matches(is_member).filter(|letter| keep(letter))),
+        }
+        matches
+    }
+}
+
+fn contains(class: &ClassUnicode, letter: char) -> bool {
+    let ranges = class.ranges();
+    ranges
+        .get(ranges.partition_point(|range| range.end() < letter))
+        .is_some_and(|range| range.start() <= letter)
+}
