@@ -78,7 +78,7 @@ fn compare(report: &mut Report, arguments: &Arguments, name: String, ours: Side<
 /// One model, in loops and on the backend.
 fn both(report: &mut Report, arguments: &Arguments, name: String, file: &[u8], rows: usize) {
     let load = |loop_elements| {
-        let options = Options { loop_elements, ..Options::default() };
+        let options = Options { loop_elements, columnar: false, ..Options::default() };
         Model::load(file, Format::Onnx, &options).unwrap_or_else(|error| panic!("{name}: {error}"))
     };
     let (loops, burn) = (load(usize::MAX), load(0));

@@ -160,6 +160,7 @@ pub struct Options {
     pub limits: Limits,
     /// Where an operator has both, tensors of at most this many elements go through a plain loop, larger ones to
     /// the backend: a call into it costs more than so few elements do. `benches/engine.rs` measures where they meet.
+    /// On the processor, loops that fill the registers take tensors of any size, unless this is 0.
     pub loop_elements: usize,
     /// Whether a model that treats each row separately is compiled to one program over tiles of rows. Without it, with a
     /// `loop_elements` of 0 and on a GPU, models run operator by operator.

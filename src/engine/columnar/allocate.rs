@@ -1,4 +1,6 @@
 //! Dead code elimination and memory allocation: a result's columns are reused after its last reader.
+//!
+//! A dead instruction takes its checks with it: an invalid index is not reported if no output depends on it.
 
 use std::collections::HashMap;
 

@@ -139,7 +139,8 @@ impl Symbol {
 
     /// A clone, if the budget allows it.
     pub(super) fn copy(&self) -> Option<Symbol> {
-        budget::hold(size_of::<Symbol>() + self.len() * size_of::<Term>()).ok().map(|()| self.clone())
+        let bytes = self.constant().map_or(self.len() * size_of::<Term>(), |tensor| tensor.view().bytes());
+        budget::hold(size_of::<Symbol>() + bytes).ok().map(|()| self.clone())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -130,7 +130,7 @@ impl<const N: usize> Runs<N> {
     /// Calls `visit` with the offsets at which each run starts.
     pub(super) fn each(&self, visit: &mut dyn FnMut([usize; N])) {
         match self.outer.split_last() {
-            _ if self.len == 0 => {}
+            _ if self.len == 0 || self.outer.contains(&0) => {}
             None => visit([0; N]),
             Some((&count, outer)) => {
                 let steps = self.strides.each_ref().map(|strides| strides[outer.len()]);
@@ -194,6 +194,11 @@ fn each_run_of_pair(shapes: [&[usize]; 2], wide: &[usize], visit: &mut dyn FnMut
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_tensor_has_no_runs_however_large_its_other_dimensions() {
+        Runs::new(&[1 << 60, 0, 3], [&[0, 1, 0]]).each(&mut |_| panic!("a run"));
+    }
 
     #[test]
     fn shapes_stretch_where_one_is_of_size_one() {

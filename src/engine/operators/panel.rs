@@ -245,9 +245,9 @@ impl<T: Packed> Panels<T> {
         [self.inner, self.columns]
     }
 
-    /// How many sums fit into twelve registers, which leaves some for the operands.
-    pub(crate) fn accumulators(&self) -> usize {
-        12 * self.width / REGISTERS
+    /// How many numbers fit into 14 of the 16 registers; a weight and a temporary take the others.
+    pub(crate) fn capacity(&self) -> usize {
+        14 * self.width / REGISTERS
     }
 
     /// The panels, from left to right. There must be weights.

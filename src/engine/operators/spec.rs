@@ -195,6 +195,19 @@ impl<'g> Spec<'g> {
         }
     }
 
+    /// The numbers and the bytes of text in the node's attributes.
+    pub(crate) fn attribute_elements(&self) -> usize {
+        let elements = |attribute: &Attribute| match attribute {
+            Attribute::Text(text) => text.len(),
+            Attribute::Texts(texts) => texts.iter().map(|text| text.len() + 1).sum(),
+            Attribute::Floats(values) => values.len(),
+            Attribute::Ints(values) => values.len(),
+            Attribute::Tensor(tensor) => tensor.view().bytes(),
+            _ => 0,
+        };
+        self.node.attributes.values().map(|attribute| elements(attribute) + 1).sum()
+    }
+
     /// Bytes of the longest string that the node holds itself.
     pub(super) fn longest_text(&self) -> usize {
         let longest = |texts: &[String]| texts.iter().map(String::len).max();

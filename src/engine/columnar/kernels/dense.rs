@@ -53,7 +53,7 @@ impl Math<'_> {
         bias: &[f64],
     ) -> Option<Vec<Term>> {
         /// With more columns it is faster to widen the terms once, beforehand.
-        const FEW: usize = 3;
+        const FEW: usize = 4;
         if self.precision > Precision::holding(terms) && columns <= FEW {
             return self.builder.emit_dense::<f32, f64, false>(terms, pack(weights, columns, bias)?);
         }
@@ -116,7 +116,8 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
     mut out: &mut [[T; BLOCK]],
 ) {
     let arch = Arch::new();
-    let most = (panels.accumulators() / BLOCK).saturating_sub(DISTANCE.into());
+    // One block holds the values.
+    let most = (panels.capacity() / BLOCK).saturating_sub(1);
     for panel in panels.iter() {
         let mut first = 0;
         while first < panel.bias.len() {
@@ -129,8 +130,7 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
                 8.. => group!(8),
                 6.. => group!(6),
                 4.. => group!(4),
-                3 => group!(3),
-                2 => group!(2),
+                2.. => group!(2),
                 _ => group!(1),
             };
             first += done;

@@ -1,6 +1,6 @@
 //! Arg max and top k. Of equal elements the first wins.
 
-use super::lines::{LineKernel, Strip};
+use super::lines::{LineKernel, Strip, lanewise};
 use crate::columnar::symbol::each_precision;
 use crate::columnar::{Builder, Lines, Precision, Term};
 use crate::operators::Packed;
@@ -73,38 +73,49 @@ struct Top {
 }
 
 impl LineKernel for Top {
-    /// Compares all lanes with their worst result at once, and inserts lane by lane: few elements get that far.
+    /// Insertion sort in all lanes at once. The results hold NaN where there is no element yet.
     #[inline(always)]
     fn apply<T: Packed, const N: usize>(self, mut strip: Strip<'_, T, N>) -> Option<()> {
-        let sign = self.order.sign::<T>();
+        let (k, signs) = (self.k, [self.order.sign::<T>(); N]);
+        (0..k).for_each(|rank| *strip.result(rank) = [T::nan(); N]);
         for index in 0..strip.along {
-            let values = strip.get(index);
-            let worst = if index < self.k { [T::nan(); N] } else { *strip.result(self.k - 1) };
-            let mut rejected = 0_u32;
-            for lane in 0..N {
-                rejected |= u32::from(values[lane] * sign <= worst[lane] * sign) << lane;
+            let values = lanewise(strip.get(index), signs, |value, sign| value * sign);
+            if all(values, *strip.result(k - 1), |value, worst| value <= worst) {
+                continue;
             }
-            while let lane = rejected.trailing_ones() as usize
-                && lane < N
-            {
-                rejected |= 1 << lane;
-                self.insert(values[lane], index, &mut strip.out[lane..], strip.stride)?;
+            all(values, values, |value, _| !value.is_nan()).then_some(())?;
+            // The new element goes to the first rank that it beats, and each displaced one moves down.
+            let mut carried = [values, [T::nearest(f64::from(index as u32)); N]];
+            for rank in 0..k.min(index + 1) {
+                let held = [*strip.result(rank), *strip.result(k + rank)];
+                for part in 0..2 {
+                    *strip.result(part * k + rank) = if_at_most([values, held[0]], held[part], carried[part]);
+                    carried[part] = if_at_most([values, held[0]], carried[part], held[part]);
+                }
             }
+        }
+        for rank in 0..k {
+            *strip.result(rank) = lanewise(*strip.result(rank), signs, |value, sign| value * sign);
         }
         Some(())
     }
 }
 
-impl Top {
-    #[inline(always)]
-    fn insert<T: Packed>(self, value: T, index: usize, out: &mut [T], stride: usize) -> Option<()> {
-        let (sign, (values, indices)) = (self.order.sign::<T>(), out.split_at_mut(self.k * stride));
-        let mut at = index.min(self.k - 1) * stride;
-        while at > 0 && value * sign > values[at - stride] * sign {
-            (values[at], indices[at]) = (values[at - stride], indices[at - stride]);
-            at -= stride;
-        }
-        (values[at], indices[at]) = (value, T::nearest(f64::from(index as u32)));
-        (!value.is_nan()).then_some(())
+/// Whether a test holds in every lane, without a branch.
+#[inline(always)]
+fn all<T: Copy, const N: usize>(left: [T; N], right: [T; N], test: impl Fn(T, T) -> bool) -> bool {
+    let mut holds = true;
+    for lane in 0..N {
+        holds &= test(left[lane], right[lane]);
     }
+    holds
+}
+
+/// `yes` in the lanes where `a <= b`, else `no`.
+#[inline(always)]
+fn if_at_most<T: Packed, const N: usize>([a, b]: [[T; N]; 2], mut yes: [T; N], no: [T; N]) -> [T; N] {
+    for lane in 0..N {
+        yes[lane] = std::hint::select_unpredictable(a[lane] <= b[lane], yes[lane], no[lane]);
+    }
+    yes
 }

@@ -26,6 +26,7 @@ fn unary(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 fn variadic(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (batch, operands) = call.broadcast(builder)?;
     (operands.len() == 2 || matches!(call.name(), "Sum" | "Mean" | "Max" | "Min")).then_some(())?;
+    (call.name() != "PRelu" || batch == call.input(0)?.batch).then_some(())?;
     let (first, rest) = operands.split_first()?;
     let mut result = rest.iter().try_fold(first.clone(), |left, right| pair(builder, call, &left, right))?;
     if call.name() == "Mean" {

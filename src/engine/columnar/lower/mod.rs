@@ -34,6 +34,9 @@ use crate::{DType, Dim, Error, Limits, Options, Port, Tensor, plan::Plan};
 const MAX_MEMORY: usize = 128 << 20;
 const MAX_WORK: usize = 1 << 28;
 
+/// The work of handling one input or output of a node, apart from its elements.
+const WORK_PER_VALUE: usize = 400;
+
 /// A lowering rule.
 pub(crate) type Rule = fn(&mut Builder, &Call<'_>) -> Option<Lowered>;
 
@@ -137,6 +140,8 @@ impl Lowering<'_> {
         inputs: Vec<Option<&Symbol>>,
         kernel: call::Kernel<'_>,
     ) -> Option<Vec<Symbol>> {
+        budget::work((1 + spec.inputs() + spec.outputs()) * WORK_PER_VALUE).ok()?;
+        budget::computed(spec.attribute_elements()).ok()?;
         if inputs.iter().flatten().all(|input| input.constant().is_some()) {
             return Some(
                 Call::probe(spec, inputs, kernel)?

@@ -127,7 +127,10 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let left = Factor::new(builder, left, &axes[0], sizes.len())?;
     let right = Factor::new(builder, right, &axes[1], sizes.len())?;
     let batch = broadcast_batch(&[(&left.shape, left.batch), (&right.shape, right.batch)], &sizes)?;
-    batch.is_none_or(|batch| batch.axis < kept).then_some(())?;
+    // The plan sums over a label of one factor before it multiplies, and it broadcasts no label that has a letter.
+    let is_broadcast = |axis| left.batch != right.batch && axes.iter().all(|own| own.contains(&axis));
+    let keeps_rows = |BatchAxis { axis, .. }| axis < kept && !(call.name() == "Einsum" && is_broadcast(axis));
+    (batch.is_none_or(keeps_rows) && left.shape[kept..] == right.shape[kept..]).then_some(())?;
     let held_by = |who| {
         (0..kept).filter(|&axis| (left.shape[axis] > 1, right.shape[axis] > 1) == who).collect::<Vec<_>>()
     };

@@ -171,7 +171,8 @@ fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
 fn lp_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (lines, terms) = (call.axis(-1).and_then(|at| call.lines(at..at + 1))?, call.terms(builder, 0)?);
     let op = if call.spec.int("p", 2).ok()? == 1 { Reduction::L1 } else { Reduction::L2 };
-    let mut math = builder.math(call.precision());
+    let mut math = builder.math(Precision::Double);
     let norms = math.reduce(op, &terms, lines)?;
-    call.gives([math.divide_lines(&terms, &norms, lines)?])
+    let result = math.divide_lines(&terms, &norms, lines)?;
+    call.gives([builder.cast(&result, call.dtype())?])
 }

@@ -10,6 +10,7 @@ use super::{
     Operator, Refusal, Spec, cast, matrix,
 };
 use crate::columnar::{Binary, Builder, Call, Lines, Lowered, Precision, Reduction, Term, constants};
+use crate::operators::norm::sum;
 
 pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
     Some(match name {
@@ -112,8 +113,8 @@ fn normalizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 fn normalize(row: &mut [f32], norm: Norm) {
     let size = match norm {
         Norm::Max => row.iter().copied().fold(f32::MIN, f32::max),
-        Norm::L1 => row.iter().map(|value| value.abs()).sum(),
-        Norm::L2 => row.iter().map(|value| value * value).sum::<f32>().sqrt(),
+        Norm::L1 => sum(row, f64::abs) as f32,
+        Norm::L2 => sum(row, |value| value * value).sqrt() as f32,
     };
     if size != 0.0 {
         row.iter_mut().for_each(|value| *value /= size);

@@ -1,7 +1,7 @@
 //! Patterns of one character class, such as `.` or `[a-z]+`. Most tokenizers have one, and a scan is several times as fast as a
 //! search for each token.
 
-use regex_syntax::hir::{Class, ClassUnicode, HirKind, Repetition};
+use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind, Repetition};
 
 pub(super) struct CharClass {
     ascii: [bool; 128],
@@ -17,12 +17,27 @@ impl CharClass {
             HirKind::Repetition(Repetition { min: 1, max: None, sub, .. }) => (sub.into_kind(), true),
             kind => (kind, false),
         };
-        let HirKind::Class(Class::Unicode(all)) = kind else { return None };
-        Some(CharClass {
-            ascii: std::array::from_fn(|code| contains(&all, char::from(code as u8))),
-            all,
-            repeats,
-        })
+        let all = match kind {
+            HirKind::Class(Class::Unicode(all)) => all,
+            HirKind::Literal(literal) => {
+                let letter: char = str::from_utf8(&literal.0).ok()?.parse().ok()?;
+                ClassUnicode::new([ClassUnicodeRange::new(letter, letter)])
+            }
+            _ => return None,
+        };
+        Some(CharClass::of(all, repeats))
+    }
+
+    /// Matches the runs between these separators.
+    pub(super) fn between(separators: &[&CharClass]) -> CharClass {
+        let mut all =
+            ClassUnicode::new(separators.iter().flat_map(|separator| separator.all.ranges()).copied());
+        all.negate();
+        CharClass::of(all, true)
+    }
+
+    fn of(all: ClassUnicode, repeats: bool) -> CharClass {
+        CharClass { ascii: std::array::from_fn(|code| contains(&all, char::from(code as u8))), all, repeats }
     }
 
     /// The longest matches that `keep` accepts, in order.

@@ -12,7 +12,9 @@ use super::{
         operators::TOKEN_NUMBERS,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, bytes, divided, limited,
+    Operator, Refusal, Spec, bytes,
+    class::CharClass,
+    divided, limited,
     pattern::Longest,
     strings::strings,
     texts,
@@ -35,27 +37,41 @@ enum Tokens {
     /// What lies between the matches of each pattern, one after the other.
     Between(Vec<Longest>),
     Matched(Longest),
+    /// What lies between separators of one character each.
+    Runs(CharClass),
 }
 
 fn tokens(spec: &Spec<'_>) -> Result<Tokens, Refusal> {
     let pattern = |re2: &str| Longest::new(re2).map_err(Refusal::Unsupported);
     match (spec.texts("separators")?.unwrap_or_default(), spec.text("tokenexp", "")?) {
         ([], "") => Err(Refusal::invalid("it has neither separators nor a pattern")),
+        // For ONNX Runtime, as for scikit-learn, a line break is a letter too.
+        ([], ".") if spec.int("mincharnum", 1)? == 1 => Ok(Tokens::Letters),
         ([], re2) => Ok(Tokens::Matched(pattern(re2)?)),
         ([only], _) if only.is_empty() => Ok(Tokens::Letters),
         (separators, _) => {
-            Ok(Tokens::Between(separators.iter().map(|re2| pattern(re2)).collect::<Result<_, _>>()?))
+            Ok(Tokens::between(separators.iter().map(|re2| pattern(re2)).collect::<Result<_, _>>()?))
         }
     }
 }
 
 impl Tokens {
+    fn between(separators: Vec<Longest>) -> Tokens {
+        match separators.iter().map(Longest::class).collect::<Option<Vec<_>>>() {
+            Some(classes) => Tokens::Runs(CharClass::between(&classes)),
+            None => Tokens::Between(separators),
+        }
+    }
+
     /// The tokens of a text that have at least `least` letters.
     fn of<'t>(&self, text: &'t str, least: usize) -> Result<Vec<&'t str>, Reason> {
         match self {
             Tokens::Letters => {
-                Ok(text.char_indices().map(|(at, letter)| &text[at..at + letter.len_utf8()]).collect())
+                let mut letters = Vec::with_capacity(text.chars().count());
+                letters.extend(text.char_indices().map(|(at, letter)| &text[at..at + letter.len_utf8()]));
+                Ok(letters)
             }
+            Tokens::Runs(class) => Ok(class.matches(text, |token| long_enough(token, least))),
             Tokens::Matched(pattern) => matched(text, pattern, least),
             Tokens::Between(separators) => {
                 let mut parts = vec![text];
@@ -192,7 +208,7 @@ mod tests {
     }
 
     fn separators(listed: &[&str]) -> Tokens {
-        Tokens::Between(listed.iter().map(|re2| Longest::new(re2).unwrap()).collect())
+        Tokens::between(listed.iter().map(|re2| Longest::new(re2).unwrap()).collect())
     }
 
     /// What ONNX Runtime gives.
@@ -213,7 +229,21 @@ mod tests {
         {
             assert!(Longest::new(re2).unwrap().class().is_some(), "{re2}");
             assert_eq!(pattern(re2).of(text, least), pattern(&format!("({re2})")).of(text, least), "{re2}");
+            assert_eq!(
+                separators(&[re2, "–"]).of(text, least),
+                separators(&[re2, "(–)"]).of(text, least),
+                "{re2}"
+            );
         }
+    }
+
+    #[test]
+    fn a_dot_by_itself_matches_line_breaks_too() {
+        use crate::graph::{Attribute, Graph, Node, ValueId};
+        let mut node = Node::identity(ValueId(0), ValueId(1), String::new());
+        node.attributes.insert("tokenexp".to_owned(), Attribute::Text(".".to_owned()));
+        let dot = tokens(&Spec::new(&Graph::default(), &node, &Default::default())).unwrap();
+        assert_eq!(dot.of("a\nb", 1).unwrap(), ["a", "\n", "b"]);
     }
 
     #[test]
