@@ -127,16 +127,25 @@ impl<const FIELD: u32> Packed<FIELD> {
 
     /// Appends a message.
     pub fn push(&mut self, message: &impl Message) {
-        encoding::message::encode(FIELD, message, &mut self.0);
+        message.encode_raw(&mut self.push_zeros(message.encoded_len()));
     }
 
     /// Appends a message that is packed already, in two parts.
     pub fn push_packed(&mut self, head: &[u8], rest: &[u8]) {
-        self.0.reserve(MOST_HEAD_BYTES + head.len() + rest.len());
-        encoding::encode_key(FIELD, WireType::LengthDelimited, &mut self.0);
-        encoding::encode_varint((head.len() + rest.len()) as u64, &mut self.0);
-        self.0.put_slice(head);
-        self.0.put_slice(rest);
+        let mut element = self.push_zeros(head.len() + rest.len());
+        element.put_slice(head);
+        element.put_slice(rest);
+    }
+
+    /// Appends an element for the caller to fill in. Numbers are encoded byte by byte: that is a store into a slice, but
+    /// two function calls for a `BytesMut`.
+    fn push_zeros(&mut self, len: usize) -> &mut [u8] {
+        let start = self.0.len();
+        self.0.resize(start + encoding::key_len(FIELD) + prost::length_delimiter_len(len) + len, 0);
+        let mut element = &mut self.0[start..];
+        encoding::encode_key(FIELD, WireType::LengthDelimited, &mut element);
+        encoding::encode_varint(len as u64, &mut element);
+        element
     }
 
     /// Appends a message that is packed already, with other values of some of its fields of the type `uint32`. What it
@@ -145,12 +154,10 @@ impl<const FIELD: u32> Packed<FIELD> {
         let message = message.bytes();
         let more: usize =
             fields.iter().map(|(field, value)| encoding::uint32::encoded_len(*field, value)).sum();
-        self.0.reserve(MOST_HEAD_BYTES + message.len() + more);
-        encoding::encode_key(FIELD, WireType::LengthDelimited, &mut self.0);
-        encoding::encode_varint((message.len() + more) as u64, &mut self.0);
-        self.0.put_slice(message);
+        let mut element = self.push_zeros(message.len() + more);
+        element.put_slice(message);
         for (field, value) in fields {
-            encoding::uint32::encode(*field, value, &mut self.0);
+            encoding::uint32::encode(*field, value, &mut element);
         }
     }
 
@@ -187,7 +194,12 @@ impl<const FIELD: u32> Packed<FIELD> {
     ) -> Result<(), DecodeError> {
         let mut message = Bytes::new();
         encoding::bytes::merge(wire_type, &mut message, buf, ctx)?;
+        // The elements that follow are copied in one piece. The caller goes on behind them.
+        let following = &buf.chunk()[..whole_elements(buf.chunk(), FIELD)];
+        self.0.reserve(MOST_HEAD_BYTES + message.len() + following.len());
         self.push_packed(&message, &[]);
+        self.0.put_slice(following);
+        buf.advance(following.len());
         Ok(())
     }
 }
@@ -209,12 +221,7 @@ pub struct Elements {
 impl Elements {
     /// Takes the elements of the repeated field `field` as they travel; none if they are anything else.
     pub fn read(frame: Bytes, field: u32) -> Option<Self> {
-        let mut rest = &frame[..];
-        while !rest.is_empty() {
-            let (_, end) = element(rest).filter(|_| is_of(rest, field))?;
-            rest = rest.get(end..)?;
-        }
-        Some(Elements { frame, at: 0 })
+        (whole_elements(&frame, field) == frame.len()).then_some(Elements { frame, at: 0 })
     }
 
     /// Whether all are read.
@@ -276,6 +283,18 @@ fn element(packed: &[u8]) -> Option<(usize, usize)> {
     Some((start, start.checked_add(len)?))
 }
 
+/// The length of the whole elements of a field that `packed` begins with.
+fn whole_elements(packed: &[u8], field: u32) -> usize {
+    let mut rest = packed;
+    while !rest.is_empty()
+        && is_of(rest, field)
+        && let Some(after) = element(rest).and_then(|(_, end)| rest.get(end..))
+    {
+        rest = after;
+    }
+    packed.len() - rest.len()
+}
+
 /// Whether what begins here is an element of the field.
 fn is_of(mut packed: &[u8], field: u32) -> bool {
     matches!(encoding::decode_key(&mut packed), Ok((tag, WireType::LengthDelimited)) if tag == field)
@@ -334,6 +353,18 @@ mod tests {
             prop_assert_eq!(frame.encode_to_vec(), bytes);
             prop_assert_eq!((frame.hello, frame.acknowledged_below, frame.goodbye), (hello, acknowledged_below, goodbye));
             prop_assert_eq!(read::<v1::Op, 3>(frame.ops), ops);
+        }
+
+        #[test]
+        fn elements_may_be_interrupted_by_other_fields_and_by_the_end_of_a_buffer(
+            ops in prop::collection::vec(op(), 1..6),
+            cut: prop::sample::Index,
+        ) {
+            let bytes = Generated { ops: ops.clone(), goodbye: true, ..Default::default() }.encode_to_vec().repeat(2);
+            let (first, second) = bytes.split_at(cut.index(bytes.len()));
+            let frame = ClientFrame::decode(Buf::chain(first, second)).unwrap();
+            prop_assert_eq!(read::<v1::Op, 3>(frame.ops), [ops.clone(), ops].concat());
+            prop_assert_eq!(ClientFrame::decode(first).is_ok(), Generated::decode(first).is_ok());
         }
 
         #[test]

@@ -87,13 +87,14 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
 /// The bytes of a field that has a length.
 fn delimited<'a>(wire_type: WireType, tag: u32, rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     encoding::check_wire_type(WireType::LengthDelimited, wire_type)?;
-    let mut after = *rest;
-    encoding::skip_field(wire_type, tag, &mut after, context())?;
-    let whole = &rest[..rest.len() - after.len()];
+    let mut contents = *rest;
+    let len = usize::try_from(encoding::decode_varint(&mut contents)?).unwrap_or(usize::MAX);
+    let Some((contents, after)) = contents.split_at_checked(len) else {
+        // Fails with the library's own error.
+        return encoding::skip_field(wire_type, tag, rest, context()).map(|()| &[][..]);
+    };
     *rest = after;
-    let mut contents = whole;
-    let len = encoding::decode_varint(&mut contents)? as usize;
-    Ok(&contents[..len])
+    Ok(contents)
 }
 
 fn context() -> DecodeContext {
