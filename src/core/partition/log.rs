@@ -1,12 +1,18 @@
 //! The retained log: the latest committed entries, for subscriptions that resume and learners that catch up.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, hint::black_box, sync::Arc};
+
+use smallvec::SmallVec;
 
 use super::{Entry, Limits};
+use crate::store::{PREFETCH_BATCH, Record};
 use embergrid_base::{
     mutant::Mutant,
     types::{CatalogVersion, Position, Seq},
 };
+
+/// A full log drops at most one in so many of its entries ahead of time.
+const TRIMMED_PART: usize = 128;
 
 /// The latest committed entries of a partition, bounded by their number and size.
 #[derive(Debug)]
@@ -162,25 +168,40 @@ impl Log {
         self.entries.range(..count.min(self.entries.len()))
     }
 
+    /// Drops the oldest entries beyond the limits. A long log drops a batch at a time: its oldest entries have
+    /// left the processor's caches, and are prefetched together.
     fn trim(&mut self) {
-        while (self.entries.len() > self.max_entries || self.bytes > self.max_bytes)
-            && !self.is_held()
-            && let Some(oldest) = self.entries.pop_front()
-        {
-            self.bytes -= oldest.size();
-            self.floor = oldest.position;
+        while (self.entries.len() > self.max_entries || self.bytes > self.max_bytes) && !self.is_held() {
+            let count = (self.entries.len() / TRIMMED_PART).clamp(1, PREFETCH_BATCH);
+            self.prefetch_oldest(count);
+            for _ in 0..count {
+                if self.is_held() {
+                    return;
+                }
+                let Some(oldest) = self.entries.pop_front() else { return };
+                self.bytes -= oldest.size();
+                self.floor = oldest.position;
+            }
         }
+    }
+
+    fn prefetch_oldest(&self, count: usize) {
+        let oldest = || self.entries.iter().take(count);
+        let fields = |entry: &Arc<Entry>| {
+            Arc::strong_count(entry) ^ entry.changes.len() ^ entry.position.seq.0 as usize
+        };
+        black_box(oldest().map(fields).fold(0, usize::wrapping_add));
+        let mut records: SmallVec<[&Record; 2 * PREFETCH_BATCH]> = SmallVec::new();
+        for (_, old, new) in oldest().filter_map(|entry| entry.changes.first()?.row()) {
+            [old, new].into_iter().flatten().for_each(|record| records.push(record));
+        }
+        black_box(records.iter().map(|record| record.size()).sum::<usize>());
     }
 
     /// Whether the oldest entry is retained for a learner.
     fn is_held(&self) -> bool {
         let is_needed = |entry: &Arc<Entry>| self.held_after.is_some_and(|after| entry.position.seq > after);
         self.bytes <= self.max_held_bytes && self.entries.front().is_some_and(is_needed)
-    }
-
-    /// The oldest retained entry.
-    pub(super) fn oldest(&self) -> Option<&Entry> {
-        self.entries.front().map(|entry| &**entry)
     }
 }
 
@@ -286,6 +307,20 @@ mod tests {
         assert_eq!([1, 2, 5, 6].map(after_seq), [None, Some(3), Some(0), None]);
         assert_eq!(log.upto(Seq(3)).count(), 1);
         assert_eq!(log.upto(Seq(1)).count(), 0);
+    }
+
+    #[test]
+    fn a_long_log_drops_a_batch_but_nothing_that_a_learner_needs() {
+        let mut log = log(1_024, usize::MAX);
+        (1..=1_024).for_each(|seq| push(&mut log, at(1, seq)));
+        assert_eq!(log.floor(), at(1, 0));
+        for seq in 1_025..=1_032 {
+            push(&mut log, at(1, seq));
+            assert_eq!(log.floor(), at(1, 8));
+        }
+        log.hold(Some(Seq(11)));
+        push(&mut log, at(1, 1_033));
+        assert_eq!((log.floor(), log.bytes()), (at(1, 11), 1_022 * size_of::<Entry>()));
     }
 
     #[test]

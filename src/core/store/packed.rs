@@ -153,7 +153,7 @@ mod tests {
     /// Reads everything; the record must be what its parts make.
     fn read(bytes: &[u8]) -> bool {
         let Ok(record) = Record::from_packed(bytes) else { return false };
-        record.touch();
+        Record::prefetch(&[&record]);
         assert_eq!(Record::new(&record.parts()), record);
         true
     }

@@ -5,8 +5,6 @@
 //! between two operations. So a caller that has many operations prefetches all their rows first: it takes all
 //! locks, then reads all slots, then all rows.
 
-use std::hint::black_box;
-
 use embergrid_base::types::MapId;
 use smallvec::SmallVec;
 
@@ -29,8 +27,18 @@ impl<'a> PrefetchGuard<'a> {
         PrefetchGuard { shard, hash }
     }
 
+    /// Prefetches the rows of these guards, a batch at a time.
+    pub(crate) fn load_all(guards: impl Iterator<Item = Self>) {
+        let mut guards = guards.peekable();
+        while guards.peek().is_some() {
+            let batch: SmallVec<[Self; PREFETCH_BATCH]> = guards.by_ref().take(PREFETCH_BATCH).collect();
+            let records: SmallVec<[&Record; PREFETCH_BATCH]> = batch.iter().filter_map(Self::row).collect();
+            Record::prefetch(&records);
+        }
+    }
+
     /// The row with this hash. It is very likely the right one, but its key was not compared.
-    pub fn row(&self) -> Option<&Record> {
+    fn row(&self) -> Option<&Record> {
         let shard: &Shard = &self.shard;
         shard.get(self.hash.0, |_| true).map(|(record, _)| record)
     }
@@ -43,15 +51,8 @@ pub fn prefetch(rows: &[(&Reader, MapId, &[u8])]) {
         // Recursive, because two rows may be of one partition.
         let tables: SmallVec<[_; PREFETCH_BATCH]> =
             rows.iter().map(|(reader, ..)| reader.shared.tables.try_read_recursive()).collect();
-        let guards: SmallVec<[PrefetchGuard<'_>; PREFETCH_BATCH]> = rows
-            .iter()
-            .zip(&tables)
-            .filter_map(|((reader, map, key), tables)| {
-                tables.as_ref()?.get(map)?.prefetch(reader.shared.seed.hash(key))
-            })
-            .collect();
-        let records: SmallVec<[&Record; PREFETCH_BATCH]> =
-            guards.iter().filter_map(PrefetchGuard::row).collect();
-        black_box(records.iter().map(|record| record.touch()).sum::<usize>());
+        PrefetchGuard::load_all(rows.iter().zip(&tables).filter_map(|((reader, map, key), tables)| {
+            tables.as_ref()?.get(map)?.prefetch(reader.shared.seed.hash(key))
+        }));
     }
 }

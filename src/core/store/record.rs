@@ -17,6 +17,7 @@
 use std::{
     fmt,
     hash::{Hash, Hasher},
+    hint::black_box,
 };
 
 use smallvec::SmallVec;
@@ -64,7 +65,7 @@ impl Lineage {
         self.job.is_some()
     }
 
-    fn pack(&self, with_job: bool, packed: &mut SmallVec<[u8; 1024]>) {
+    fn pack(&self, with_job: bool, packed: &mut Vec<u8>) {
         packed.extend_from_slice(&self.binding.0.to_le_bytes());
         packed.extend_from_slice(&self.model_version.to_le_bytes());
         if with_job {
@@ -121,10 +122,11 @@ impl Record {
     /// Packs a record. The key must come from a valid [`Key`](embergrid_base::types::Key), which has at most
     /// 1,024 bytes.
     pub fn new(parts: &Parts<'_>) -> Record {
-        let mut packed: SmallVec<[u8; 1024]> = SmallVec::new();
         let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
         let with_job = kept.iter().any(Lineage::is_by_job);
-        packed.reserve_exact(24 + parts.key.len() + parts.value.len() + lineage_bytes(with_job) * kept.len());
+        let mut packed = Vec::with_capacity(
+            24 + parts.key.len() + parts.value.len() + lineage_bytes(with_job) * kept.len(),
+        );
         let version = parts.row_version.0.to_le_bytes();
         let version_len = version.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
         let mut flags = (version_len - 1) as u8;
@@ -173,10 +175,8 @@ impl Record {
     /// The seq of the entry that wrote the row.
     pub fn row_version(&self) -> RowVersion {
         let layout = self.layout();
-        let mut version = [0; 8];
         let packed = &self.bytes()[layout.version..layout.key];
-        version[..packed.len()].copy_from_slice(packed);
-        RowVersion(u64::from_le_bytes(version))
+        RowVersion(packed.iter().rev().fold(0, |version, byte| version << 8 | u64::from(*byte)))
     }
 
     /// When the row expires, in partition time.
@@ -231,10 +231,11 @@ impl Record {
         xxh3_64_with_seed(self.bytes(), seed)
     }
 
-    /// Reads the first and the last byte, to prefetch the record. The result has no meaning.
-    pub fn touch(&self) -> usize {
-        let bytes = self.bytes();
-        bytes.len() + usize::from(bytes[bytes.len() - 1])
+    /// Software prefetch: reads the beginnings of all records, and then their middles and ends.
+    pub(crate) fn prefetch(records: &[&Record]) {
+        let rest = |bytes: &[u8]| usize::from(bytes[bytes.len() / 2] ^ bytes[bytes.len() - 1]);
+        black_box(records.iter().map(|record| record.size()).sum::<usize>());
+        black_box(records.iter().map(|record| rest(record.bytes())).sum::<usize>());
     }
 
     /// Whether both are handles of the same memory.

@@ -5,8 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use smallvec::SmallVec;
-
 use super::{
     Effect, Forward, Input, Primaries, Proposed, Refused, Traffic,
     durable::{LogRead, LogReader},
@@ -20,7 +18,7 @@ use crate::{
     expr::StepBudget,
     feed,
     partition::{self, Account, Core, DiskWrite, Frame, Limits, Origin, Request, Timing, View},
-    store::PREFETCH_BATCH,
+    store::PrefetchGuard,
 };
 use embergrid_base::types::{Error, NodeId, Now, PartitionId};
 
@@ -201,13 +199,16 @@ impl Worker {
         self.due_us.iter().copied().min().unwrap_or(u64::MAX)
     }
 
-    /// Software prefetch for the requests of one batch: see [`Core::prefetch`].
+    /// Software prefetch for the rows of requests that are about to be handled.
     pub fn prefetch<'a>(&self, requests: impl Iterator<Item = (PartitionId, &'a Request)>) {
-        let requests: SmallVec<[_; PREFETCH_BATCH]> =
-            requests.filter_map(|(partition, request)| Some((self.core(partition)?, request))).collect();
-        if requests.len() > 1 {
-            Core::prefetch(&requests);
-        }
+        let rows = requests.filter_map(|(partition, request)| self.core(partition)?.row_of_request(request));
+        PrefetchGuard::load_all(rows);
+    }
+
+    /// Software prefetch for the rows that these frames are about to commit.
+    pub fn prefetch_frames(&self, frames: &[Frame]) {
+        let rows = frames.iter().filter_map(|frame| Some(self.core(frame.partition)?.rows_of_frame(frame)));
+        PrefetchGuard::load_all(rows.flatten());
     }
 
     /// The bytes of all rows that this worker holds.

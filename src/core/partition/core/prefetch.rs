@@ -1,42 +1,33 @@
-//! Prefetches the rows that requests are about to touch: see [`crate::store::prefetch`].
-
-use std::hint::black_box;
-
-use smallvec::SmallVec;
+//! Prefetches the rows that inputs are about to touch: see [`crate::store::prefetch`].
 
 use super::Core;
 use crate::{
-    partition::{Entry, Request},
-    store::{PREFETCH_BATCH, PrefetchGuard, Record},
+    partition::{Body, Frame, Request},
+    store::{PREFETCH_BATCH, PrefetchGuard},
 };
+use embergrid_base::types::{MapId, Seq};
 
 impl Core {
-    /// Prefetches the rows of requests to these cores, and the entries that their logs are about to drop.
-    pub fn prefetch(requests: &[(&Core, &Request)]) {
-        for requests in requests.chunks(PREFETCH_BATCH) {
-            let places: SmallVec<[_; PREFETCH_BATCH]> =
-                requests.iter().map(|(core, request)| core.prefetch_places(request)).collect();
-            let seen: SmallVec<[_; PREFETCH_BATCH]> = places
-                .iter()
-                .map(|(row, oldest)| (row.as_ref().and_then(PrefetchGuard::row), oldest.map(replaced)))
-                .collect();
-            let touch = |row: Option<&Record>| row.map_or(0, Record::touch);
-            let touched = seen.iter().map(|(row, oldest)| {
-                let (old, new) = oldest.unwrap_or_default();
-                touch(*row) + touch(old) + new.map_or(0, Record::size)
-            });
-            black_box(touched.sum::<usize>());
-        }
+    /// The row that a request names.
+    pub(crate) fn row_of_request(&self, request: &Request) -> Option<PrefetchGuard<'_>> {
+        self.row_of_key(request.map, request.key.packed())
     }
 
-    fn prefetch_places(&self, request: &Request) -> (Option<PrefetchGuard<'_>>, Option<&Entry>) {
-        let hash = self.state.store.hash(request.key.packed());
-        (self.state.store.prefetch(request.map, hash), self.state.log.oldest())
+    /// The first rows that are replaced if this frame advances the commit point.
+    pub(crate) fn rows_of_frame(&self, frame: &Frame) -> impl Iterator<Item = PrefetchGuard<'_>> {
+        let committed = match frame.body {
+            Body::Prepare { committed, .. } | Body::Beacon { committed, .. } => committed,
+            Body::Prepared { upto } => upto,
+            _ => Seq(0),
+        };
+        let entries = self.state.tail.iter().take_while(move |entry| entry.position.seq <= committed);
+        entries.take(PREFETCH_BATCH).filter_map(|entry| {
+            let (map, old, new) = entry.changes.first()?.row()?;
+            self.row_of_key(map, new.or(old)?.key())
+        })
     }
-}
 
-/// The rows before and after an entry's first change.
-fn replaced(entry: &Entry) -> (Option<&Record>, Option<&Record>) {
-    let row = entry.changes.first().and_then(|change| change.row());
-    row.map_or((None, None), |(_, old, new)| (old, new))
+    fn row_of_key(&self, map: MapId, key: &[u8]) -> Option<PrefetchGuard<'_>> {
+        self.state.store.prefetch(map, self.state.store.hash(key))
+    }
 }

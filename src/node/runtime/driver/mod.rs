@@ -146,11 +146,7 @@ impl Driver {
         match message {
             Message::Input(input) => self.handle_input(shared, now, input),
             Message::Scored(scores) => self.hand_back(shared, now, scores),
-            Message::Frames(frames) => {
-                for frame in frames {
-                    self.handle_input(shared, now, Input::Frame(frame));
-                }
-            }
+            Message::Frames(frames) => self.handle_frames(shared, now, frames),
             // The caller may be gone.
             Message::Accounts(answer) => drop(answer.send(self.worker.accounts())),
             Message::Snapshot(partition, answer) => drop(answer.send(self.worker.snapshot(partition))),
@@ -160,6 +156,16 @@ impl Driver {
                     journal.snapshot(now, partition, &mut self.worker, &mut self.effects);
                     self.perform_all(shared, now);
                 }
+            }
+        }
+    }
+
+    fn handle_frames(&mut self, shared: &Arc<Shared>, now: Now, frames: Vec<Frame>) {
+        let mut frames = frames.into_iter();
+        while !frames.as_slice().is_empty() {
+            self.worker.prefetch_frames(&frames.as_slice()[..PREFETCH_BATCH.min(frames.len())]);
+            for frame in frames.by_ref().take(PREFETCH_BATCH) {
+                self.handle_input(shared, now, Input::Frame(frame));
             }
         }
     }
