@@ -112,7 +112,7 @@ impl Grid {
     }
 
     fn request(&mut self, map: MapId, key: Key, value: Bytes) -> Input {
-        Input::Request(Request {
+        Input::Request(Box::new(Request {
             origin: Origin { connection: 1, tag: self.number },
             id: Some(RequestId { session: SessionId(1), number: self.number }),
             acknowledged_below: self.number.saturating_sub(OUTSTANDING),
@@ -120,7 +120,7 @@ impl Grid {
             key,
             op: Op::Put { value, mode: PutMode::Always, want_old: false, ttl: None },
             deadline_us: None,
-        })
+        }))
     }
 
     fn sets(&mut self, ops: u64) {

@@ -35,7 +35,7 @@ pub enum Effect {
         /// The node of the new primary.
         to: NodeId,
         /// The request as it came.
-        request: Request,
+        request: Box<Request>,
     },
     /// Publish an entry that is committed and applied here, whatever the replica's role. Entries come in
     /// order, each once.

@@ -14,8 +14,8 @@ use embergrid_base::types::{
 /// An event that a core handles.
 #[derive(Debug)]
 pub enum Input {
-    /// A client asks for a change.
-    Request(Request),
+    /// A client asks for a change. Boxed, because a request is moved a dozen times on its way.
+    Request(Box<Request>),
     /// The result of an [`super::Effect::Score`].
     Scored {
         /// The ticket that came with the effect.

@@ -25,7 +25,7 @@ const MAX_RETRIES: usize = 8;
 /// An admitted request.
 #[derive(Debug)]
 pub(super) struct Operation {
-    pub(super) request: Request,
+    pub(super) request: Box<Request>,
     pub(super) hash: KeyHash,
     /// Where retries of the request came from, which get the same answer.
     pub(super) retries: SmallVec<[Origin; 1]>,

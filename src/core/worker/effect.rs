@@ -56,5 +56,5 @@ pub struct Forward {
     /// The placement that makes it the primary: the receiver may have yet to hear of it.
     pub placement: PlacementVersion,
     /// The request as it came. Its answer goes to its origin.
-    pub request: Request,
+    pub request: Box<Request>,
 }

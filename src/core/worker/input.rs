@@ -15,7 +15,7 @@ use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 #[derive(Debug)]
 pub enum Input {
     /// A client's write.
-    Request(PartitionId, Request),
+    Request(PartitionId, Box<Request>),
     /// Rows that a job has scored.
     Job(PartitionId, JobBatch),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.

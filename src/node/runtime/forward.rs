@@ -100,7 +100,7 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
     let (mut full, mut open) = (Vec::new(), BTreeMap::new());
     for Forward { to, partition, placement, request } in forwards {
         let origin = request.origin;
-        let packed = Packed::pack(partition, request, now_us);
+        let packed = Packed::pack(partition, *request, now_us);
         let call = open.entry(to).or_insert_with(|| Outgoing::new(to, catalog));
         if call.bytes > 0 && call.bytes + packed.bytes() > CALL_BYTES {
             full.push(std::mem::replace(call, Outgoing::new(to, catalog)));

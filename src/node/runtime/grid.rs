@@ -224,7 +224,7 @@ impl Grid {
         let shared = &self.inner.shared;
         let (origin, answer) = shared.connections.call();
         request.origin = origin;
-        shared.post(partition, Input::Request(partition, request));
+        shared.post(partition, Input::Request(partition, Box::new(request)));
         PendingCall { _hang_up: HangUp { shared, origin }, answer }
     }
 
@@ -437,7 +437,7 @@ pub struct Connection {
 impl Connection {
     /// Hands operations to the workers of their partitions, leaving the vector empty. `origin.tag` comes back
     /// with the answer; `origin.connection` is filled in here.
-    pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
+    pub fn submit(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         self.sort(requests);
         for (number, messages) in self.sorted.iter_mut().enumerate() {
             self.grid.inner.shared.post_all(number, messages);
@@ -446,7 +446,7 @@ impl Connection {
 
     /// Like [`submit`](Self::submit), with group commit: the workers run after the other tasks of this thread that are
     /// ready, so that single writes of many connections are scored and replicated together.
-    pub async fn submit_grouped(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
+    pub async fn submit_grouped(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         self.sort(requests);
         for (number, messages) in self.sorted.iter_mut().enumerate() {
             if let Some(worker) = self.grid.inner.shared.worker(number) {
@@ -455,7 +455,7 @@ impl Connection {
         }
     }
 
-    fn sort(&mut self, requests: &mut Vec<(PartitionId, Request)>) {
+    fn sort(&mut self, requests: &mut Vec<(PartitionId, Box<Request>)>) {
         let shared = &self.grid.inner.shared;
         for (partition, mut request) in requests.drain(..) {
             request.origin.connection = self.number;

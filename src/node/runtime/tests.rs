@@ -73,7 +73,7 @@ async fn a_connection_is_answered_once_an_operation_and_a_retry_finds_its_answer
                 acknowledged_below: 1,
                 ..put(map, number as i64, "x")
             })
-            .map(|request| (grid.partition_of(&request.key), request))
+            .map(|request| (grid.partition_of(&request.key), Box::new(request)))
             .collect();
         connection.submit(&mut requests);
     };

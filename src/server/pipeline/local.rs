@@ -33,7 +33,7 @@ pub(super) struct LocalExecutor {
     /// Reads to be answered together.
     reads: VecDeque<Read>,
     /// Writes to be submitted together.
-    requests: Vec<(PartitionId, Request)>,
+    requests: Vec<(PartitionId, Box<Request>)>,
     /// Writes that their partitions have not answered.
     under_way: Slab<Write>,
     /// The bytes of the writes under way.

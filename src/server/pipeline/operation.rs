@@ -112,7 +112,7 @@ pub(super) struct BatchContext<'a> {
 #[derive(Debug)]
 pub(super) enum Checked<'a> {
     Read { map: MapId, key: Key, only_version: bool },
-    Write { map: &'a Arc<MapView>, request: Request },
+    Write { map: &'a Arc<MapView>, request: Box<Request> },
 }
 
 impl<'a> BatchContext<'a> {
@@ -136,7 +136,7 @@ impl<'a> BatchContext<'a> {
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
             Verb::Execute(op) => update(map, &op.update, self.grid.time_of_day())?,
         };
-        let request = Request {
+        let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },
             id: (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number }),
             acknowledged_below: self.acknowledged_below,
@@ -144,7 +144,7 @@ impl<'a> BatchContext<'a> {
             key,
             op,
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
-        };
+        });
         Ok(Checked::Write { map, request })
     }
 }

@@ -214,7 +214,7 @@ impl<'p> World<'p> {
     fn happen(&mut self, happening: Happening) -> Result<(), String> {
         match happening {
             Happening::Ask(session) => drop(self.ask(session)),
-            Happening::Arrive(request) => return self.tell(Input::Request(*request)),
+            Happening::Arrive(request) => return self.tell(Input::Request(request)),
             Happening::Retry(session, number) => self.retry(session, number),
             Happening::Answer(origin, answer) => return self.answer(origin, *answer),
             Happening::Scored(ticket, result) => return self.tell(Input::Scored { ticket, result }),

@@ -36,7 +36,7 @@ impl Primary<'_> {
         }
     }
 
-    fn defer_request(&mut self, request: Request, effects: &mut Vec<Effect>) {
+    fn defer_request(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
         let cost = Cost::of(&request);
         match self.primary.admission.check(cost) {
             Ok(()) => {

@@ -150,7 +150,7 @@ impl Operations<'_> {
             }
         };
         let cost = Cost::of(&op.request);
-        let Request { origin, id, acknowledged_below, .. } = op.request;
+        let Request { origin, id, acknowledged_below, .. } = *op.request;
         let recorded = match id {
             Some(id) if answer.as_ref().is_err_and(|error| !error.is_final()) => {
                 self.log.state.sessions.release(id);

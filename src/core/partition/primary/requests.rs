@@ -52,7 +52,7 @@ impl<'a> Requests<'a> {
     }
 
     /// Admits a request, or refuses it. Nothing is recorded of such a refusal, so a retry may succeed.
-    pub(super) fn handle(&mut self, request: Request, effects: &mut Vec<Effect>) {
+    pub(super) fn handle(&mut self, request: Box<Request>, effects: &mut Vec<Effect>) {
         match self.is_new(&request) {
             Ok(true) => {}
             Ok(false) => return self.handle_duplicate(&request, effects),
@@ -171,7 +171,7 @@ impl<'a> Requests<'a> {
     /// Decides an operation over the latest version of its row.
     fn resolve(&self, op: &Operation) -> Step {
         let log = self.log();
-        let Request { map, key, .. } = &op.request;
+        let Request { map, key, .. } = &*op.request;
         let Some(view) = self.view.maps.get(map) else {
             return Step::Complete(Completion::refusal(Error::not_found(format!(
                 "partition {} has no map {map} at catalog version {}",

@@ -99,7 +99,7 @@ impl PrimaryState {
         waiting.sort_unstable_by_key(|(id, _)| *id);
         for (_, WaitingOperation { op, .. }) in waiting {
             for origin in op.retries {
-                let retry = Request { origin, ..op.request.clone() };
+                let retry = Box::new(Request { origin, ..Request::clone(&op.request) });
                 effects.push(forward_or_refuse(retry, successor, &not_primary));
             }
             effects.push(forward_or_refuse(op.request, successor, &not_primary));
@@ -123,10 +123,10 @@ impl PrimaryState {
     }
 }
 
-fn forward_or_refuse(request: Request, successor: Option<NodeId>, not_primary: &Error) -> Effect {
+fn forward_or_refuse(request: Box<Request>, successor: Option<NodeId>, not_primary: &Error) -> Effect {
     match successor {
         Some(to) if Mutant::ForwardsWithoutId.is_on() => {
-            Effect::Forward { to, request: Request { id: None, ..request } }
+            Effect::Forward { to, request: Box::new(Request { id: None, ..*request }) }
         }
         Some(to) => Effect::Forward { to, request },
         None => Effect::Reply { origin: request.origin, answer: Err(not_primary.clone()) },

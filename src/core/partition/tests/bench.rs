@@ -163,7 +163,7 @@ impl Bench {
     }
 
     pub(crate) fn request(&mut self, request: Request) -> Vec<String> {
-        self.input(Input::Request(request))
+        self.input(Input::Request(Box::new(request)))
     }
 
     pub(crate) fn tick(&mut self, now_us: u64) -> Vec<String> {

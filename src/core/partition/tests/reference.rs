@@ -276,7 +276,7 @@ impl Pair {
         let request = Request { id, ..self::op(number as u64, SCORED, KEYS[key], op) };
         self.reference.requests.push((request.clone(), None));
         self.reference.waiting.entry(KEYS[key].into()).or_default().push_back(number);
-        self.input(Input::Request(request));
+        self.input(Input::Request(Box::new(request)));
     }
 
     fn version(&self, key: usize, mode: Mode) -> Option<RowVersion> {
@@ -310,7 +310,7 @@ impl Pair {
                 let count = self.reference.requests.len();
                 if count > 0 {
                     let request = self.reference.again(which % count);
-                    self.input(Input::Request(request));
+                    self.input(Input::Request(Box::new(request)));
                 }
             }
             Step::Score { which, result } => {

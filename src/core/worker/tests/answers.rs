@@ -55,7 +55,7 @@ fn tick(worker: &mut Worker, input: Input) -> Vec<Error> {
 fn replace(partition: u16, session: u64, number: u64) -> Input {
     let id = RequestId { session: SessionId(session), number };
     let request = put(number, "a", &"x".repeat(VALUE));
-    Input::Request(PartitionId(partition), Request { id: Some(id), ..request })
+    Input::Request(PartitionId(partition), Box::new(Request { id: Some(id), ..request }))
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn one_message_has_what_all_partitions_say_to_a_node() {
     messages(&mut worker);
     for partition in 0..PARTITIONS {
         for tag in 0..4 {
-            handle(&mut worker, Input::Request(PartitionId(partition), put(tag, "a", "x")));
+            handle(&mut worker, Input::Request(PartitionId(partition), Box::new(put(tag, "a", "x"))));
         }
     }
     assert_eq!(messages(&mut worker), [(NodeId(2), Traffic::Replication, 3)]);
@@ -75,7 +75,7 @@ fn what_does_not_fit_leaves_in_the_next_message() {
     let (mut worker, value) = (worker(), "x".repeat(3 << 20));
     messages(&mut worker);
     for partition in 0..PARTITIONS {
-        handle(&mut worker, Input::Request(PartitionId(partition), put(1, "a", &value)));
+        handle(&mut worker, Input::Request(PartitionId(partition), Box::new(put(1, "a", &value))));
     }
     let sizes: Vec<usize> = messages(&mut worker).into_iter().map(|(.., frames)| frames).collect();
     assert_eq!(sizes, [2, 1]);

@@ -137,7 +137,7 @@ impl Driver {
     /// Prefetches what the requests among the messages will touch.
     fn prefetch(&self, messages: &[Message]) {
         self.worker.prefetch(messages.iter().filter_map(|message| match message {
-            Message::Input(Input::Request(partition, request)) => Some((*partition, request)),
+            Message::Input(Input::Request(partition, request)) => Some((*partition, &**request)),
             _ => None,
         }));
     }

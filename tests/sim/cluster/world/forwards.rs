@@ -49,9 +49,9 @@ impl World {
         let Some(Owed { tag, call, about, .. }) = self.owing.find(slot).cloned() else { return };
         let to = Creditor::Forwarder(from, slot);
         let tag = self.owing.owe(Owed { node, to, tag, call, about });
-        let request = Request { origin: Origin { connection: 0, tag }, ..request };
+        let request = Request { origin: Origin { connection: 0, tag }, ..*request };
         if let Some(process) = &mut self.machines[node.0 as usize - 1].process {
-            process.post(Input::Request(partition, request));
+            process.post(Input::Request(partition, Box::new(request)));
         }
     }
 

@@ -110,7 +110,7 @@ impl World {
         }
         let origin = Origin { connection: 0, tag: slot };
         match op.request(origin, frame.session, frame.acknowledged_below) {
-            Some(request) => process.post(Input::Request(partition, request)),
+            Some(request) => process.post(Input::Request(partition, Box::new(request))),
             None => {
                 let read = Read { slot, partition, map: op.draft.map, key: op.draft.key };
                 self.begin_read(node, read);

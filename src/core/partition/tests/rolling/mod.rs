@@ -129,7 +129,7 @@ impl Payments {
     }
 
     fn request(&mut self, request: Request) -> Vec<String> {
-        self.input(Input::Request(request))
+        self.input(Input::Request(Box::new(request)))
     }
 
     /// A put, at so many milliseconds of the bench's clock.

@@ -161,7 +161,7 @@ fn the_lease_ends_before_the_proposal_goes_out() {
 #[test]
 fn it_is_not_proposed_before_everything_is_committed() {
     let mut cluster = ready(3);
-    cluster.input(1, Input::Request(PARTITION, put(1, "a", "x")));
+    cluster.input(1, Input::Request(PARTITION, Box::new(put(1, "a", "x"))));
     cluster.flush(1);
     cluster.request(1, put(2, "b", "y"));
     assert_eq!(under_way(&cluster, 1), 2, "one is prepared, the other waits");
@@ -177,7 +177,7 @@ fn it_is_not_proposed_before_everything_is_committed() {
 #[test]
 fn one_that_cannot_commit_goes_on_as_before() {
     let mut cluster = ready(3);
-    cluster.input(1, Input::Request(PARTITION, put(1, "a", "x")));
+    cluster.input(1, Input::Request(PARTITION, Box::new(put(1, "a", "x"))));
     cluster.flush(1);
     cluster.request(1, put(2, "b", "y"));
     let is_lost = |letter: &Letter| matches!(letter.frame.body, Body::Prepare { .. }) && to(3)(letter);

@@ -138,7 +138,7 @@ impl Cluster {
 
     /// A request of a client, and the end of the tick.
     pub(crate) fn request(&mut self, node: u64, request: Request) {
-        self.input(node, Input::Request(PARTITION, request));
+        self.input(node, Input::Request(PARTITION, Box::new(request)));
         self.flush(node);
     }
 
@@ -154,7 +154,7 @@ impl Cluster {
                 Effect::Committed(_, entry) => self.history.publish(&entry),
                 Effect::Reply { origin, answer } => self.replies.push((origin, answer)),
                 Effect::Score(_, task) => self.scores.push((by, task)),
-                Effect::Forward(Forward { to, request, .. }) => self.forwarded.push((to, request)),
+                Effect::Forward(Forward { to, request, .. }) => self.forwarded.push((to, *request)),
                 Effect::Read(_, reader) => host.readers.extend(reader),
                 Effect::Untimely(..) => {}
                 Effect::ReadLog(_) => unreachable!("there are no disks"),

@@ -46,7 +46,7 @@ impl Chaos {
         }
         let primary = self.primary();
         for request in self.clients.repeat_all() {
-            self.cluster.input(primary, Input::Request(PARTITION, request));
+            self.cluster.input(primary, Input::Request(PARTITION, Box::new(request)));
         }
         for (node, task) in std::mem::take(&mut self.cluster.scores) {
             let result = Ok([Score { column: 1, value: ScoreValue::F32(0.5) }].into_iter().collect());

@@ -153,7 +153,7 @@ impl Chaos {
         let request = self.clients.ask(&mut self.dice);
         let node = if self.dice.chance(800) { self.primary() } else { self.any_host() };
         if !self.is_idle(node) {
-            self.cluster.input(node, Input::Request(PARTITION, request));
+            self.cluster.input(node, Input::Request(PARTITION, Box::new(request)));
             if self.dice.chance(500) {
                 self.cluster.flush(node);
             }
@@ -174,7 +174,7 @@ impl Chaos {
             // Others are lost on their way.
             if !self.is_idle(to.0) && !self.dice.chance(100) {
                 self.seen.forwarded += 1;
-                self.cluster.input(to.0, Input::Request(PARTITION, request));
+                self.cluster.input(to.0, Input::Request(PARTITION, Box::new(request)));
             }
         }
         while self.cluster.bag.len() > BAG {
