@@ -182,6 +182,8 @@ pub struct ServerSection {
     pub session_operations: usize,
     /// Bytes of the operations of one session in progress.
     pub session_bytes: usize,
+    /// Time for which a thread polls for the next request of a session before it sleeps, while requests come that fast. 0: never.
+    pub busy_poll_us: u32,
     /// Size of the files of one model.
     pub model_bytes: usize,
     /// Concurrent calls on one connection.
@@ -290,6 +292,7 @@ impl Default for ServerSection {
             batch_bytes: limits.batch_bytes,
             session_operations: limits.session_operations,
             session_bytes: limits.session_bytes,
+            busy_poll_us: limits.busy_poll_us,
             model_bytes: limits.model_bytes,
             calls: limits.calls,
             connections: limits.connections,

@@ -19,7 +19,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 30] {
+pub(super) fn ranges(config: &Config) -> [Range; 31] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, least, most| Range { key, value, least, most };
     let backups = usize::from(node.backup_count);
@@ -37,6 +37,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 30] {
         range("server.batch_bytes", server.batch_bytes, 1 << 16, 1 << 30),
         range("server.session_operations", server.session_operations, 1, UNLIMITED),
         range("server.session_bytes", server.session_bytes, 2 << 20, UNLIMITED),
+        range("server.busy_poll_us", server.busy_poll_us as usize, 0, 1_000),
         range("server.model_bytes", server.model_bytes, 1, UNLIMITED),
         range("server.calls", server.calls as usize, 1, UNLIMITED),
         range("server.connections", server.connections, 1, UNLIMITED),

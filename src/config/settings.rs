@@ -110,6 +110,7 @@ impl Settings {
             batch_bytes: config.server.batch_bytes,
             session_operations: config.server.session_operations,
             session_bytes: config.server.session_bytes,
+            busy_poll_us: config.server.busy_poll_us,
             model_bytes: config.server.model_bytes,
             calls: config.server.calls,
             connections: config.server.connections,

@@ -13,6 +13,8 @@ pub struct Limits {
     pub session_operations: usize,
     /// The same in bytes.
     pub session_bytes: usize,
+    /// The longest busy polling for the next frame of a session, in microseconds.
+    pub busy_poll_us: u32,
     /// The files of one model, in bytes.
     pub model_bytes: usize,
     /// Concurrent calls on one connection.
@@ -28,6 +30,7 @@ impl Default for Limits {
             batch_bytes: 32 << 20,
             session_operations: 16_384,
             session_bytes: 16 << 20,
+            busy_poll_us: 100,
             model_bytes: 512 << 20,
             calls: 256,
             connections: 10_000,

@@ -17,6 +17,7 @@ mod access;
 mod audit;
 mod backfill;
 mod backup;
+mod busy_poll;
 mod connections;
 mod cross_site;
 mod entry;

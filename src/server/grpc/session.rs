@@ -19,6 +19,7 @@ use tonic::{Code, Status, Streaming};
 use crate::server::{
     Limits,
     access::Caller,
+    busy_poll::BusyPoll,
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
     service::Service,
     turn::Pause,
@@ -79,6 +80,7 @@ pub(super) async fn open(
         ops: Elements::default(),
         spent: 0,
         pause: Pause::default(),
+        busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
         has_said_goodbye: false,
         stop: Some(Box::pin(caller.clone().ended())),
         caller,
@@ -99,6 +101,7 @@ pub(in crate::server) struct Session {
     /// What was done in this turn.
     spent: usize,
     pause: Pause,
+    busy_poll: BusyPoll,
     has_said_goodbye: bool,
     caller: Caller,
     /// Ready when the stream has to end, with the reason; `None` from then on.
@@ -158,14 +161,25 @@ impl Stream for Session {
                     return Poll::Ready(Some(Err(read_error(status, this.limits))));
                 }
                 Poll::Ready(None) => this.frames = None,
-                Poll::Pending => return Poll::Pending,
+                Poll::Pending => {
+                    this.wait_for_frame();
+                    return Poll::Pending;
+                }
             }
         }
     }
 }
 
 impl Session {
+    fn wait_for_frame(&mut self) {
+        // Operations under way may need the processor, on another thread.
+        if self.pipeline.under_way() == 0 {
+            self.busy_poll.begin_wait();
+        }
+    }
+
     fn take_frame(&mut self, frame: ClientFrame) {
+        self.busy_poll.end_wait();
         self.pipeline.refresh();
         self.pipeline.acknowledge(frame.acknowledged_below);
         self.ops = frame.ops.elements();
