@@ -210,7 +210,9 @@ fn a_file_with_any_byte_changed_never_panics() {
         for at in 0..bytes.len() {
             let byte = bytes[at];
             bytes[at] = byte.wrapping_add(1 + (at % 255) as u8);
-            if let Ok(model) = load(&bytes)
+            // Unrolling the scan over the neighbours takes longer than all the rest.
+            let options = Options { columnar: name != "knn" || at % 16 == 0, ..Options::default() };
+            if let Ok(model) = Model::load(&bytes, Format::Onnx, &options)
                 && let Some(row) = one_row(&model)
             {
                 let result = model.run(&row.iter().map(Tensor::view).collect::<Vec<_>>());

@@ -245,11 +245,6 @@ impl<T: Packed> Panels<T> {
         [self.inner, self.columns]
     }
 
-    /// How many numbers fit into 14 of the 16 registers; a weight and a temporary take the others.
-    pub(crate) fn capacity(&self) -> usize {
-        14 * self.width / REGISTERS
-    }
-
     /// The panels, from left to right. There must be weights.
     #[inline(always)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = PanelView<'_, T>> {

@@ -3,6 +3,8 @@
 //! A weight is broadcast over a block of rows, so the registers are full for any number of outputs. The weights are the plan's
 //! [`Panels`], not a copy.
 
+use std::marker::PhantomData;
+
 use pulp::bytemuck::{cast_slice, cast_slice_mut};
 use pulp::{Arch, Simd, WithSimd};
 use smallvec::SmallVec;
@@ -116,8 +118,7 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
     mut out: &mut [[T; BLOCK]],
 ) {
     let arch = Arch::new();
-    // One block holds the values.
-    let most = (panels.capacity() / BLOCK).saturating_sub(1);
+    let most = arch.dispatch(MaxOutputs::<T>(PhantomData));
     for panel in panels.iter() {
         let mut first = 0;
         while first < panel.bias.len() {
@@ -127,6 +128,7 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
                 };
             }
             let done = match most.min(panel.bias.len() - first) {
+                16.. => group!(16),
                 8.. => group!(8),
                 6.. => group!(6),
                 4.. => group!(4),
@@ -136,6 +138,22 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
             first += done;
             out = &mut out[done * blocks..];
         }
+    }
+}
+
+/// How many blocks of sums fit into the registers, beside a block of values, a weight and a temporary. At least one.
+const fn max_outputs<S: Simd, T: Packed>() -> usize {
+    let blocks = (S::REGISTER_COUNT - 2) * size_of::<T::Register<S>>() / size_of::<[T; BLOCK]>();
+    if blocks > 1 { blocks - 1 } else { 1 }
+}
+
+struct MaxOutputs<T>(PhantomData<T>);
+
+impl<T: Packed> WithSimd for MaxOutputs<T> {
+    type Output = usize;
+
+    fn with_simd<S: Simd>(self, _: S) -> usize {
+        max_outputs::<S, T>()
     }
 }
 
@@ -157,6 +175,9 @@ impl<I: Packed, T: Packed, const OUTPUTS: usize, const DISTANCE: bool> WithSimd
 
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) -> usize {
+        if const { OUTPUTS > max_outputs::<S, T>() } {
+            unreachable!("no code is generated for groups that do not fit");
+        }
         let Group { panel, first, values, blocks, out } = self;
         let steps = values.chunks_exact(blocks).zip(panel.weights.chunks_exact(panel.width));
         let bias = &panel.bias[first..][..OUTPUTS];
