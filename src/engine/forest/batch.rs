@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::compile::Flat;
-use super::descend::{descend, descend_tile};
+use super::descend::{descend, descend_eights, descend_tile};
 use super::ensemble::Aggregate;
 use super::fold::{self, Fold};
 use super::layout::Index;
@@ -123,8 +123,10 @@ fn each_tree<X: Scalar, I: Index>(
             let cells = &flat.cells[root.cell as usize..];
             let is_done = small.is_some_and(|small| rows > TILE / 2 && small.reach(cells, tile, &mut leaves))
                 || is_binned && vectorized!(flat.binned.reach(tree, registers, &mut leaves));
-            if !is_done {
+            if !is_done && rows > TILE / 2 {
                 leaves = descend_tile(cells, *root, tile, rows);
+            } else if !is_done {
+                descend_eights(cells, root.depth, tile, rows, &mut leaves);
             }
             reached(tree, &leaves);
         }

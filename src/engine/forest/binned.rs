@@ -20,7 +20,9 @@ type Register = [u8; TILE];
 /// The values of a byte: the most distinct leaves of a tree, and the most bins of a column.
 const BYTE: usize = 256;
 /// One level of descent for a tile takes as long as this many splits.
-const SPLITS_PER_LEVEL: usize = 32;
+const SPLITS_PER_LEVEL: usize = 22;
+/// Fewer rows are descended even through stumps: the leaves are looked up for a whole tile.
+const MIN_ROWS: usize = 17;
 /// The registers of larger trees would leave the cache.
 const MAX_SPLITS: usize = 1024;
 
@@ -148,7 +150,7 @@ impl<X: Scalar> Binned<X> {
     }
 
     pub(super) fn pays_for(&self, rows: usize) -> bool {
-        self.min_rows.is_some_and(|least| rows >= least)
+        self.min_rows.is_some_and(|least| rows >= least.max(MIN_ROWS))
     }
 
     pub(super) fn registers(&self) -> usize {

@@ -63,6 +63,21 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
     kept(cells, at)
 }
 
+/// The same for too few rows to refill lanes from: eight at a time, each eight to its end.
+#[inline(never)]
+pub(super) fn descend_eights<X: Scalar, I: Index>(
+    cells: &[Cell<X, I>],
+    depth: u32,
+    tile: &[[X; ROWS]],
+    rows: usize,
+    leaves: &mut [X; ROWS],
+) {
+    for eight in 0..rows.div_ceil(LANES).min(ROWS / LANES) {
+        leaves.as_chunks_mut().0[eight] =
+            descend(cells, [0; LANES], depth, |lane, slot| tile[slot][eight * LANES + lane]);
+    }
+}
+
 /// Moves those of the first `count` rows to the front that have not reached a leaf; how many there are.
 fn keep_under_way<X: Scalar, I: Index>(
     cells: &[Cell<X, I>],

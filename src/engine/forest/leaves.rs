@@ -162,6 +162,10 @@ impl Leaves {
         sums: &mut [F::Sum],
     ) {
         match self {
+            Leaves::Scalar { targets } if rows <= TILE / 4 => {
+                let sums = sums[targets[tree] as usize * TILE..].iter_mut();
+                sums.zip(&leaves[..rows]).for_each(|(sum, leaf)| *sum = F::add(*sum, (*leaf).into()));
+            }
             Leaves::Scalar { targets } => {
                 vectorized!(add_each::<X, F, _, _>(
                     &mut sums.as_chunks_mut().0[targets[tree] as usize],
