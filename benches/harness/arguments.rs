@@ -1,7 +1,5 @@
 //! What a bench is told after `--`.
 
-use std::path::PathBuf;
-
 /// How a report is printed.
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
@@ -13,7 +11,7 @@ pub(crate) enum Format {
     Markdown,
 }
 
-/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--quick`, a folder; what cargo adds by itself is passed over.
+/// `--json`, `--markdown`, `--rounds N`, `--kills N`, `--moves N`, `--quick`; what cargo adds by itself is passed over.
 pub(crate) struct Arguments {
     /// How the report is printed.
     pub(crate) format: Format,
@@ -25,8 +23,6 @@ pub(crate) struct Arguments {
     pub(crate) moves: u64,
     /// Divides the work: 1 in full, more for a look.
     pub(crate) divisor: u64,
-    /// The models that `model` measures.
-    pub(crate) folder: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -37,8 +33,7 @@ impl Arguments {
 
     /// Reads these words. A later option overrides an earlier one.
     pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Self {
-        let mut read =
-            Self { format: Format::Text, rounds: 5, kills: 50, moves: 300, divisor: 1, folder: None };
+        let mut read = Self { format: Format::Text, rounds: 5, kills: 50, moves: 300, divisor: 1 };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "--json" => read.format = Format::Json,
@@ -48,7 +43,6 @@ impl Arguments {
                 "--moves" => read.moves = words.next().and_then(|n| n.parse().ok()).expect("--moves N"),
                 "--quick" => (read.rounds, read.divisor) = (1, 10),
                 "--bench" => {}
-                folder if !folder.starts_with('-') => read.folder = Some(folder.into()),
                 other => panic!(
                     "unknown argument {other}: known are --json, --markdown, --rounds N, --kills N, --moves N, --quick"
                 ),

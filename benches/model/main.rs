@@ -4,7 +4,7 @@
 //! `cargo bench --bench model [--features rivals] [-- --json]`. The rival and what trains the eight models are Python's: see
 //! `benches/rivals/requirements.txt`, then `RIVALS_PYTHON=V/bin/python`.
 //!
-//! With `-- DIR` it measures every model in that folder instead, as `tests/model/exports.py` writes them.
+//! With `-- DIR [OPTIONS]` it measures every model in that folder instead, as `tests/model/exports.py` writes them.
 
 mod folder;
 #[path = "../harness/mod.rs"]
@@ -28,10 +28,12 @@ const ROUND: Duration = Duration::from_millis(100);
 const ROWS: usize = 2048;
 
 fn main() {
-    let arguments = Arguments::read();
+    let mut words = std::env::args().skip(1).peekable();
+    let folder = words.next_if(|word| !word.starts_with('-'));
+    let arguments = Arguments::parse(words);
     let mut report = Report::new("model");
-    match &arguments.folder {
-        Some(folder) => folder::measure(folder, &arguments, &mut report),
+    match folder {
+        Some(folder) => folder::measure(Path::new(&folder), &arguments, &mut report),
         None => measure_subjects(&arguments, &mut report),
     }
     report.print(arguments.format);

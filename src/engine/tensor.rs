@@ -312,6 +312,11 @@ impl<'a> TensorView<'a> {
         self.len() * self.dtype().size() + texts
     }
 
+    /// Bytes of the longest string; none without strings.
+    pub(super) fn longest_text(&self) -> Option<usize> {
+        String::of(*self)?.iter().map(String::len).max()
+    }
+
     /// A copy that owns its elements.
     pub fn to_tensor(&self) -> Tensor {
         let data = each_view!(self, data => Element::data(data.to_vec()));

@@ -115,11 +115,8 @@ impl Program {
 
     fn is_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> bool {
         let RowCost { widest, work, output_bytes, texts, longest_text, .. } = self.cost;
-        let longest = |input: &TensorView<'_>| match input {
-            TensorView::Str { data, .. } => data.iter().map(String::len).max(),
-            _ => None,
-        };
-        let text_bytes = texts * inputs.iter().filter_map(longest).fold(longest_text, usize::max);
+        let text_bytes =
+            texts * inputs.iter().filter_map(TensorView::longest_text).fold(longest_text, usize::max);
         let working = self.columns * self.lanes_for(rows) * size_of::<f64>();
         rows.saturating_mul(widest) <= self.limits.elements
             && rows.saturating_mul(work + text_bytes) <= self.limits.work

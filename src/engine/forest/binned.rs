@@ -26,7 +26,7 @@ const MIN_ROWS: usize = 17;
 /// The registers of larger trees would leave the cache.
 const MAX_SPLITS: usize = 1024;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Binned<X> {
     /// A slot and ascending thresholds. A slot with more than a byte can count has several columns.
     columns: Vec<(usize, Vec<X>)>,

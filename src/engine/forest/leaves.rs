@@ -6,6 +6,7 @@ use super::TILE;
 use super::batch::Strides;
 use super::ensemble::{Aggregate, Ensemble, Node, Tree, Weight};
 use super::fold::Fold;
+use super::lower;
 use super::scalar::Scalar;
 use crate::simd::vectorized;
 
@@ -95,9 +96,7 @@ impl<'e> LeavesBuilder<'e> {
 /// The weights of each leaf; none for one that names weights which the tree does not have.
 fn leaves_of(tree: &Tree) -> impl Iterator<Item = Option<&[Weight]>> {
     tree.nodes.iter().filter_map(|node| match *node {
-        Node::Leaf { first, count } => {
-            Some(tree.weights.get(first as usize..first as usize + count as usize))
-        }
+        Node::Leaf { first, count } => Some(lower::weights(tree, first, count)),
         Node::Split { .. } | Node::Member { .. } => None,
     })
 }
@@ -146,9 +145,7 @@ impl Leaves {
                     .for_each(|weight| add(weight.target, weight.value));
             }
             Leaves::Dense { table, chunks } => {
-                for chunk in 0..*chunks {
-                    add_each::<X, F, _, _>(&mut sums.as_chunks_mut().0[chunk], table[position(leaf) + chunk]);
-                }
+                add_dense::<X, F>(table, *chunks, &[leaf], sums.as_chunks_mut().0);
             }
         }
     }

@@ -166,7 +166,7 @@ impl Fork {
 }
 
 /// The weights that a leaf names, if there are so many.
-fn weights(tree: &Tree, first: u32, count: u32) -> Option<&[Weight]> {
+pub(super) fn weights(tree: &Tree, first: u32, count: u32) -> Option<&[Weight]> {
     tree.weights.get(first as usize..first.checked_add(count)? as usize)
 }
 

@@ -371,6 +371,18 @@ fn trees_beyond_narrow_indices_are_wide() {
 }
 
 #[test]
+fn a_column_beyond_narrow_indices_is_compared() {
+    let mut tree = fibonacci(0);
+    tree.nodes.insert(0, split(70_000, 1, 2));
+    let forest = Forest::<f32>::compile(&of_one(tree), &Limits::default()).unwrap();
+    let mut rows = vec![0.0; 2 * 70_001];
+    rows[2 * 70_001 - 1] = 1.0;
+    let mut out = [0.0; 2];
+    forest.sum(&rows, 2, 70_001, &mut out);
+    assert_eq!(out, [1.0, 2.0]);
+}
+
+#[test]
 fn a_column_may_have_more_thresholds_than_a_byte_counts() {
     let shifted = |by: u32| {
         let mut tree = stairs(100, true);

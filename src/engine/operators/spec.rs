@@ -210,14 +210,10 @@ impl<'g> Spec<'g> {
 
     /// Bytes of the longest string that the node holds itself.
     pub(super) fn longest_text(&self) -> usize {
-        let longest = |texts: &[String]| texts.iter().map(String::len).max();
         let held = |attribute: &Attribute| match attribute {
             Attribute::Text(text) => Some(text.len()),
-            Attribute::Texts(texts) => longest(texts),
-            Attribute::Tensor(tensor) => match &tensor.data {
-                Data::Str(texts) => longest(texts),
-                _ => None,
-            },
+            Attribute::Texts(texts) => texts.iter().map(String::len).max(),
+            Attribute::Tensor(tensor) => tensor.view().longest_text(),
             _ => None,
         };
         self.node.attributes.values().filter_map(held).max().unwrap_or(0)

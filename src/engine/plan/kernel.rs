@@ -202,11 +202,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// Bytes of the longest string among the arguments.
     fn longest_text(&self) -> usize {
-        let longest = |index| match self.at_home(index) {
-            Some(TensorView::Str { data, .. }) => data.iter().map(String::len).max(),
-            _ => None,
-        };
-        (0..self.len()).filter_map(longest).max().unwrap_or(0)
+        (0..self.len()).filter_map(|index| self.at_home(index)?.longest_text()).max().unwrap_or(0)
     }
 
     /// The argument as one of a run's results, of which each is a tensor of its own.

@@ -1,7 +1,7 @@
 //! Products with constant matrices, and distances to constant vectors.
 //!
-//! A weight is broadcast over a block of rows, so the registers are full for any number of outputs. The weights are the plan's
-//! [`Panels`], not a copy.
+//! A weight is broadcast over a block of rows, so the registers are full for any number of outputs. Dense layers of `f32` share the plan's
+//! [`Panels`]; other weights are packed here.
 
 use std::marker::PhantomData;
 
@@ -13,7 +13,7 @@ use super::lines::lanewise;
 use crate::budget;
 use crate::columnar::symbol::each_precision;
 use crate::columnar::{BLOCK, Builder, Math, Precision, Term};
-use crate::operators::{Float, Packed, PanelView, Panels};
+use crate::operators::{Float, Packed, PanelView, Panels, walked};
 
 /// The term that is summed for a value `x` and a weight `w`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,8 +36,7 @@ impl Math<'_> {
     ) -> Option<Vec<Term>> {
         let count = vectors.len().checked_div(inner)?;
         budget::ask(vectors.len()).ok()?;
-        let weights: Vec<f64> =
-            (0..vectors.len()).map(|at| vectors[at % count * inner + at / count]).collect();
+        let weights = walked(vectors, &[inner, count], &[1, inner]);
         match metric {
             Metric::Product => self.multiply(terms, &weights, count, bias),
             Metric::SquaredDistance => {

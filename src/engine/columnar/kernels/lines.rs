@@ -1,6 +1,6 @@
 //! Iteration along one axis of a tensor, for many lines side by side.
 
-use crate::columnar::{BLOCK, Builder, Term, repeat_each};
+use crate::columnar::{BLOCK, Builder, Term};
 use crate::{operators::Packed, simd::vectorized};
 
 /// A tensor seen as `[outer, along, inner]`: `outer * inner` lines of `along` elements.
@@ -19,10 +19,7 @@ impl Lines {
 
     /// Broadcasts one term a line to all elements of the line.
     pub(crate) fn spread(self, terms: &[Term]) -> Vec<Term> {
-        match self.inner {
-            1 => repeat_each(terms, self.along),
-            inner => terms.chunks(inner).flat_map(|terms| terms.repeat(self.along)).collect(),
-        }
+        terms.chunks(self.inner).flat_map(|terms| terms.repeat(self.along)).collect()
     }
 
     /// Element `index` of each line.
@@ -43,7 +40,7 @@ pub(super) struct Strip<'a, T, const N: usize> {
 impl<T: Copy, const N: usize> Strip<'_, T, N> {
     #[inline(always)]
     pub(super) fn get(&self, index: usize) -> [T; N] {
-        self.values[index * self.stride..][..N].as_chunks().0[0]
+        load(self.values, index * self.stride)
     }
 
     #[inline(always)]
@@ -95,6 +92,12 @@ fn each_strip<T: Packed, const N: usize>(
         }
     }
     Some(())
+}
+
+/// `N` elements from `at` on.
+#[inline(always)]
+pub(super) fn load<T: Copy, const N: usize>(values: &[T], at: usize) -> [T; N] {
+    values[at..][..N].as_chunks().0[0]
 }
 
 /// Applies a function to each lane of two arrays.

@@ -1,6 +1,6 @@
 //! Products of two matrices that both depend on the row, as in attention.
 
-use super::lines::lanewise;
+use super::lines::{lanewise, load};
 use crate::columnar::symbol::each_precision;
 use crate::columnar::{BLOCK, Math, Term};
 use crate::{operators::Packed, simd::vectorized};
@@ -62,9 +62,4 @@ fn multiply<T: Packed, const N: usize>(
             }
         }
     }
-}
-
-#[inline(always)]
-fn load<T: Copy, const N: usize>(values: &[T], at: usize) -> [T; N] {
-    values[at..][..N].as_chunks().0[0]
 }

@@ -8,7 +8,7 @@ use crate::operators::panel::{Packed, each};
 use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 
 /// Adding this rounds to an integer, which is then in the low bits.
-const WHOLE: f64 = 6_755_399_441_055_744.0;
+pub(super) const WHOLE: f64 = 6_755_399_441_055_744.0;
 /// Constants in two parts. Products of the first with integers of up to 20 bits are exact.
 const LN_2: (f64, f64) = (f64::from_bits(0x3fe6_2e42_fee0_0000), 1.908_214_929_270_587_7e-10);
 const PI: (f64, f64) = (f64::from_bits(0x4009_21fb_5440_0000), 1.215_420_101_301_238_4e-10);

@@ -8,9 +8,9 @@
 
 pub(super) mod double;
 
-use pulp::{Arch, Simd, WithSimd};
+use pulp::{Simd, WithSimd};
 
-use crate::simd::{dispatch_interleaved, map_registers};
+use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 
 /// A register of 32-bit floats.
 type F32s<S> = <S as Simd>::f32s;
@@ -27,8 +27,8 @@ const POWERS: [f32; 5] = [1.394_759_9e-3, 8.367_247e-3, 4.166_626_6e-2, 0.166_66
 #[inline(always)]
 fn beyond<S: Simd>(simd: S, x: F32s<S>, value: F32s<S>, low: (f32, f32), high: (f32, f32)) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
-    let value = simd.select_f32s(simd.less_than_f32s(x, of(low.0)), of(low.1), value);
-    simd.select_f32s(simd.less_than_f32s(of(high.0), x), of(high.1), value)
+    let value = if_less(simd, x, of(low.0), of(low.1), value);
+    if_less(simd, of(high.0), x, of(high.1), value)
 }
 
 /// Horner's scheme, with the coefficients from the highest power down.
@@ -86,11 +86,9 @@ pub(super) fn tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
     let sign = simd.and_u32s(simd.transmute_u32s_f32s(x), simd.splat_u32s(1 << 31));
     let size = simd.abs_f32s(x);
-    let (n, rest) = parts(simd, simd.add_f32s(size, size), 127.0);
-    let power = power(simd, n);
-    let less_one = simd.mul_add_e_f32s(power, rest, simd.sub_f32s(power, of(1.0)));
+    let less_one = exp_m1(simd, simd.add_f32s(size, size));
     let tanh = simd.div_f32s(less_one, simd.add_f32s(less_one, of(2.0)));
-    let tanh = simd.select_f32s(simd.less_than_f32s(of(10.0), size), of(1.0), tanh);
+    let tanh = if_less(simd, of(10.0), size, of(1.0), tanh);
     simd.transmute_f32s_u32s(simd.or_u32s(simd.transmute_u32s_f32s(tanh), sign))
 }
 
@@ -100,11 +98,10 @@ fn if_less<S: Simd>(simd: S, a: F32s<S>, b: F32s<S>, yes: F32s<S>, no: F32s<S>) 
     simd.select_f32s(simd.less_than_f32s(a, b), yes, no)
 }
 
-/// `exp(x) - 1` for `x` up to 88.
+/// `exp(x) - 1` for `x` from -87 to 88.
 #[inline(always)]
 fn exp_m1<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
-    let least = simd.splat_f32s(-30.0);
-    let (n, rest) = parts(simd, if_less(simd, x, least, least, x), 127.0);
+    let (n, rest) = parts(simd, x, 127.0);
     let power = power(simd, n);
     simd.mul_add_e_f32s(power, rest, simd.sub_f32s(power, simd.splat_f32s(1.0)))
 }
@@ -207,7 +204,8 @@ fn mish<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 #[inline(always)]
 fn elu<S: Simd>(simd: S, x: F32s<S>, [above, below, width]: [f32; 3]) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
-    let negative = simd.mul_f32s(of(below), exp_m1(simd, simd.mul_f32s(x, of(width.recip()))));
+    let (scaled, least) = (simd.mul_f32s(x, of(width.recip())), of(-30.0));
+    let negative = simd.mul_f32s(of(below), exp_m1(simd, if_less(simd, scaled, least, least, scaled)));
     if_less(simd, x, of(0.0), negative, simd.mul_f32s(of(above), x))
 }
 
@@ -277,26 +275,16 @@ impl WithSimd for Apply<'_> {
 /// `1 / (1 + exp(-x))` of each number, computed in 64 bits and rounded once: the last digits of a probability may be compared
 /// with those of the library that trained the model.
 pub(super) fn probabilities(scores: &mut [f32]) {
-    Arch::new().dispatch(Probabilities(scores));
-}
-
-struct Probabilities<'a>(&'a mut [f32]);
-
-impl WithSimd for Probabilities<'_> {
-    type Output = ();
-
-    #[inline(always)]
-    fn with_simd<S: Simd>(self, _: S) {
-        self.0.iter_mut().for_each(|score| *score = (1.0 / (1.0 + exp_in_64(-f64::from(*score)))) as f32);
-    }
+    vectorized!(for score in scores {
+        *score = (1.0 / (1.0 + exp_in_64(-f64::from(*score)))) as f32;
+    });
 }
 
 /// `exp(x)` within `1e-11` of it, in steps that a compiler does for a register of numbers at a time; beyond what 32 bits can
 /// tell from zero and infinity as at the bound. The polynomial is Taylor's.
 #[inline(always)]
 fn exp_in_64(x: f64) -> f64 {
-    /// As the other, for 64 bits.
-    const WHOLE: f64 = 6_755_399_441_055_744.0;
+    use double::WHOLE;
     let x = x.clamp(-200.0, 200.0);
     let n = x * std::f64::consts::LOG2_E + WHOLE;
     let r = x - (n - WHOLE) * std::f64::consts::LN_2;
