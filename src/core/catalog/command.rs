@@ -217,6 +217,8 @@ pub enum Command {
 pub enum Response {
     /// The command has taken effect.
     Done,
+    /// The command was withdrawn before it took effect, and never will.
+    Withdrawn,
     /// The cluster is founded, or a node has started.
     Started {
         /// The node's incarnation.

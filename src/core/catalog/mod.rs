@@ -33,6 +33,7 @@ mod recovery;
 #[cfg(test)]
 mod reference;
 mod state;
+mod submission;
 pub mod supervisor;
 mod user;
 
@@ -57,6 +58,7 @@ pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy, OutputSignature};
 pub use recovery::{FormerHolder, GenerationStart, Offer};
 pub use state::Catalog;
+pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User};
 
 pub use embergrid_base::row::schema_file::{MapFile, WhenFull};

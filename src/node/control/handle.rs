@@ -209,8 +209,8 @@ impl Control {
 
     /// Proposes a command, from any node; on return it is applied, durably and on this node, or refused.
     ///
-    /// It is proposed again for as long as it is certain that no leader has taken it, for some seconds. `unavailable` or
-    /// `deadline` mean that nobody knows what became of it, or that there was no leader.
+    /// It is retried for some seconds, also across changes of the leader, and takes effect once. `unavailable` or
+    /// `deadline` mean that no leader with a quorum was found in that time: the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<Response> {
         self.group.propose(command).await
     }

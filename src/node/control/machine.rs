@@ -13,7 +13,7 @@ use super::{
     log::storage_error,
     raft::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types},
 };
-use embergrid_core::catalog::Catalog;
+use embergrid_core::catalog::{Catalog, ResponseCache};
 
 /// The catalog and what openraft wants to be kept beside it.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -21,6 +21,8 @@ struct State {
     applied: Option<LogId>,
     membership: StoredMembership,
     catalog: Catalog,
+    #[serde(default)]
+    responses: ResponseCache,
 }
 
 /// Applies commands, publishes the catalog.
@@ -58,7 +60,9 @@ impl Machine {
         self.state.applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => None,
-            EntryPayload::Normal(command) => Some(self.state.catalog.apply(&command)),
+            EntryPayload::Normal(submission) => {
+                Some(self.state.responses.apply(&mut self.state.catalog, entry.log_id.index, submission))
+            }
             EntryPayload::Membership(membership) => {
                 self.state.membership = StoredMembership::new(Some(entry.log_id), membership);
                 None

@@ -17,7 +17,7 @@ use super::{
     raft::Entry,
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::Command;
+use embergrid_core::catalog::{Command, Submission};
 
 /// A node's own part of the control group, as its last start left it.
 pub struct Opened {
@@ -77,7 +77,7 @@ impl Opened {
 /// The cluster that the log tells of.
 fn founded(entries: &[Entry]) -> Option<u64> {
     entries.iter().find_map(|entry| match &entry.payload {
-        EntryPayload::Normal(Command::Found(founding)) => Some(founding.cluster),
+        EntryPayload::Normal(Submission::Plain(Command::Found(founding))) => Some(founding.cluster),
         _ => None,
     })
 }
