@@ -30,6 +30,7 @@ impl Status {
         let mut object = json!({
             "cluster": status.cluster,
             "format": status.format,
+            "restoring": status.restoring,
             "leader": (!status.leader.is_empty()).then_some(&status.leader),
             "nodes": status.nodes.iter().map(node).collect::<Value>(),
             "partitions": {
@@ -131,7 +132,12 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     if learners > 0 {
         text.push_str(&format!("\n{learners} learners are being filled; each is then a backup"));
     }
-    if *unavailable > 0 {
+    if status.restoring {
+        text.push_str(
+            "\na backup is being restored, and no row can be read or written; if `embergrid restore` was interrupted, run it \
+             again, or give it up with `embergrid restore --abort`",
+        );
+    } else if *unavailable > 0 {
         text.push_str(&format!(
             "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, or too few are \
              in sync"

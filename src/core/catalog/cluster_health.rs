@@ -66,8 +66,9 @@ impl ClusterHealth {
     pub fn new(catalog: &Catalog, observed: &Observations) -> Self {
         let nodes = catalog.members().map(|member| (member.node.id, observed.state(catalog, member)));
         let configurations = (0..).map(PartitionId).zip(catalog.configurations());
-        let served: Vec<bool> =
-            configurations.map(|(partition, held)| observed.is_served(partition, held)).collect();
+        let is_served =
+            |(partition, held)| catalog.restoring.is_none() && observed.is_served(partition, held);
+        let served: Vec<bool> = configurations.map(is_served).collect();
         let health = |(held, is_served): (&Configuration, &bool)| match catalog.health(held) {
             Health::Healthy | Health::UnderReplicated if !is_served => Health::Unavailable,
             health => health,

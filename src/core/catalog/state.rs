@@ -52,6 +52,12 @@ pub struct Catalog {
     /// The id of the backup that is being restored.
     #[serde(default)]
     pub restoring: Option<u64>,
+    /// For each map of that backup whose features await a backfill, the number of series that do not.
+    #[serde(default)]
+    pub restored_series: BTreeMap<MapId, usize>,
+    /// The next map id when a restore was aborted. No client has opened a map with a lower one.
+    #[serde(default)]
+    pub(super) aborted_below: Option<MapId>,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,

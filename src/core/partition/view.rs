@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     binding::{Compiled, compile},
-    catalog::{Catalog, Map},
+    catalog::{Catalog, Map, RESTORING, WHILE_RESTORING},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{CatalogVersion, MapId, Result};
+use embergrid_base::types::{CatalogVersion, Error, MapId, Result};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,8 @@ pub struct View {
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
+    /// For each map of that backup whose features await a backfill, the number of series that do not.
+    pub restored_series: BTreeMap<MapId, usize>,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -83,7 +85,14 @@ impl View {
             layouts,
             max_idle_ms,
             is_restoring: catalog.restoring.is_some(),
+            restored_series: catalog.restored_series.clone(),
         })
+    }
+
+    /// Refuses access to rows while a restore is open: those that are yet to come would seem absent (protocol rule 53).
+    #[inline]
+    pub fn check_not_restoring(&self) -> Result<()> {
+        if self.is_restoring { Err(Error::unavailable(RESTORING).hint(WHILE_RESTORING)) } else { Ok(()) }
     }
 
     /// The cut-over of a partition that has these maps, by id.

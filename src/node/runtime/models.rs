@@ -30,7 +30,8 @@ pub(super) async fn load_missing(
     Ok(())
 }
 
-async fn load(
+/// Loads one version.
+pub(super) async fn load(
     control: &Control,
     engine: &embergrid_engine::Options,
     version: &ModelVersion,

@@ -86,6 +86,7 @@ calls! {
     "Admin/ResetLost" v1::ResetLostRequest: |_, _| Operate => |it| if it.unavailable { "lost and unavailable" } else { "lost" };
     "Admin/Backup" v1::BackupRequest: |_, _| Operate => |_| "all maps";
     "Admin/Restore" Streaming<v1::BackupPiece>: |_, _| Operate => |_| "all maps";
+    "Admin/AbortRestore" v1::AbortRestoreRequest: |_, _| Operate => |_| "all maps";
     "Admin/DrainNode" v1::DrainNodeRequest: |_, _| Operate => |it| it.node;
 
     "Admin/AddUser" v1::AddUserRequest: |_, _| Operate => |it| format!("{}: {}", it.name, it.grants.join(", "));

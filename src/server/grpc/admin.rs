@@ -12,12 +12,11 @@ use embergrid_base::{
     row::schema_file::{self, MapFile},
     types::{Error, JobId, NodeId, Result},
 };
-use embergrid_client::wire::from_status;
 use embergrid_client::wire::{
     to_status,
     v1::{self, admin_server::Admin},
 };
-use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command};
+use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command, RestoreStep};
 use futures_util::stream::try_unfold;
 use tonic::codegen::BoxStream;
 
@@ -52,8 +51,15 @@ impl Admin for Service {
     }
 
     async fn describe_map(&self, request: Request<v1::DescribeMapRequest>) -> Reply<v1::MapDescription> {
-        self.respond(request, async |request, _| describe::named_map(&self.grid.catalog(), &request.name))
-            .await
+        self.respond(request, async |request, _| {
+            let catalog = self.grid.catalog();
+            // Clients keep the id, which may name another map after an aborted restore.
+            if catalog.restoring.is_some() {
+                self.map(&request.name)?;
+            }
+            describe::named_map(&catalog, &request.name)
+        })
+        .await
     }
 
     async fn deploy(&self, request: Request<Streaming<v1::DeployRequest>>) -> Reply<v1::DeployReply> {
@@ -210,20 +216,25 @@ impl Admin for Service {
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {
-        self.respond(request, async |_, caller| {
-            let pieces = try_unfold(Backup::begin(self.grid.clone())?, Backup::next);
+        self.respond(request, async |v1::BackupRequest { skip_lost }, caller| {
+            let pieces = try_unfold(Backup::begin(self.grid.clone(), skip_lost)?, Backup::next);
             Ok(streaming(pieces, async move { caller.ended().await }))
         })
         .await
     }
 
     async fn restore(&self, request: Request<Streaming<v1::BackupPiece>>) -> Reply<v1::RestoreReply> {
-        self.respond(request, async |mut pieces, _| {
-            let mut restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
-            while let Some(piece) = pieces.message().await.map_err(from_status)? {
-                restore.take(piece).await?;
-            }
-            Ok(v1::RestoreReply { rows: restore.finish().await? })
+        self.respond(request, async |pieces, _| {
+            let restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
+            Ok(v1::RestoreReply { rows: restore.run(pieces).await? })
+        })
+        .await
+    }
+
+    async fn abort_restore(&self, request: Request<v1::AbortRestoreRequest>) -> Reply<v1::AbortRestoreReply> {
+        self.respond(request, async |_, _| {
+            self.grid.propose(Command::Restore(RestoreStep::Abort)).await?;
+            Ok(v1::AbortRestoreReply {})
         })
         .await
     }

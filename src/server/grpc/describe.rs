@@ -110,6 +110,7 @@ pub(super) fn status(
         partitions: if partitions { each.collect() } else { Vec::new() },
         maps: Vec::new(),
         format: catalog.format.0.into(),
+        restoring: catalog.restoring.is_some(),
     }
 }
 

@@ -30,6 +30,9 @@ pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
     if grid.adopted() == CatalogVersion::default() {
         return Some("the node has not loaded the maps and models of its cluster yet".to_owned());
     }
+    if let Err(restoring) = grid.view().check_not_restoring() {
+        return Some(restoring.to_string());
+    }
     if health.is_serving() {
         return None;
     }

@@ -26,6 +26,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     if !catalog.is_founded() && !matches!(command, Command::Found(_)) {
         return Err(Error::unavailable("the cluster is not founded yet"));
     }
+    restore::check_allowed(catalog, command)?;
     let (response, changed) = match command {
         Command::Found(founding) => nodes::found(catalog, founding),
         Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),

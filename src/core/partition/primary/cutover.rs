@@ -76,13 +76,17 @@ impl Primary<'_> {
         }
     }
 
-    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill.
+    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill, unless its
+    /// backup says so.
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
             let ready = match self.primary.head.definitions.get(&map) {
                 Some(present) if present.layout.series() == layout.series() => return None,
                 Some(present) => present.ready,
-                None if cutover.created.binary_search(&map).is_ok() => layout.series(),
+                None if cutover.created.binary_search(&map).is_ok() => view
+                    .restored_series
+                    .get(&map)
+                    .map_or(layout.series(), |ready| layout.series().min(*ready)),
                 None => 0,
             };
             Some(Change::Define { map, definition: Arc::new(Definition { layout: layout.clone(), ready }) })

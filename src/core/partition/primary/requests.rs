@@ -127,10 +127,7 @@ impl<'a> Requests<'a> {
 
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = self.log();
-        if self.view.is_restoring {
-            return Err(Error::unavailable("a backup is being restored")
-                .hint("wait for `embergrid restore`, or run it again if it was interrupted"));
-        }
+        self.view.check_not_restoring()?;
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
             log.check_disks()?;

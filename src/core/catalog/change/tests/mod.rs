@@ -5,6 +5,7 @@ mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod restore;
 mod stored;
 mod upgrades;
 mod users;
