@@ -109,6 +109,20 @@ tests:
               summary: no node answers
               description: Prometheus reads the metrics of no node.
 
+  - name: a model file is damaged
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_models_unavailable{job="grid", instance="a"}', values: 0x4 1x12 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: EmbergridModelUnavailable, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridModelUnavailable
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: a cannot load a model
+              description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+
   - name: a disk fills up
     interval: 15s
     input_series:

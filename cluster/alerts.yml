@@ -66,6 +66,14 @@ groups:
           summary: "the disk of {{ $labels.instance }} is full or has failed"
           description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
 
+      - alert: EmbergridModelUnavailable
+        expr: embergrid_models_unavailable > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot load a model"
+          description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

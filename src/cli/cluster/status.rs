@@ -31,6 +31,7 @@ impl Status {
             "cluster": status.cluster,
             "format": status.format,
             "restoring": status.restoring,
+            "unavailable_models": status.unavailable_models,
             "leader": (!status.leader.is_empty()).then_some(&status.leader),
             "nodes": status.nodes.iter().map(node).collect::<Value>(),
             "partitions": {
@@ -131,6 +132,11 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     let learners: u32 = status.nodes.iter().map(|node| node.learners).sum();
     if learners > 0 {
         text.push_str(&format!("\n{learners} learners are being filled; each is then a backup"));
+    }
+    for model in &status.unavailable_models {
+        text.push_str(&format!(
+            "\nthe model {model} cannot be loaded by the node that was asked, and scores nothing: deploy the same file again"
+        ));
     }
     if status.restoring {
         text.push_str(

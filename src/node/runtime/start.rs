@@ -224,7 +224,7 @@ async fn start_workers(
     let first = catalog.borrow().clone();
     let started = control.started();
     let models = Models::default();
-    models::load_missing(&models, &control, &options.engine, &first).await?;
+    models::load_missing(&models, &control, &options.engine, &first).await;
 
     let workers = options.workers.unwrap_or_else(processors).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
@@ -313,6 +313,7 @@ async fn start_workers(
     tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bookmark(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
+    tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
     #[cfg(feature = "next-release")]
     tasks.spawn(upkeep::propose_canary(grid.clone()));

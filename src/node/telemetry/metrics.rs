@@ -75,6 +75,7 @@ pub struct Metrics {
     infer_us: Family<Counter>,
     batch_rows: Family<Histogram>,
     infer_durations: Family<Histogram>,
+    unavailable_models: Family<Gauge>,
     events: Family<Counter>,
     overruns: Family<Counter>,
     untimely_events: Family<Counter>,
@@ -226,6 +227,12 @@ impl Metrics {
                 MODEL,
                 duration,
             ),
+            unavailable_models: Family::new(
+                "embergrid_models_unavailable",
+                "Model versions that this node cannot load.",
+                &[],
+                gauge,
+            ),
             events: Family::new("embergrid_events_total", "Events sent to subscribers.", &["map"], counter),
             overruns: Family::new(
                 "embergrid_overruns_total",
@@ -315,6 +322,11 @@ impl Metrics {
             batch_rows: self.batch_rows.with(labels),
             infer_durations: self.infer_durations.with(labels),
         }
+    }
+
+    /// Model versions that this node cannot load.
+    pub fn unavailable_models(&self) -> Arc<Gauge> {
+        self.unavailable_models.with(&[])
     }
 
     /// Events sent to the subscribers of a map.
@@ -414,6 +426,7 @@ impl Metrics {
         self.infer_us.write(out)?;
         self.batch_rows.write(out)?;
         self.infer_durations.write(out)?;
+        self.unavailable_models.write(out)?;
         self.events.write(out)?;
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;

@@ -207,6 +207,8 @@ impl Admin for Service {
             let mut status = describe::status(&catalog, &self.grid.health(), self.grid.leader(), partitions);
             let maps = memory::of_maps(&self.grid).await;
             describe::add_memory(&mut status, &catalog, &self.grid.memory(), &maps);
+            let models = self.grid.unavailable_models().into_iter();
+            status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
             if partitions {
                 describe::add_accounts(&mut status, &catalog, &replication::progress(&self.grid).await);
             }

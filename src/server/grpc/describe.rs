@@ -111,6 +111,7 @@ pub(super) fn status(
         maps: Vec::new(),
         format: catalog.format.0.into(),
         restoring: catalog.restoring.is_some(),
+        unavailable_models: Vec::new(),
     }
 }
 
