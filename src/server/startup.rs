@@ -19,6 +19,8 @@ use embergrid_base::types::Error;
 use embergrid_node::runtime::ReceiveBudget;
 
 const REASON: &str = "the node has not joined its cluster yet";
+const HINT: &str =
+    "retry in a moment; if most nodes are gone for good, see `embergrid cluster force-new --help`";
 
 impl Server {
     /// Answers health checks, and refuses everything else, until the node has started.
@@ -55,5 +57,5 @@ fn entry() -> Entry {
 }
 
 async fn refuse(headers: HeaderMap) -> Response {
-    http::refusal(Error::unavailable(REASON).hint("retry in a moment"), http::is_grpc(&headers))
+    http::refusal(Error::unavailable(REASON).hint(HINT), http::is_grpc(&headers))
 }

@@ -187,3 +187,20 @@ fn a_backup_brings_its_models_and_scores() {
     fs::write(folder.path("backup/0007.rows"), "x").unwrap();
     assert!(restored.run(&["restore", &backup]).refusal(1).to_string().contains("0007.rows` is damaged"));
 }
+
+#[test]
+fn a_new_cluster_is_forced_once_and_only_on_a_stopped_node() {
+    let folder = Folder::killed("async");
+    let data = folder.path("data");
+    let force =
+        |more: &[&str]| run(&[&["--json", "cluster", "force-new", "--data-dir", &data], more].concat());
+    let asked = force(&[]).refusal(2);
+    let old = asked["hint"].as_str().unwrap().trim_end_matches('`').rsplit(' ').next().unwrap();
+    assert_ne!(force(&["--give-up", old]).json()["cluster"], old);
+    assert!(force(&["--give-up", old]).refusal(1).to_string().contains("nothing was done"));
+
+    let node = folder.node("async");
+    assert!(force(&[]).refusal(1).to_string().contains("in use"));
+    eventually(|| partitions(&node, "healthy") == 1);
+    assert_eq!(size(&node), 2);
+}

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use embergrid_client::{EventKind, Map, Subscribe, Timestamp};
-use embergrid_node::runtime::{Durability, Options};
+use embergrid_node::{
+    control::Survivor,
+    runtime::{Durability, Options},
+};
 
 use crate::{
     nodes::{Cluster, options, soon},
@@ -81,4 +84,38 @@ async fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let map = client.map("payments").await.unwrap();
     pay(&map, 3..7, now).await;
     check(&map, 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_data_folder_goes_on_as_a_new_cluster_that_empty_nodes_join() {
+    let mut cluster = Cluster::found(3).await;
+    let (client, now, old) =
+        (cluster.client(0).await, cluster.grid(0).time_of_day(), cluster.grid(0).cluster());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    pay(&client.map("payments").await.unwrap(), 0..2, now).await;
+    (0..3).for_each(|node| cluster.kill(node));
+
+    // A killed node lets go of its folder in a moment.
+    let survivor = soon(async {
+        loop {
+            match Survivor::open(&cluster.folder(2)).await {
+                Ok(survivor) => return survivor,
+                Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+            }
+        }
+    });
+    survivor.await.force_new_cluster().await.unwrap();
+    cluster.restart(2).await;
+    cluster.wait_until_healthy().await;
+    assert_ne!(cluster.grid(2).cluster(), old);
+    let map = cluster.client(2).await.map("payments").await.unwrap();
+    check(&map, 2).await;
+    assert!(cluster.grid(2).catalog().configurations().iter().all(|held| held.start.seq.0 > 1 << 40));
+
+    std::fs::rename(cluster.folder(0), cluster.folder(0).with_extension("gone")).unwrap();
+    cluster.restart(0).await;
+    cluster.wait_until("the empty node is a member", |grid| grid.catalog().members().count() == 2).await;
+    cluster.wait_until_healthy().await;
+    pay(&map, 2..3, now).await;
+    check(&map, 3).await;
 }

@@ -6,6 +6,7 @@ use super::{context::Context, failure::Result};
 
 mod ca;
 mod drain;
+mod force_new;
 mod reset_lost;
 mod status;
 
@@ -23,6 +24,7 @@ enum Command {
     Drain(drain::Drain),
     Ca(ca::Ca),
     ResetLost(reset_lost::ResetLost),
+    ForceNew(force_new::ForceNew),
 }
 
 impl Cluster {
@@ -32,6 +34,7 @@ impl Cluster {
             Command::Drain(command) => command.run(context).await,
             Command::Ca(command) => command.run(context).await,
             Command::ResetLost(command) => command.run(context).await,
+            Command::ForceNew(command) => command.run(context).await,
         }
     }
 }

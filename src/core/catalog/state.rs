@@ -58,6 +58,9 @@ pub struct Catalog {
     /// The next map id when a restore was aborted. No client has opened a map with a lower one.
     #[serde(default)]
     pub(super) aborted_below: Option<MapId>,
+    /// The cluster was forced from one node's log, and that node has not started since.
+    #[serde(default)]
+    pub(super) is_forced: bool,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,

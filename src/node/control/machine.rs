@@ -17,12 +17,12 @@ use embergrid_core::catalog::{Catalog, ResponseCache};
 
 /// The catalog and what openraft wants to be kept beside it.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct State {
-    applied: Option<LogId>,
-    membership: StoredMembership,
-    catalog: Catalog,
+pub(super) struct State {
+    pub(super) applied: Option<LogId>,
+    pub(super) membership: StoredMembership,
+    pub(super) catalog: Catalog,
     #[serde(default)]
-    responses: ResponseCache,
+    pub(super) responses: ResponseCache,
 }
 
 /// Applies commands, publishes the catalog.
@@ -54,6 +54,15 @@ impl Machine {
     /// The catalog, and every change of it.
     pub(super) fn watch(&self) -> watch::Receiver<Arc<Catalog>> {
         self.published.subscribe()
+    }
+
+    /// The state after those of these entries that it has not applied yet.
+    pub(super) fn replay(mut self, entries: Vec<Entry>) -> State {
+        let applied = self.state.applied;
+        for entry in entries.into_iter().filter(|entry| Some(entry.log_id) > applied) {
+            self.apply_one(entry);
+        }
+        self.state
     }
 
     fn apply_one(&mut self, entry: Entry) -> Answer {

@@ -40,6 +40,7 @@ mod proposal;
 mod raft;
 mod seal;
 mod start;
+mod survivor;
 mod tending;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ pub use group::Admission;
 pub use handle::{Control, Options, Started};
 pub use leadership::Leadership;
 pub use opened::Opened;
+pub use survivor::Survivor;
 pub use tending::DEAD_AFTER;
 #[cfg(test)]
 pub(crate) use tests::opened_on_small_disk;

@@ -9,6 +9,7 @@ mod maps;
 mod models;
 mod nodes;
 mod recovery;
+mod regroup;
 mod reset;
 mod restore;
 mod sessions;
@@ -68,6 +69,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::SwitchAuthority => authorities::switch(catalog),
         Command::GrantSessions { count } => sessions::grant(catalog, *count),
     }?;
+    if let Command::StartNode { node, .. } = command {
+        regroup::skip_versions(catalog, node.id);
+    }
     if changed {
         catalog.version = CatalogVersion(catalog.version.0 + 1);
     }

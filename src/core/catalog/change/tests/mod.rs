@@ -5,6 +5,7 @@ mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod regroup;
 mod restore;
 mod stored;
 mod upgrades;
