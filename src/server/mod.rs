@@ -144,6 +144,9 @@ impl Server {
             None => Audit::default(),
         };
         let mut tasks = JoinSet::from_iter([audit.clone().run()]);
+        let auditor = audit.clone();
+        let note = move |request, error| auditor.clone().note_token_request(request, error);
+        tasks.spawn(grid.clone().serve_token_requests(note));
         let requires_tls = self.tls.is_required;
         let access = Access::start(&grid, requires_tls, audit.clone(), shutdown.clone(), &mut tasks);
         peers::serve(&grid, limits);

@@ -205,7 +205,7 @@ fn sync(folder: &Path) -> io::Result<()> {
 }
 
 /// Writes a file that only this process's user may read, so that it is there whole or not at all, whenever the process ends.
-pub(super) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = folder.join(format!("{name}{TEMPORARY}"));
     let written = write_synced(&temporary, bytes).and_then(|()| fs::rename(&temporary, folder.join(name)));
     if written.is_err() {

@@ -49,7 +49,7 @@ mod voters;
 pub use administrator::FirstAdministrator;
 pub(crate) use administrator::random_token;
 pub use blobs::Blobs;
-pub(crate) use folder::{create as create_folder, private};
+pub(crate) use folder::{create as create_folder, private, write_whole};
 pub use group::Admission;
 pub use handle::{Control, Options, Started};
 pub use leadership::Leadership;

@@ -14,7 +14,7 @@ pub(super) use self::record::Record;
 
 use self::{file::RotatingFile, refusals::Refusals};
 use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Grid, TokenRequest};
 
 /// Equal refusals within this time share a line.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
@@ -59,6 +59,11 @@ impl Audit {
         if let Audit(Some(log)) = self {
             log.clone().write(vec![(record, 1)]).await;
         }
+    }
+
+    /// Notes that a token was asked for through the data folder; returns once it is written.
+    pub(super) async fn note_token_request(self, request: TokenRequest, error: Option<Error>) {
+        self.note(Record::new(None, None, "user recover", Some(request.user), error.as_ref())).await;
     }
 
     /// Writes the refusals that were noted.
