@@ -25,9 +25,10 @@ use tokio::{
 
 use crate::{
     http,
+    jobs_failover::over,
     node::{self, PAYMENTS, Running},
     nodes::{self, Cluster, soon},
-    scoring::{screening, text},
+    scoring::{patients, screening, text},
 };
 
 const MAP: &str = "screening";
@@ -165,7 +166,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::RemoveModelRequest { name: model(), version: Some(9) }.encode_to_vec(),
             "deployer",
         ),
-        ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "definer"),
+        ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "binder"),
         ("Admin/ListBindings", v1::ListBindingsRequest {}.encode_to_vec(), "users"),
         (
             "Admin/StartJob",
@@ -260,6 +261,7 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         ("writer", &["write:screen*"]),
         ("both", &["read:*", "write:*"]),
         ("definer", &["admin:screening"]),
+        ("binder", &["admin:screening", "predict:breast-cancer"]),
         ("predictor", &["predict:breast-cancer"]),
         ("deployer", &["deploy:breast-*"]),
         ("monitor", &["monitor"]),
@@ -274,6 +276,9 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         let may = |role| match role {
             "administrator" => true,
             "nobody" => false,
+            "binder" => {
+                ["users", "binder", "definer", "predictor"].iter().any(|role| expected.contains(role))
+            }
             role => expected == "users" || expected.split(' ').any(|expected| expected == role),
         };
         // Those who may not come first: once a binding is deleted, nobody can say whose it was.
@@ -299,8 +304,8 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("read", "reader")
                         | ("write", "writer")
                         | ("read" | "write" | "read and write", "both")
-                        | ("admin", "definer")
-                        | ("predict", "predictor")
+                        | ("admin", "definer" | "binder")
+                        | ("predict", "predictor" | "binder")
                         | ("deploy", "deployer")
                         | ("monitor", "monitor" | "operator")
                 )
@@ -348,10 +353,24 @@ async fn lists_leave_out_what_a_user_may_not_see() {
 
     // Nor can they be had by way of a name.
     let other = text("cluster/screening.binding.toml").replace("map = \"screening\"", "map = \"notes\"");
-    let token = client.add_user("notes", ["admin:notes"]).await.unwrap();
+    let token = client.add_user("notes", ["admin:notes", "predict:*"]).await.unwrap();
     let refused = guarded.client(&token).await.apply_binding(&other).await.unwrap_err();
     assert_eq!(refused.class, Class::Denied, "{refused}");
     assert_eq!(client.bindings().await.unwrap()[0].map, "screening");
+    guarded.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_counts_of_a_job_take_the_right_to_read() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await.put(1, &patients()[0].1).await.unwrap();
+    let definer = guarded.client(&client.add_user("definer", ["admin:*"]).await.unwrap()).await;
+    let job = definer.start_job(MAP, BINDING, None).await.unwrap().job;
+    assert_eq!(over(&client, job).await.done, 1);
+    for seen in [definer.job(job).await.unwrap(), definer.jobs().await.unwrap().remove(0)] {
+        assert_eq!((seen.counts_withheld, seen.total, seen.done), (true, 0, 0));
+    }
     guarded.stop().await;
 }
 

@@ -127,6 +127,8 @@ impl Admin for Service {
         let file = BindingFile::parse("binding", &request.get_ref().definition).map_err(to_status)?;
         self.respond(request.map(|_| file), async |file, caller| {
             let name = file.name.clone();
+            // Writers get the scores, so a binding runs the model on any input.
+            caller.check("Admin/ApplyBinding", Action::Predict(&file.model.name))?;
             // It replaces the one of its name, which may score another map.
             if let Ok(present) = self.grid.catalog().binding(&name) {
                 caller.check("Admin/ApplyBinding", Action::Define(&present.file.map))?;
@@ -134,7 +136,10 @@ impl Admin for Service {
             self.grid.propose(Command::ApplyBinding(file)).await?;
             let binding = self.grid.catalog().binding(&name)?.clone();
             // Rows that were stored before have no score of it.
-            let unscored = size::count_unscored(&self.grid, binding.map, binding.id).await;
+            let unscored = match caller.may(Action::Read(&binding.file.map)) {
+                true => size::count_unscored(&self.grid, binding.map, binding.id).await,
+                false => Ok(0),
+            };
             let unscored = unscored
                 .map_err(|error| error.within("the binding is applied, but stored rows were not counted"))?;
             Ok(v1::ApplyBindingReply { binding: Some(describe::binding(&binding)), unscored })
