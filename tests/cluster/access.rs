@@ -28,7 +28,7 @@ use crate::{
     jobs_failover::over,
     node::{self, PAYMENTS, Running},
     nodes::{self, Cluster, soon},
-    scoring::{patients, screening, text},
+    scoring::{model, patients, screening, text},
 };
 
 const MAP: &str = "screening";
@@ -357,6 +357,46 @@ async fn lists_leave_out_what_a_user_may_not_see() {
     let refused = guarded.client(&token).await.apply_binding(&other).await.unwrap_err();
     assert_eq!(refused.class, Class::Denied, "{refused}");
     assert_eq!(client.bindings().await.unwrap()[0].map, "screening");
+    guarded.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_name_nothing_that_a_user_may_not_list() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    let job = client.start_job(MAP, BINDING, None).await.unwrap().job;
+    let grants = ["admin:x*", "read:x*", "deploy:x*"];
+    let guest = client.add_user("guest", grants).await.unwrap();
+    for (token, is_told) in [(&guest, false), (&admin(), true)] {
+        let user = guarded.client(token).await;
+        let mut errors = vec![
+            user.map("xscreening").await.unwrap_err().to_string(),
+            user.drop_map("xscreening").await.unwrap_err().to_string(),
+            user.model("xbreast-cancer").await.unwrap_err().to_string(),
+            user.delete_binding("xscreening-malignant").await.unwrap_err().to_string(),
+        ];
+        let header = format!("authorization: Bearer {}\r\n", token.reveal());
+        for path in ["/v1/maps/xscreening/rows/1", "/v1/models/xbreast-cancer", "/v2/models/xbreast-cancer"] {
+            errors.push(http::request_with(&guarded.node.address, "GET", path, &header, "").await.1);
+        }
+        for error in errors {
+            assert_eq!(error.contains("did you mean"), is_told, "{error}");
+        }
+    }
+
+    let owner = guarded.client(&client.add_user("owner", ["deploy:*"]).await.unwrap()).await;
+    let manifest = model()
+        .manifest
+        .map(|text| text.replace("version = 1", "version = 2").replace("mean_radius", "mean_radus"));
+    for error in [
+        owner.job(job).await.unwrap_err(),
+        owner.delete_binding(BINDING).await.unwrap_err(),
+        owner.remove_model(MODEL, None).await.unwrap_err(),
+        owner.deploy(embergrid_client::Deployment { manifest, ..model() }).await.unwrap_err(),
+    ] {
+        assert!([MAP, "mean_radius"].iter().all(|name| !error.to_string().contains(name)), "{error}");
+    }
     guarded.stop().await;
 }
 

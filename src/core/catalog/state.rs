@@ -11,7 +11,7 @@ use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
     ModelVersion, Response, Target, User,
     founding::{default_backup_count, default_min_in_sync},
-    name::missing,
+    name::{missing, unknown},
 };
 use embergrid_base::types::{
     CatalogVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId, PlacementVersion, Result,
@@ -142,10 +142,10 @@ impl Catalog {
         self.maps.values()
     }
 
-    /// The map of this name, or an error that suggests the nearest name.
+    /// The map of this name.
     pub fn map(&self, name: &str) -> Result<&Arc<Map>> {
         let found = self.map_ids.get(name).and_then(|id| self.maps.get(id));
-        found.ok_or_else(|| missing("map", name, self.map_ids.keys()))
+        found.ok_or_else(|| unknown("map", name))
     }
 
     /// The map of this id.
@@ -163,9 +163,9 @@ impl Catalog {
         &self.models
     }
 
-    /// The model of this name, or an error that suggests the nearest name.
+    /// The model of this name.
     pub fn model(&self, name: &str) -> Result<&Arc<Model>> {
-        self.models.get(name).ok_or_else(|| missing("model", name, self.models.keys()))
+        self.models.get(name).ok_or_else(|| unknown("model", name))
     }
 
     /// Every version of every model.
@@ -207,9 +207,9 @@ impl Catalog {
         self.bindings.values()
     }
 
-    /// The binding of this name, or an error that suggests the nearest name.
+    /// The binding of this name.
     pub fn binding(&self, name: &str) -> Result<&Arc<Binding>> {
-        self.bindings.get(name).ok_or_else(|| missing("binding", name, self.bindings.keys()))
+        self.bindings.get(name).ok_or_else(|| unknown("binding", name))
     }
 
     /// The jobs, oldest first.

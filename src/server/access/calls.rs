@@ -20,6 +20,9 @@ pub(in crate::server) trait Guarded {
     /// What the caller must be allowed to do.
     fn action<'a>(&'a self, catalog: &'a Catalog) -> Result<Action<'a>>;
 
+    /// Whether the action is about a map that is looked up in the catalog, and not named by the message.
+    fn is_indirect() -> bool;
+
     /// What an administrative act is about, for the audit log; none if the call changes no definitions.
     fn act(&self) -> Option<String>;
 }
@@ -36,6 +39,10 @@ macro_rules! calls {
             fn action<'a>(&'a self, catalog: &'a Catalog) -> Result<Action<'a>> {
                 let ($asked, $catalog) = (self, catalog);
                 Ok($action)
+            }
+
+            fn is_indirect() -> bool {
+                stringify!($catalog) != "_"
             }
 
             fn act(&self) -> Option<String> {

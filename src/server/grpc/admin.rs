@@ -131,7 +131,7 @@ impl Admin for Service {
             caller.check("Admin/ApplyBinding", Action::Predict(&file.model.name))?;
             // It replaces the one of its name, which may score another map.
             if let Ok(present) = self.grid.catalog().binding(&name) {
-                caller.check("Admin/ApplyBinding", Action::Define(&present.file.map))?;
+                caller.check_indirect("Admin/ApplyBinding", Action::Define(&present.file.map))?;
             }
             self.grid.propose(Command::ApplyBinding(file)).await?;
             let binding = self.grid.catalog().binding(&name)?.clone();

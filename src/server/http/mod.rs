@@ -69,7 +69,10 @@ async fn dispatch(
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
             let caller = access.caller(&head).await?;
-            answer(Call::admit((route, *need), service, caller, head, body).await?).await
+            let user = caller.user().cloned();
+            let answered =
+                answer(Call::admit((route, *need), service.clone(), caller, head, body).await?).await;
+            answered.map_err(|error| service.grid.catalog().disclose(error, user.as_deref()))
         }
     }
 }

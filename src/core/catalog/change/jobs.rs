@@ -24,8 +24,8 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
     let binding = catalog.binding(asked.binding)?.clone();
     if binding.map != map.id {
         return Err(Error::invalid(format!(
-            "the binding `{}` scores the map `{}`, not `{}`",
-            asked.binding, binding.file.map, asked.map
+            "the binding `{}` does not score the map `{}`",
+            asked.binding, asked.map
         )));
     }
     if let Some(bytes) = asked.condition.map(str::len).filter(|bytes| *bytes > MAX_CONDITION_BYTES) {

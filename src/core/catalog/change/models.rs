@@ -124,18 +124,13 @@ pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
     Ok((Response::ModelRemoved, true))
 }
 
-/// Refuses to remove what a binding uses.
+/// Refuses to remove what a binding uses. The error names no binding: the model's owner may have no grant for its map.
 fn check_unbound(catalog: &Catalog, shown: &str, uses: impl Fn(&Binding) -> bool) -> Result<()> {
-    let bindings: Vec<&str> = catalog
-        .bindings()
-        .filter(|binding| uses(binding))
-        .map(|binding| binding.file.name.as_str())
-        .collect();
-    if bindings.is_empty() {
+    if !catalog.bindings().any(|binding| uses(binding)) {
         return Ok(());
     }
-    Err(Error::conflict(format!("{shown} is named by the binding {}", listing(bindings.into_iter())))
-        .hint("delete the binding first: `embergrid binding delete NAME`"))
+    Err(Error::conflict(format!("{shown} is named by a binding"))
+        .hint("delete the binding first: `embergrid binding list`, then `embergrid binding delete NAME`"))
 }
 
 fn check_version(version: &ModelVersion) -> Result<()> {
