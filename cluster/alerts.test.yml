@@ -123,6 +123,20 @@ tests:
               summary: a cannot load a model
               description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
 
+  - name: the audit log cannot be written
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_audit_lines_lost_total{job="grid", instance="a"}', values: 0x4 3x8 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridAuditLinesLost, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridAuditLinesLost
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: a cannot write its audit log
+              description: Acts go on without a line. The node's log says why; most often the disk is full.
+
   - name: a disk fills up
     interval: 15s
     input_series:

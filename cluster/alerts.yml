@@ -74,6 +74,13 @@ groups:
           summary: "{{ $labels.instance }} cannot load a model"
           description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
 
+      - alert: EmbergridAuditLinesLost
+        expr: increase(embergrid_audit_lines_lost_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: Acts go on without a line. The node's log says why; most often the disk is full.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

@@ -545,11 +545,43 @@ async fn an_act_whose_client_hangs_up_is_noted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_noted_at_its_end_and_a_lost_line_is_counted() {
+    let guarded = Guarded::start().await;
+    let (client, file) = (guarded.client(&admin()).await, audit_file(&guarded.folder));
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    client.create_map("blobs", None).await.unwrap();
+    let header = format!("authorization: Bearer {}\r\n", admin().reveal());
+    let metrics = http::request_with(&guarded.node.address, "GET", "/metrics", &header, "").await.1;
+    assert!(metrics.contains("embergrid_audit_lines_lost_total 1\n"), "{metrics}");
+    fs::remove_dir(&file).unwrap();
+
+    client.backup(tempfile::tempdir().unwrap().path(), drop).await.unwrap();
+    // More than a connection buffers, for a client that hangs up without reading.
+    let map = client.map("blobs").await.unwrap();
+    for key in 0..40 {
+        map.put_raw(key, vec![0; 500_000].into()).await.unwrap();
+    }
+    let request = ("POST /embergrid.v1.Admin/Backup", "content-type: application/grpc\r\nte: trailers\r\n");
+    head(&guarded.node.address, request, Some(&admin()), &[0; 5]).await;
+    soon(async {
+        while fs::read_to_string(&file).unwrap().lines().count() < 2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    let outcomes: Value = guarded.stop().await.iter().map(|line| line["outcome"].clone()).collect();
+    assert_eq!(outcomes, json!(["done", "unavailable"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acts_and_refusals_are_noted_without_secrets() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
-    assert!(client.drop_map("paymnts").await.is_err());
+    for _ in 0..20 {
+        assert!(client.drop_map("paymnts").await.is_err());
+    }
     let token = client.add_user("checkout", ["write:payments"]).await.unwrap();
     let map = guarded.client(&token).await.map("payments").await.unwrap();
     for _ in 0..20 {
@@ -568,7 +600,7 @@ async fn acts_and_refusals_are_noted_without_secrets() {
     };
     let (admin_, checkout) = (json!("admin"), json!("checkout"));
     assert_eq!(noted(admin_.clone(), "Admin/CreateMap", json!("payments"), "done"), 1, "{lines:?}");
-    assert_eq!(noted(admin_.clone(), "Admin/DropMap", json!("paymnts"), "not_found"), 1, "{lines:?}");
+    assert_eq!(noted(admin_.clone(), "Admin/DropMap", json!("paymnts"), "not_found"), 20, "{lines:?}");
     assert_eq!(noted(admin_, "Admin/AddUser", json!("checkout: write:payments"), "done"), 1, "{lines:?}");
     assert_eq!(noted(checkout.clone(), "get", json!("payments"), "denied"), 20, "{lines:?}");
     assert_eq!(noted(checkout, "Grid/Query", json!("payments"), "denied"), 1, "{lines:?}");

@@ -80,6 +80,7 @@ pub struct Metrics {
     overruns: Family<Counter>,
     untimely_events: Family<Counter>,
     sessions: Family<Gauge>,
+    lost_audit_lines: Family<Counter>,
     differences: Family<Counter>,
     control_commits: Family<Histogram>,
     subscriptions: Family<Gauge>,
@@ -247,6 +248,12 @@ impl Metrics {
                 counter,
             ),
             sessions: Family::new("embergrid_sessions", "Client sessions open.", &[], gauge),
+            lost_audit_lines: Family::new(
+                "embergrid_audit_lines_lost_total",
+                "Lines that could not be written to the audit log.",
+                &[],
+                counter,
+            ),
             control_commits: Family::new(
                 "embergrid_control_commit_seconds",
                 "From the proposal of a change of configurations by this node to its outcome.",
@@ -349,6 +356,11 @@ impl Metrics {
         self.sessions.with(&[])
     }
 
+    /// Lines that could not be written to the audit log.
+    pub fn lost_audit_lines(&self) -> Arc<Counter> {
+        self.lost_audit_lines.with(&[])
+    }
+
     /// The control group has decided on what this node's primaries proposed, within so many microseconds.
     pub fn control_committed(&self, within_us: u64) {
         self.control_commits.with(&[]).record(within_us);
@@ -431,6 +443,7 @@ impl Metrics {
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;
         self.sessions.write(out)?;
+        self.lost_audit_lines.write(out)?;
         self.control_commits.write(out)?;
         self.differences.write(out)?;
         self.subscriptions.write(out)?;

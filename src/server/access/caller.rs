@@ -98,11 +98,14 @@ pub(in crate::server) struct Act {
 }
 
 impl Act {
-    /// Notes how it ended: it failed, or it is done.
+    /// Notes how it ended. Failures are counted as refusals are: a client can repeat them at no cost.
     pub(in crate::server) async fn end(mut self, error: Option<&Error>) {
         let on = self.on.take();
         let caller = &self.caller;
-        caller.audit.note(Record::new(caller.name(), caller.address, self.call, on, error)).await;
+        match error {
+            Some(error) => caller.note_refusal(self.call, on, error),
+            None => caller.audit.note(Record::new(caller.name(), caller.address, self.call, on, None)).await,
+        }
     }
 }
 

@@ -91,7 +91,8 @@ calls! {
 
     "Admin/Status" v1::StatusRequest: |_, _| Monitor;
     "Admin/ResetLost" v1::ResetLostRequest: |_, _| Operate => |it| if it.unavailable { "lost and unavailable" } else { "lost" };
-    "Admin/Backup" v1::BackupRequest: |_, _| Operate => |_| "all maps";
+    // An act that its handler notes, at the end of the stream.
+    "Admin/Backup" v1::BackupRequest: |_, _| Operate;
     "Admin/Restore" Streaming<v1::BackupPiece>: |_, _| Operate => |_| "all maps";
     "Admin/AbortRestore" v1::AbortRestoreRequest: |_, _| Operate => |_| "all maps";
     "Admin/DrainNode" v1::DrainNodeRequest: |_, _| Operate => |it| it.node;

@@ -7,7 +7,7 @@ use tonic::{Request, Streaming};
 use super::streaming;
 use super::{deploy, describe, jobs, response::Reply};
 use crate::server::backup::{Backup, Restore};
-use crate::server::{memory, replication, service::Service, size};
+use crate::server::{access::Act, memory, replication, service::Service, size};
 use embergrid_base::{
     row::schema_file::{self, MapFile},
     types::{Error, JobId, NodeId, Result},
@@ -224,7 +224,15 @@ impl Admin for Service {
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {
         self.respond(request, async |v1::BackupRequest { skip_lost }, caller| {
-            let pieces = try_unfold(Backup::begin(self.grid.clone(), skip_lost)?, Backup::next);
+            let act = caller.begin("Admin/Backup", "all maps".to_owned());
+            let backup = match Backup::begin(self.grid.clone(), skip_lost) {
+                Ok(backup) => backup,
+                Err(error) => {
+                    act.end(Some(&error)).await;
+                    return Err(error);
+                }
+            };
+            let pieces = try_unfold((backup, act), next_piece);
             Ok(streaming(pieces, async move { caller.ended().await }))
         })
         .await
@@ -319,6 +327,16 @@ impl Admin for Service {
         })
         .await
     }
+}
+
+/// The next piece of a backup, whose act ends with the last one.
+async fn next_piece((backup, act): (Backup, Act)) -> Result<Option<(v1::BackupPiece, (Backup, Act))>> {
+    let next = backup.next().await;
+    if let Ok(Some((piece, backup))) = next {
+        return Ok(Some((piece, (backup, act))));
+    }
+    act.end(next.as_ref().err()).await;
+    next.map(|_| None)
 }
 
 /// Whom clients should trust. Only the operator can tell whose certificate the operator's files hold.
