@@ -164,7 +164,7 @@ pub struct ModelsSection {
     pub elements: usize,
     /// Iterations of all loops in one run.
     pub steps: usize,
-    /// Memory for the tensors of one run. A loaded model may take as much, and four times its files.
+    /// Memory for the tensors of one run, within a quarter of `node.memory_limit`. A loaded model may take as much, and four times its files.
     pub memory_bytes: usize,
     /// Elementary operations of one run, each about a nanosecond.
     pub work: usize,

@@ -29,7 +29,7 @@ use super::{
     grid::{Grid, Inner},
     inference::InferenceQueue,
     job,
-    memory::{MemoryWatch, within},
+    memory::{MemoryWatch, model_limits, within},
     meters::Meters,
     models,
     options::Options,
@@ -204,7 +204,7 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
 }
 
 async fn start_workers(
-    options: Options,
+    mut options: Options,
     control: Arc<Control>,
     recovered: Option<Recovered>,
     net: Option<Net>,
@@ -223,12 +223,16 @@ async fn start_workers(
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
-    let models = Models::default();
-    models::load_missing(&models, &control, &options.engine, &first).await;
-
     let workers = options.workers.unwrap_or_else(processors).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
+    let score_threads = options.score_threads.unwrap_or_else(|| processors().saturating_sub(1));
+    // Models run on the workers, on the score pool, on as many threads for requests, and on one that loads.
+    options.engine.limits =
+        model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
+    let models = Models::default();
+    models::load_missing(&models, &control, &options.engine, &first).await;
+
     let setup = worker::Setup {
         me: started.node,
         number: 0,
@@ -260,7 +264,7 @@ async fn start_workers(
         models,
         meters: Meters::new(&metrics),
         metrics,
-        pool: Pool::start(options.score_threads.unwrap_or_else(|| processors().saturating_sub(1)))
+        pool: Pool::start(score_threads)
             .map_err(|error| Error::internal(format!("the score pool did not start: {error}")))?,
         storage,
         inline_us: options.inline_us,
