@@ -58,6 +58,36 @@ async fn rows_windows_and_tokens_survive_a_restart_of_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_takes_the_disk_space_of_its_source_and_is_read_back() {
+    let mut cluster = Cluster::found_with(3, Options { backup_count: 2, ..options() }).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client_of_all().await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    client.create_map("blobs", None).await.unwrap();
+    let (map, blobs) = (client.map("payments").await.unwrap(), client.map("blobs").await.unwrap());
+    pay(&map, 0..1, now).await;
+    let puts = soon(blobs.put_all_raw((0..200).map(|key| (key, vec![1; 10_000].into())))).await.unwrap();
+    puts.into_iter().for_each(|put| drop(put.unwrap()));
+
+    cluster.kill(1);
+    std::fs::remove_dir_all(cluster.folder(1).join("rows")).unwrap();
+    cluster.restart(1).await;
+    cluster.wait_until_healthy().await;
+    let bytes = |node| -> u64 {
+        let files = std::fs::read_dir(cluster.folder(node).join("rows")).unwrap();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    };
+    assert!((2_000_000..bytes(0) * 115 / 100).contains(&bytes(1)), "{} of {}", bytes(1), bytes(0));
+
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.restart_together(&[0, 1, 2]).await;
+    cluster.wait_until_healthy().await;
+    pay(&map, 1..2, now).await;
+    check(&map, 2).await;
+    assert_eq!(blobs.size().await.unwrap(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_log_loses_nothing_that_another_replica_has() {
     let (mut cluster, map, now) = found(Durability::Async).await;
     pay(&map, 0..3, now).await;

@@ -131,6 +131,18 @@ impl Change {
         }
     }
 
+    /// The row before.
+    pub(super) fn old_mut(&mut self) -> Option<&mut Record> {
+        match self {
+            Change::Put { old, .. } => old.as_mut(),
+            Change::Scored { old, .. }
+            | Change::Ttl { old, .. }
+            | Change::Remove { old, .. }
+            | Change::Expire { old, .. } => Some(old),
+            _ => None,
+        }
+    }
+
     /// The bytes that it takes beside its own, without rows.
     fn extra_size(&self) -> usize {
         match self {

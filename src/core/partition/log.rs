@@ -168,6 +168,11 @@ impl Log {
         self.entries.range(..count.min(self.entries.len()))
     }
 
+    /// The retained entries, oldest first, to be replaced by equal ones.
+    pub(super) fn entries_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Arc<Entry>> {
+        self.entries.iter_mut()
+    }
+
     /// Drops the oldest entries beyond the limits. A long log drops a batch at a time: its oldest entries have
     /// left the processor's caches, and are prefetched together.
     fn trim(&mut self) {

@@ -26,9 +26,7 @@ pub enum DiskWrite {
     Sync(Receipt),
     /// Replace what the disk has of the partition, and hand back the receipt once that is synced.
     Replace {
-        /// The retained log, for subscriptions that resume.
-        history: Vec<Arc<Entry>>,
-        /// The state after it.
+        /// The state. The entries that directly follow this write are synced with it.
         snapshot: Box<Snapshot>,
         /// The receipt.
         receipt: Receipt,
@@ -148,12 +146,22 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Has the disk begin anew with a snapshot whose log ends at `end`.
-    pub(super) fn replace(&mut self, history: Vec<Arc<Entry>>, snapshot: Snapshot, end: Seq, mode: Mode) {
+    /// Has the disk begin anew with a snapshot and the entries after it.
+    pub(super) fn replace<'a>(
+        &mut self,
+        snapshot: Snapshot,
+        entries: impl Iterator<Item = &'a Arc<Entry>>,
+        committed: Seq,
+        mode: Mode,
+    ) {
         self.revision += 1;
-        (self.mode, self.logged, self.unconfirmed) = (mode, end, None);
+        (self.mode, self.logged, self.unconfirmed) = (mode, committed, None);
         let receipt = self.next_save();
-        self.push(DiskWrite::Replace { history, snapshot: Box::new(snapshot), receipt });
+        self.push(DiskWrite::Replace { snapshot: Box::new(snapshot), receipt });
+        for entry in entries {
+            self.logged = entry.position.seq;
+            self.push(DiskWrite::Entry { entry: entry.clone(), committed: committed.min(self.logged) });
+        }
     }
 
     fn next_save(&mut self) -> Receipt {

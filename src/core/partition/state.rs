@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::{
-    Change, Cutover, Definitions, Entry, Limits, Log, Snapshot,
+    Change, Cutover, Definitions, Entry, Limits, Log,
     histories::Histories,
     persistence::{Mode, Persistence},
+    replication::{share_rows, snapshot_at_floor},
     sessions::Sessions,
     tail::Tail,
 };
@@ -98,15 +99,16 @@ impl ReplicaState {
     /// Has the disk get the state of a learner that is complete.
     pub(super) fn save(&mut self) {
         match self.persistence.mode {
-            Mode::Volatile => {}
+            Mode::Volatile => share_rows(self),
             Mode::Partial | Mode::Detached => self.replace_on_disk(Mode::Logging),
             Mode::Logging | Mode::Inheriting => self.persistence.sync(),
         }
     }
 
     pub(super) fn replace_on_disk(&mut self, mode: Mode) {
-        let history = self.log.upto(self.committed().seq).chain(self.tail.iter()).cloned().collect();
-        self.persistence.replace(history, Snapshot::of(self), self.end().seq, mode);
+        let (snapshot, committed) = (snapshot_at_floor(self), self.committed().seq);
+        let entries = self.log.upto(committed).chain(self.tail.iter());
+        self.persistence.replace(snapshot, entries, committed, mode);
     }
 
     /// Applies the entries up to the commit point without publishing them.

@@ -43,7 +43,7 @@ pub use role::Place;
 pub use timing::Timing;
 
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
-pub(super) use fill::Receiver;
+pub(super) use fill::{Receiver, share_rows, snapshot_at_floor};
 pub(super) use follow::{Follower, Learner};
 pub(super) use lease::Lease;
 pub(super) use membership::Membership;

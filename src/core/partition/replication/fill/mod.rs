@@ -17,12 +17,14 @@
 //! removal, and its successor has another join id. A new primary starts the fill from the beginning.
 
 mod receive;
+mod rewind;
 mod send;
 mod snapshot;
 
 use std::sync::Arc;
 
 pub(in crate::partition) use receive::Receiver;
+pub(in crate::partition) use rewind::{share_rows, snapshot_at_floor};
 pub(super) use send::Sender;
 pub use snapshot::Snapshot;
 
