@@ -26,6 +26,7 @@ mod grpc;
 mod hosts;
 mod http;
 mod inference;
+mod inflate;
 mod limits;
 mod memory;
 mod offload;
@@ -61,6 +62,7 @@ use self::{
     audit::Audit,
     connections::{ACCEPT_BACKLOG, Connections, accept, streams},
     entry::Entry,
+    grpc::MessageAdmission,
     hosts::Hosts,
     query::OpenQueries,
     service::Service,
@@ -164,7 +166,8 @@ impl Server {
             let accepted = streams(accepted, tls.clone());
             // Each thread has its own, so that threads do not contend for reference counts.
             let routes = routes(grpc.clone(), &service, &access);
-            let entry = Entry::new(hosts.clone(), service.grid.receive_budget().clone(), routes);
+            let messages = MessageAdmission::new(limits.frame_bytes)?;
+            let entry = Entry::new(hosts.clone(), service.grid.receive_budget().clone(), messages, routes);
             let stopped = shutdown.clone().cancelled_owned();
             serving
                 .spawn_on(transport(limits).serve_with_incoming_shutdown(entry, accepted, stopped), runtime);

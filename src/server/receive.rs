@@ -15,7 +15,7 @@ const PAUSE_US: u64 = 10_000_000;
 /// The slowest body. One that comes a byte at a time would hold its memory for ever.
 const LEAST_BYTES_PER_S: u64 = 8 << 10;
 /// Bytes of each request that do not count: rows of the usual size get in, whoever uploads what.
-const FREE_BYTES: usize = 16 << 10;
+pub(super) const FREE_BYTES: usize = 16 << 10;
 
 /// The body of a request, while it arrives.
 pub(super) struct Receiving {
@@ -73,4 +73,18 @@ impl State {
         self.bytes += bytes;
         self.receiving.share.take(self.bytes.max(FREE_BYTES) - before)
     }
+}
+
+/// Bytes that hold a share of the budget until they are dropped.
+pub(super) fn charged(bytes: Vec<u8>, share: impl Into<Arc<ReceiveShare>>) -> Bytes {
+    struct Charged {
+        bytes: Vec<u8>,
+        _share: Arc<ReceiveShare>,
+    }
+    impl AsRef<[u8]> for Charged {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    Bytes::from_owner(Charged { bytes, _share: share.into() })
 }

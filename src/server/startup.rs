@@ -53,7 +53,7 @@ fn entry() -> Entry {
         .route("/v2/health/live", get(async || http::live()))
         .fallback(refuse);
     // No body is read.
-    Entry::new(Hosts::any(), ReceiveBudget::new(0), routes)
+    Entry::new(Hosts::any(), ReceiveBudget::new(0), Default::default(), routes)
 }
 
 async fn refuse(headers: HeaderMap) -> Response {

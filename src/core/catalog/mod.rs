@@ -70,6 +70,8 @@ pub const MAX_MAPS: usize = 4096;
 pub const MAX_MODELS: usize = 4096;
 /// The most versions of a model, with the removed ones.
 pub const MAX_MODEL_VERSIONS: usize = 4096;
+/// The most inputs or outputs of a model.
+pub const MAX_PORTS: usize = 256;
 /// The most aliases of a model.
 pub const MAX_ALIASES: usize = 64;
 /// The most bindings of one map, all of which run at every write.

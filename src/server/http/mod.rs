@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod health;
 mod inference;
+mod json;
 mod models;
 mod openapi;
 mod predict;
@@ -20,6 +21,7 @@ mod query;
 mod route;
 mod rows;
 mod table;
+mod transcode;
 
 use std::sync::Arc;
 

@@ -4,13 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
-    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, Model, ModelVersion, Response, Target,
-    binding::check_alias, check_name,
+    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion, Response,
+    Target, binding::check_alias, check_name,
 };
 use embergrid_base::types::{Error, Result};
 
-/// The most inputs or outputs of a model.
-const MAX_PORTS: usize = 256;
 /// The most features of a model's inputs, or elements of its outputs.
 const MAX_ELEMENTS: usize = 65_536;
 /// The longest name of an input, output, feature or element, in bytes.
