@@ -44,6 +44,7 @@ mod size;
 mod startup;
 mod stream;
 mod tls;
+mod trial;
 mod turn;
 
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, time::Duration};

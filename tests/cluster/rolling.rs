@@ -50,6 +50,10 @@ async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
     let map = client.map("payments").await.unwrap();
     pay(&map, 0..5, now).await;
 
+    let wrong = schema(r#"{ name = "spent", agg = "sum", of = "1 / (card - 7)", over = "1d" },"#);
+    let refusal = client.create_map("payments", Some(&wrong)).await.unwrap_err();
+    assert!(refusal.message.contains("a stored row fails: rolling feature `spent`"), "{refusal}");
+
     let added = schema(r#"{ name = "spent", agg = "sum", of = "amount", over = "1d" },"#);
     tokio::join!(pay(&map, 5..20, now), async {
         client.create_map("payments", Some(&added)).await.unwrap();

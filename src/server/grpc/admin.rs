@@ -25,9 +25,9 @@ impl Admin for Service {
     type BackupStream = BoxStream<v1::BackupPiece>;
 
     async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
-        self.respond(request, async |request, _| {
+        self.respond(request, async |request, caller| {
             let file = map_file(&request)?;
-            self.define_map(file).await?;
+            self.define_map(&caller, file).await?;
             describe::named_map(&self.grid.catalog(), &request.name)
         })
         .await

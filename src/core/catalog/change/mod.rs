@@ -4,6 +4,7 @@ mod authorities;
 mod bindings;
 mod configurations;
 mod failover;
+mod features;
 mod jobs;
 mod maps;
 mod models;

@@ -81,7 +81,7 @@ impl Primary<'_> {
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
             let ready = match self.primary.head.definitions.get(&map) {
-                Some(present) if present.layout.series() == layout.series() => return None,
+                Some(present) if present.layout == *layout => return None,
                 Some(present) => present.ready,
                 None if cutover.created.binary_search(&map).is_ok() => view
                     .restored_series
@@ -89,6 +89,8 @@ impl Primary<'_> {
                     .map_or(layout.series(), |ready| layout.series().min(*ready)),
                 None => 0,
             };
+            // A retired series needs no backfill.
+            let ready = layout.next_active(ready);
             Some(Change::Define { map, definition: Arc::new(Definition { layout: layout.clone(), ready }) })
         };
         view.layouts.iter().filter_map(define).collect()
