@@ -77,6 +77,12 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
+    let set = |at| format!("{{ name = 'f{at}', agg = 'distinct', of = 'amount + {at}', over = '1s' }},");
+    let sets = schema(&(0..16).map(set).collect::<String>());
+    for name in ["payments", "other"] {
+        let refusal = client.create_map(name, Some(&sets.replace("payments", name))).await.unwrap_err();
+        assert!(refusal.message.contains("the history of one entity may take"), "{refusal}");
+    }
     pay(&map, 0..1, now).await;
 
     assert_eq!(number(&map.predict(1_000, &payment(7, now)).await.unwrap(), "n"), Some(5));
