@@ -21,6 +21,7 @@ mod busy_poll;
 mod connections;
 mod cross_site;
 mod entry;
+mod forget;
 mod gather;
 mod grpc;
 mod hosts;

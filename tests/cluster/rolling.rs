@@ -1,9 +1,12 @@
 //! Rolling features through the SDK, on three nodes.
 
+use std::time::Duration;
+
 use embergrid_client::{Class, Map, Row, Timestamp};
 use serde_json::{Value, json};
 
 use crate::{
+    http::json_of,
     jobs_failover::over,
     nodes::{Cluster, soon},
 };
@@ -109,4 +112,32 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
         metrics.contains(r#"embergrid_rolling_untimely_events_total{map="payments",kind="future"} 1"#),
         "{metrics}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entities_are_forgotten_on_every_replica() {
+    let mut cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    pay(&map, 0..1, Timestamp(now.0 - 7_200_000)).await;
+    for card in 0..3 {
+        map.put(1_000 + card, &payment(card, now)).await.unwrap();
+    }
+
+    assert_eq!(map.forget_idle(Duration::from_secs(3_600)).await.unwrap(), CARDS as u64 - 3);
+    assert_eq!((map.forget(0).await.unwrap(), map.forget(0).await.unwrap()), (true, false));
+    let address = cluster.grid(0).catalog().members().next().unwrap().node.address.clone();
+    let answer = json_of(&address, "DELETE", "/v1/maps/payments/features/1", "").await;
+    assert_eq!(answer, (200, json!({ "forgotten": 1 })));
+    let answer = json_of(&address, "POST", "/v1/maps/payments/forget", r#"{"idle_ms": 3600000}"#).await;
+    assert_eq!(answer, (200, json!({ "forgotten": 0 })));
+
+    cluster.kill(2);
+    for card in 0..CARDS {
+        let expected = if card == 2 { 6 } else { 0 };
+        assert_eq!(number(&map.get_features(card).await.unwrap(), "n"), Some(expected), "{card}");
+    }
+    assert_eq!(map.size().await.unwrap(), 5 * CARDS as u64 + 3);
 }

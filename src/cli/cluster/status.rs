@@ -73,7 +73,7 @@ fn memory(memory: &MemoryStatus) -> Value {
 }
 
 fn map(map: &MapStatus) -> Value {
-    json!({ "map": map.name, "bytes": map.bytes })
+    json!({ "map": map.name, "bytes": map.bytes, "entities": map.entities, "history_bytes": map.history_bytes })
 }
 
 fn partition(partition: &PartitionStatus) -> Value {
@@ -185,8 +185,8 @@ fn room(status: &StatusReply, under_replicated: u32) -> String {
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(
-            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, add a node or raise \
-             `node.memory_limit`"
+            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the histories of \
+             idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
         ));
     }
     if under_replicated > 0 && !crowded.is_empty() {
@@ -242,9 +242,9 @@ fn used(memory: &MemoryStatus) -> String {
 }
 
 fn maps(status: &StatusReply) -> Table {
-    let mut maps = Table::new(["MAP", "BYTES OF ROWS"]);
+    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF HISTORIES"]);
     for map in &status.maps {
-        maps.row([map.name.clone(), bytes(map.bytes)]);
+        maps.row([map.name.clone(), bytes(map.bytes), count(map.entities), bytes(map.history_bytes)]);
     }
     maps
 }
@@ -372,7 +372,8 @@ mod tests {
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
         };
         let nodes = vec![node("a", "nothing"), node("b", "rows"), node("c", "replicas")];
-        let maps = vec![MapStatus { name: "payments".into(), bytes: 3 << 29 }];
+        let maps =
+            vec![MapStatus { name: "payments".into(), bytes: 3 << 29, entities: 7, history_bytes: 5 << 20 }];
         let status = StatusReply { leader: "a".into(), nodes, maps, ..Default::default() };
         let whole = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
         let short = PartitionTotals { healthy: 7, under_replicated: 2, ..whole };
@@ -381,7 +382,7 @@ mod tests {
         assert!(told(&whole)[0].starts_with("no memory for more rows at a: "), "{:?}", told(&whole));
         assert!(told(&short)[1].starts_with("no memory for more replicas at a, b: "), "{:?}", told(&short));
         let text = text(&status, &whole);
-        for shown in ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB"] {
+        for shown in ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB", "5.00 MiB"] {
             assert!(text.contains(shown), "{shown} is not in\n{text}");
         }
     }

@@ -87,6 +87,8 @@ pub struct Metrics {
     catalog_version: Family<Gauge>,
     map_rows: Family<Gauge>,
     map_bytes: Family<Gauge>,
+    map_entities: Family<Gauge>,
+    map_history_bytes: Family<Gauge>,
     memory_used: Family<Gauge>,
     memory_limit: Family<Gauge>,
     storage_bytes: Family<Gauge>,
@@ -275,6 +277,18 @@ impl Metrics {
             ),
             map_rows: Family::new("embergrid_map_rows", "Rows held.", &["map"], gauge),
             map_bytes: Family::new("embergrid_map_bytes", "Bytes of the rows held.", &["map"], gauge),
+            map_entities: Family::new(
+                "embergrid_map_entities",
+                "Entities of which rolling features keep a history.",
+                &["map"],
+                gauge,
+            ),
+            map_history_bytes: Family::new(
+                "embergrid_map_history_bytes",
+                "Bytes of those histories.",
+                &["map"],
+                gauge,
+            ),
             memory_used: Family::new(
                 "embergrid_memory_used_bytes",
                 "Memory in use. What the allocator keeps of removed rows for the next ones is not.",
@@ -402,14 +416,21 @@ impl Metrics {
     }
 
     /// Sets what is looked up rather than counted; call it before [`render`](Self::render). Each map comes with its rows and
-    /// their bytes; maps not given are gone.
-    pub fn observe<'a>(&self, catalog_version: u64, maps: impl IntoIterator<Item = (&'a str, u64, u64)>) {
+    /// its memory; maps not given are gone.
+    pub fn observe<'a>(
+        &self,
+        catalog_version: u64,
+        maps: impl IntoIterator<Item = (&'a str, u64, super::MapUsage)>,
+    ) {
         self.catalog_version.with(&[]).set(catalog_version);
-        self.map_rows.clear();
-        self.map_bytes.clear();
-        for (map, rows, bytes) in maps {
+        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_history_bytes] {
+            family.clear();
+        }
+        for (map, rows, usage) in maps {
             self.map_rows.with(&[map]).set(rows);
-            self.map_bytes.with(&[map]).set(bytes);
+            self.map_bytes.with(&[map]).set(usage.row_bytes);
+            self.map_entities.with(&[map]).set(usage.entities);
+            self.map_history_bytes.with(&[map]).set(usage.history_bytes);
         }
     }
 
@@ -450,6 +471,8 @@ impl Metrics {
         self.catalog_version.write(out)?;
         self.map_rows.write(out)?;
         self.map_bytes.write(out)?;
+        self.map_entities.write(out)?;
+        self.map_history_bytes.write(out)?;
         self.memory_used.write(out)?;
         self.memory_limit.write(out)?;
         self.storage_bytes.write(out)?;
@@ -517,8 +540,9 @@ mod tests {
         model.executed(64, 5, 40);
         model.failed(2);
         metrics.binding("fraud", "payments", 1).count(Outcome::Ok, 64);
-        metrics.observe(7, [("payments", 64, 6_400)]);
-        metrics.observe(8, [("other", 1, 100)]);
+        let usage = crate::telemetry::MapUsage { row_bytes: 100, entities: 2, history_bytes: 30 };
+        metrics.observe(7, [("payments", 64, usage)]);
+        metrics.observe(8, [("other", 1, usage)]);
         metrics.memory(300, Some(400));
         let text = metrics.render();
         for line in [
@@ -533,6 +557,8 @@ mod tests {
             "embergrid_catalog_version 8",
             "embergrid_map_rows{map=\"other\"} 1",
             "embergrid_map_bytes{map=\"other\"} 100",
+            "embergrid_map_entities{map=\"other\"} 2",
+            "embergrid_map_history_bytes{map=\"other\"} 30",
             "embergrid_memory_used_bytes 300",
             "embergrid_memory_limit_bytes 400",
         ] {

@@ -62,6 +62,7 @@ calls! {
     "Grid/Execute" v1::ExecuteRequest: |it, _| Update(&it.map);
     "Grid/Query" v1::QueryRequest: |it, _| Read(&it.map);
     "Grid/Size" v1::SizeRequest: |it, _| Read(&it.map);
+    "Grid/Forget" v1::ForgetRequest: |it, _| Update(&it.map);
     "Grid/Subscribe" v1::SubscribeRequest: |it, _| Read(&it.map);
     "Grid/Predict" v1::PredictRequest: |it, _| Predict(model_of(&it.model));
 

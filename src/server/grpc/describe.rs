@@ -11,7 +11,7 @@ use embergrid_core::{
     },
     partition::{Account, Progress},
 };
-use embergrid_node::runtime::Burden;
+use embergrid_node::{runtime::Burden, telemetry::MapUsage};
 
 pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
     let previous = user.previous.filter(|previous| now < previous.expires_at);
@@ -151,7 +151,7 @@ pub(super) fn add_memory(
     status: &mut v1::StatusReply,
     catalog: &Catalog,
     nodes: &BTreeMap<NodeId, MemoryUse>,
-    maps: &BTreeMap<MapId, u64>,
+    maps: &BTreeMap<MapId, MapUsage>,
 ) {
     for (member, node) in catalog.members().zip(&mut status.nodes) {
         let disk = nodes.get(&member.node.id).map(|memory| memory.disk).unwrap_or_default();
@@ -162,8 +162,10 @@ pub(super) fn add_memory(
             room: memory.room.name().to_owned(),
         });
     }
-    let bytes = |map: MapId| maps.get(&map).copied().unwrap_or_default();
-    let map = |map: &Arc<Map>| v1::MapStatus { name: map.name.clone(), bytes: bytes(map.id) };
+    let map = |map: &Arc<Map>| {
+        let MapUsage { row_bytes, entities, history_bytes } = maps.get(&map.id).copied().unwrap_or_default();
+        v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, history_bytes }
+    };
     status.maps = catalog.maps().map(map).collect();
 }
 

@@ -114,7 +114,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response> {
     // A map that cannot be counted now is left out rather than shown as empty.
     let maps = catalog
         .maps()
-        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.row_bytes(map.id).ok()?)));
+        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.usage(map.id).ok()?)));
     let metrics = grid.metrics();
     metrics.observe(catalog.version.0, maps);
     measure(grid);

@@ -16,7 +16,7 @@ use super::{
     encode::{Row, Score, keyed, respond},
     route::Need,
 };
-use crate::server::{offload::offload, service::no_row};
+use crate::server::{forget, offload::offload, service::no_row};
 use embergrid_base::{
     row::{RowRef, features_to_json},
     types::{Class, Error, Key, Result, RowVersion},
@@ -108,6 +108,22 @@ pub(super) async fn features(call: Call) -> Result<Response> {
     respond(
         &json!({ "entity": entity, "features": features_to_json(RowRef::trusted(schema, record.value())?) }),
     )
+}
+
+pub(super) async fn forget(call: Call) -> Result<Response> {
+    let forgotten = forget::entity(&call.service.grid, &call.map()?.map, call.segment("entity")).await?;
+    respond(&json!({ "forgotten": forgotten }))
+}
+
+pub(super) async fn forget_idle(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Idle {
+        idle_ms: u64,
+    }
+    let map = call.map()?;
+    let Idle { idle_ms } = call.json(r#"{"idle_ms": 86400000}"#).await?;
+    respond(&json!({ "forgotten": forget::idle(&call.service.grid, &map.map, idle_ms).await? }))
 }
 
 /// The value in the body.

@@ -56,6 +56,13 @@ fn one_row() -> Vec<Route> {
             .says("The rolling features of an entity: what its next event would get.")
             .query(&["at"])
             .gives(200, "Features"),
+        Route::new("DELETE features", "/v1/maps/{map}/features/{entity}", Update, rows::forget)
+            .says("Forgets an entity: drops what rolling features keep of it. Its rows stay.")
+            .gives(200, "Forgotten"),
+        Route::new("POST forget", "/v1/maps/{map}/forget", Update, rows::forget_idle)
+            .says("Forgets all entities whose newest event is at least so old.")
+            .takes("Idle")
+            .gives(200, "Forgotten"),
     ]
 }
 

@@ -154,8 +154,13 @@ impl LogWriter<'_> {
     #[cold]
     pub(in crate::partition) fn no_room(&self, node: NodeId) -> Error {
         let partition = self.context.partition;
-        Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
-            .hint("remove rows, add a node or raise `node.memory_limit`; reads, removals and writes that add no bytes go on")
+        Error::overloaded(format!(
+            "node {node}, which keeps partition {partition}, has reached its memory limit"
+        ))
+        .hint(
+            "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \
+                   `node.memory_limit`; reads, removals and writes that add no bytes go on",
+        )
     }
 
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.

@@ -19,6 +19,7 @@ mod entities;
 mod events;
 mod eviction;
 mod expiration;
+mod forget;
 mod idle_entities;
 mod idle_rows;
 mod jobs;
