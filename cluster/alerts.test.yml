@@ -137,6 +137,39 @@ tests:
               summary: a cannot write its audit log
               description: Acts go on without a line. The node's log says why; most often the disk is full.
 
+
+  - name: clocks go wrong
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_clock_skew_seconds{job="grid", instance="a"}', values: 0x4 60x20 }
+      - { series: 'embergrid_time_known{job="grid", instance="a"}', values: 1x4 0x20 }
+      - { series: 'embergrid_partition_time_ahead_seconds{job="grid", instance="a"}', values: 0x4 60x20 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridClockWrong, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridClockWrong
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: the clock of a is wrong
+              description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+      - { eval_time: 1m, alertname: EmbergridTimeUnknown, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridTimeUnknown
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: a does not know the time
+              description: No other clock confirms its own. No row expires, and events and writes with a time to live are refused. See `embergrid cluster status`.
+      - { eval_time: 1m, alertname: EmbergridPartitionTimeAhead, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridPartitionTimeAhead
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: partition time is ahead at a
+              description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
+
   - name: a disk fills up
     interval: 15s
     input_series:

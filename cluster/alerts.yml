@@ -81,6 +81,31 @@ groups:
           summary: "{{ $labels.instance }} cannot write its audit log"
           description: Acts go on without a line. The node's log says why; most often the disk is full.
 
+
+      - alert: EmbergridClockWrong
+        expr: embergrid_clock_skew_seconds > 2
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "the clock of {{ $labels.instance }} is wrong"
+          description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+
+      - alert: EmbergridTimeUnknown
+        expr: embergrid_time_known == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not know the time"
+          description: No other clock confirms its own. No row expires, and events and writes with a time to live are refused. See `embergrid cluster status`.
+
+      - alert: EmbergridPartitionTimeAhead
+        expr: embergrid_partition_time_ahead_seconds > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "partition time is ahead at {{ $labels.instance }}"
+          description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

@@ -259,6 +259,11 @@ mutants! {
     RecoversOldest,
     /// Rule 42: a recovery goes on with the next seq.
     ReusesVersions,
+
+    /// Rule 55: a node goes by its own wall clock, whatever the others say.
+    TrustsOwnClock,
+    /// Rule 55: a node that starts goes by its own wall clock until it hears a majority.
+    StartsByOwnClock,
 }
 
 impl Mutant {

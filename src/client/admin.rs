@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Binding, Client, Description, channel};
 use crate::wire::v1::{self, deploy_request::Part};
-use embergrid_base::types::Result;
+use embergrid_base::types::{Result, Timestamp};
 
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -170,6 +170,15 @@ impl Client {
             channel::admin(channel).reset_lost(v1::ResetLostRequest { unavailable }).await
         });
         Ok(reset.await?.partitions)
+    }
+
+    /// Sets partition time back to cluster time after clocks were ahead, and returns that time. Where no majority of clocks
+    /// decides, that of the node that is asked counts.
+    pub async fn reset_time(&self) -> Result<Timestamp> {
+        let reset = self.call_once(|channel| async move {
+            channel::admin(channel).reset_time(v1::ResetTimeRequest {}).await
+        });
+        Ok(Timestamp(reset.await?.time_ms))
     }
 
     /// Drains a node, given by its id or name: other nodes take over its partitions until it restarts. The status shows when it

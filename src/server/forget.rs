@@ -43,7 +43,7 @@ pub(super) async fn entity(grid: &Grid, map: &Map, entity: &str) -> Result<u64> 
 
 /// Forgets the entities whose newest event is at least so old. Returns their number.
 pub(super) async fn idle(grid: &Grid, map: &Map, idle_ms: u64) -> Result<u64> {
-    let since = Timestamp(grid.time_of_day().0.saturating_sub_unsigned(idle_ms));
+    let since = Timestamp(grid.cluster_time().known()?.0.saturating_sub_unsigned(idle_ms));
     forget(grid, map, Entities::IdleSince(since), grid.partitions()).await
 }
 

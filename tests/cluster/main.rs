@@ -31,4 +31,5 @@ mod rows;
 mod scoring;
 mod sessions;
 mod subscription;
+mod time;
 mod tls;

@@ -5,9 +5,11 @@ use clap::{Args, Subcommand};
 use super::{context::Context, failure::Result};
 
 mod ca;
+mod clock;
 mod drain;
 mod force_new;
 mod reset_lost;
+mod reset_time;
 mod status;
 
 /// See how the cluster is, and set right what only you can.
@@ -25,6 +27,7 @@ enum Command {
     Ca(ca::Ca),
     ResetLost(reset_lost::ResetLost),
     ForceNew(force_new::ForceNew),
+    ResetTime(reset_time::ResetTime),
 }
 
 impl Cluster {
@@ -35,6 +38,7 @@ impl Cluster {
             Command::Ca(command) => command.run(context).await,
             Command::ResetLost(command) => command.run(context).await,
             Command::ForceNew(command) => command.run(context).await,
+            Command::ResetTime(command) => command.run(context).await,
         }
     }
 }

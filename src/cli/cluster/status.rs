@@ -4,6 +4,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
+use super::clock;
 use crate::cli::{
     context::Context,
     failure::Result,
@@ -61,6 +62,7 @@ fn node(node: &NodeStatus) -> Value {
         "backups": node.backups,
         "learners": node.learners,
         "memory": node.memory.as_ref().map(memory),
+        "clock": node.clock.as_ref().map(clock::json),
         "durability": node.durability,
         "disk": { "used": node.disk_bytes, "full": node.disk_full },
         "format": node.format,
@@ -155,6 +157,7 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
              reset-lost --yes` goes on with what is left"
         ));
     }
+    text.extend(status.nodes.iter().map(clock::notices));
     text.push_str(&room(status, *under_replicated));
     text.extend(status.nodes.iter().filter_map(disk_notice));
     text

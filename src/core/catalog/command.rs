@@ -73,6 +73,8 @@ pub enum Command {
         /// lease has run out.
         unavailable: bool,
     },
+    /// Sets partition time back to cluster time in every partition (protocol rule 56).
+    ResetTime,
     /// Creates a map, or adds nullable columns to one.
     CreateMap(MapFile),
     /// Drops a map and its rows.

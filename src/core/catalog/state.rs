@@ -61,6 +61,9 @@ pub struct Catalog {
     /// The cluster was forced from one node's log, and that node has not started since.
     #[serde(default)]
     pub(super) is_forced: bool,
+    /// The version at which partition time was last reset.
+    #[serde(default)]
+    pub time_reset: CatalogVersion,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,

@@ -15,7 +15,7 @@ use embergrid_base::types::{CatalogVersion, Error, MapId, Position, RequestId, S
 pub struct Entry {
     /// Its position in the log.
     pub position: Position,
-    /// Partition time: never below that of the entry before.
+    /// Partition time: never below that of the entry before, except at a reset (rule 56).
     pub time: Timestamp,
     /// The catalog version in effect after it.
     pub view: CatalogVersion,

@@ -36,7 +36,7 @@ impl ReplicaState {
             tail: Tail::default(),
             sessions: Sessions::new(limits),
             histories: Histories::default(),
-            time: Timestamp(i64::MIN),
+            time: Timestamp::UNKNOWN,
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
         }
     }

@@ -30,6 +30,8 @@ pub struct View {
     pub is_restoring: bool,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
     pub restored_series: BTreeMap<MapId, usize>,
+    /// The cut-over to this version, or past it, resets partition time (rule 56).
+    pub time_reset: CatalogVersion,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -86,6 +88,7 @@ impl View {
             max_idle_ms,
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
+            time_reset: catalog.time_reset,
         })
     }
 

@@ -74,6 +74,9 @@ impl Storage {
     /// Deletes the released segments that are past their retention. It writes nothing, so it works on a full disk.
     fn delete(&self, now: Timestamp) -> io::Result<()> {
         let mut manifest = self.manifest.lock();
+        // The retention of a segment that was sealed without cluster time, as at the start, counts from when that is known.
+        let sealed = manifest.segments.values_mut().flatten();
+        sealed.filter(|sealed| sealed.at == Timestamp::UNKNOWN).for_each(|sealed| sealed.at = now);
         while let Some((&oldest, &sealed)) = manifest.segments.range(..manifest.replay_from).next() {
             let is_retained = sealed
                 .is_some_and(|sealed| now.0.saturating_sub(sealed.at.0) < self.options.retain_ms)

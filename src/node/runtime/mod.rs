@@ -42,6 +42,7 @@ mod supervision;
 mod tests;
 mod threads;
 mod token_request;
+mod time;
 mod upkeep;
 mod users;
 

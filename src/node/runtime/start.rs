@@ -41,6 +41,7 @@ use super::{
     shared::{Shared, WorkerStatus},
     subscription::{self, Subscribers},
     supervision::Supervision,
+    time::{self, ClusterTime},
     upkeep,
 };
 use crate::{
@@ -49,7 +50,7 @@ use crate::{
     scoring::Models,
     telemetry::Metrics,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_core::storage::{Journal, Replayed};
 use embergrid_core::{
     expr::TURN_STEPS,
@@ -255,6 +256,7 @@ async fn start_workers(
         cluster: first.cluster,
         net,
         clock: Clock::start(),
+        time: ClusterTime::unknown(),
         runtime: Handle::current(),
         connections: Connections::default(),
         subscribers: Subscribers::new(
@@ -316,6 +318,7 @@ async fn start_workers(
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bookmark(grid.clone()));
+    tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
     tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
@@ -325,10 +328,13 @@ async fn start_workers(
     Ok(Node { grid, tasks, disk_threads })
 }
 
-/// Waits until what this node holds as primary is served.
+/// Waits until what this node holds as primary is served, and the other nodes have confirmed the time.
 async fn wait_until_settled(grid: &Grid) {
     let waiting = async {
-        while !grid.is_settled() {
+        // The first of several nodes has nobody to confirm its clock yet.
+        let is_first = || grid.others().is_empty() && grid.catalog().members().len() > 2;
+        let awaits_time = || grid.cluster_time() == Timestamp::UNKNOWN && !is_first();
+        while !grid.is_settled() || awaits_time() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };

@@ -517,8 +517,13 @@ mod tests {
     #[test]
     fn renders_the_cluster_with_node_ids_as_everywhere() {
         let metrics = Metrics::new();
-        let state =
-            |nodes| ClusterState { partitions: vec![("healthy", 7), ("lost", 2)], nodes, has_leader: true };
+        let state = |nodes| ClusterState {
+            partitions: vec![("healthy", 7), ("lost", 2)],
+            nodes,
+            has_leader: true,
+            clock_skew_ms: Some(2_001),
+            partitions_ahead_ms: 0,
+        };
         metrics.observe_cluster(&state(vec![(NodeId(10), "a", true), (NodeId(11), "b", false)]));
         let text = metrics.render();
         for line in [
@@ -526,6 +531,7 @@ mod tests {
             "embergrid_node_up{node=\"000000000000000a\",name=\"a\"} 1",
             "embergrid_node_up{node=\"000000000000000b\",name=\"b\"} 0",
             "embergrid_control_leader 1",
+            "embergrid_clock_skew_seconds 3",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }

@@ -214,6 +214,7 @@ impl Admin for Service {
             describe::add_memory(&mut status, &catalog, &self.grid.memory(), &maps);
             let models = self.grid.unavailable_models().into_iter();
             status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
+            describe::add_clocks(&mut status, &catalog, &self.grid);
             if partitions {
                 describe::add_accounts(&mut status, &catalog, &replication::progress(&self.grid).await);
             }
@@ -262,6 +263,13 @@ impl Admin for Service {
                 }
                 _ => Err(Error::internal("unexpected kind of reply to a reset")),
             }
+        })
+        .await
+    }
+
+    async fn reset_time(&self, request: Request<v1::ResetTimeRequest>) -> Reply<v1::ResetTimeReply> {
+        self.respond(request, async |_, _| {
+            Ok(v1::ResetTimeReply { time_ms: self.grid.reset_time().await?.0 })
         })
         .await
     }

@@ -11,7 +11,10 @@ use embergrid_core::{
     },
     partition::{Account, Progress},
 };
-use embergrid_node::{runtime::Burden, telemetry::MapUsage};
+use embergrid_node::{
+    runtime::{Burden, Grid},
+    telemetry::MapUsage,
+};
 
 pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
     let previous = user.previous.filter(|previous| now < previous.expires_at);
@@ -134,6 +137,7 @@ fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeS
         backups: backups as u32,
         learners: catalog.configurations().iter().filter(is_filled).count() as u32,
         memory: None,
+        clock: None,
         durability: member.node.durability.name().to_owned(),
         disk_bytes: 0,
         disk_full: false,
@@ -167,6 +171,19 @@ pub(super) fn add_memory(
         v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, history_bytes }
     };
     status.maps = catalog.maps().map(map).collect();
+}
+
+/// Adds the state of their time to the nodes that are up.
+pub(super) fn add_clocks(status: &mut v1::StatusReply, catalog: &Catalog, grid: &Grid) {
+    let (clocks, health) = (grid.clocks(), grid.health());
+    for (member, node) in catalog.members().zip(&mut status.nodes) {
+        let clock = clocks.get(&member.node.id).filter(|_| health.node(member.node.id).is_up());
+        node.clock = clock.map(|clock| v1::ClockStatus {
+            skew_ms: clock.skew_ms,
+            wrong: clock.wrong_by_ms().is_some(),
+            partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
+        });
+    }
 }
 
 fn totals(health: &ClusterHealth) -> v1::PartitionTotals {

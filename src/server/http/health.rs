@@ -126,10 +126,13 @@ fn measure(grid: &Grid) {
     let (catalog, health) = (grid.catalog(), grid.health());
     let nodes = catalog.members().map(|member| &member.node);
     let present = nodes.filter(|node| health.node(node.id) != NodeState::Left);
+    let clock = grid.clocks().get(&grid.me()).copied().unwrap_or_default();
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
         has_leader: grid.leader().is_some(),
+        clock_skew_ms: clock.skew_ms.map(i64::unsigned_abs),
+        partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
     });
 }
 

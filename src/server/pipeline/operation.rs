@@ -138,7 +138,7 @@ impl<'a> BatchContext<'a> {
             Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
-            Verb::Execute(op) => update(map, &op.update, self.grid.time_of_day())?,
+            Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
         };
         let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },

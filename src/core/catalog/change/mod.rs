@@ -42,6 +42,10 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),
+        Command::ResetTime => {
+            catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
+            Ok((Response::Done, true))
+        }
         Command::CreateMap(file) => maps::create(catalog, file),
         Command::DropMap { name } => maps::drop(catalog, name),
         Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),

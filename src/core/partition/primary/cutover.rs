@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{CatalogVersion, MapId},
 };
 
-use super::{Primary, log_writer::NewEntry, operations::WaitingOperation};
+use super::{Primary, log_writer::NewEntry, maintenance::Maintenance, operations::WaitingOperation};
 use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId};
 use crate::rolling::Layout;
 
@@ -26,6 +26,9 @@ impl Primary<'_> {
         if view.version == self.primary.head.catalog {
             // A previous primary has cut over to this version.
             return;
+        }
+        if self.primary.head.catalog < view.time_reset {
+            self.reset_time();
         }
         self.primary.head.catalog = view.version;
         // Without the first entry there would be no maps to write to.
@@ -74,6 +77,13 @@ impl Primary<'_> {
                 None => requests.start(op, Some(id), effects),
             }
         }
+    }
+
+    /// Sets partition time back to cluster time, from the next entry on (rule 56).
+    fn reset_time(&mut self) {
+        self.primary.head.time = self.context.now.wall;
+        // The queue has rows that were postponed to a moment after the old time.
+        self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.context).expiry;
     }
 
     /// The changes that give histories the series of a catalog version. Those of a new map need no backfill, unless its

@@ -40,7 +40,7 @@ pub(in crate::partition) struct LogWriter<'a> {
 /// The primary's end of the log, as of the last entry that it has appended.
 pub(in crate::partition) struct LogHead {
     pub(in crate::partition) seq: Seq,
-    /// Partition time, which never goes back.
+    /// Partition time, which only a reset sets back.
     pub(in crate::partition) time: Timestamp,
     /// The catalog version in effect.
     pub(in crate::partition) catalog: CatalogVersion,

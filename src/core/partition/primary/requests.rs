@@ -18,7 +18,7 @@ use super::{
 use crate::{
     catalog::WhenFull,
     partition::{
-        Change, Effect, MapView, Origin, Request, View,
+        Change, Effect, MapView, Op, Origin, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
         operation::{Decision, Lifetime, Operation, Write, decide, updated},
@@ -128,6 +128,9 @@ impl<'a> Requests<'a> {
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = self.log();
         self.view.check_not_restoring()?;
+        if log.context.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
+            log.context.now.wall.known()?;
+        }
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
             log.check_disks()?;
@@ -140,6 +143,18 @@ impl<'a> Requests<'a> {
                 Err(Error::deadline("the request's deadline had passed when it arrived"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Whether a request dates a row or an event, or reads windows (rule 55).
+    #[cold]
+    fn needs_time(&self, request: &Request) -> bool {
+        let is_timed = |view: &Arc<MapView>| view.rolling.is_some() || view.map.expiry.ttl_ms.is_some();
+        match &request.op {
+            Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
+            Op::SetTtl { ttl } => ttl.is_some(),
+            Op::Features { .. } => true,
+            Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) => false,
         }
     }
 

@@ -32,6 +32,8 @@ pub(crate) const WALL: i64 = 1_000_000;
 pub(crate) struct Bench {
     pub(crate) core: Core,
     pub(crate) now_us: u64,
+    /// Whether the node knows cluster time.
+    pub(crate) knows_time: bool,
     pub(crate) catalog: Catalog,
     effects: Vec<Effect>,
     tickets: Vec<Ticket>,
@@ -61,6 +63,7 @@ impl Bench {
         let mut bench = Bench {
             core: Core::new(setup),
             now_us: 0,
+            knows_time: true,
             catalog: Catalog::default(),
             effects: Vec::new(),
             tickets: Vec::new(),
@@ -135,7 +138,8 @@ impl Bench {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { mono_us: self.now_us, wall: Timestamp(WALL + self.now_us as i64 / 1_000) }
+        let wall = Timestamp(WALL + self.now_us as i64 / 1_000);
+        Now { mono_us: self.now_us, wall: if self.knows_time { wall } else { Timestamp::UNKNOWN } }
     }
 
     pub(crate) fn input(&mut self, input: Input) -> Vec<String> {

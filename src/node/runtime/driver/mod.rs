@@ -84,7 +84,7 @@ impl Owner for Driver {
 
 impl Driver {
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
-        let now = shared.clock.now();
+        let now = shared.now();
         if let Some(status) = shared.status.get(self.number) {
             let limit = Input::RowLimit(status.row_limit.load(Ordering::Relaxed));
             self.worker.handle(now, limit, &mut self.effects);

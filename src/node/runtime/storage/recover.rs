@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc, thread};
 
-use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_base::types::{Error, NodeId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     catalog::{Durability, Integrity, Inventory},
     partition::Limits,
@@ -70,7 +70,8 @@ pub(in crate::runtime) fn recover(
             .hint("give a folder that this user may write to: `--data-dir DIR`")
     })?;
     let clock = Clock::start();
-    let recovery = Recovery::open(Arc::new(folder), settings(options, node, space.total), clock.now().wall)?;
+    let recovery =
+        Recovery::open(Arc::new(folder), settings(options, node, space.total), Timestamp::UNKNOWN)?;
     let limits = Limits { log_entries: RETAINED_ENTRIES, ..options.partition };
     let replayed = replay(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {

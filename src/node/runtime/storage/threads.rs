@@ -158,7 +158,7 @@ impl StorageHandle {
     fn upkeep(&self, shared: &Shared) {
         let mut logged = 0;
         while self.is_running() {
-            let (disk, total) = (self.storage.upkeep(shared.clock.now().wall), self.storage.logged_bytes());
+            let (disk, total) = (self.storage.upkeep(shared.now().wall), self.storage.logged_bytes());
             shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
             let before = std::mem::replace(&mut *self.disk.lock(), disk);
             match (before.is_full, disk.is_full, self.storage.failure()) {
@@ -211,6 +211,6 @@ impl Drop for DiskThreads {
         handle.is_stopped.store(true, Ordering::Relaxed);
         // They do not panic: their work is guarded.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
-        handle.storage.close(self.shared.clock.now().wall);
+        handle.storage.close(self.shared.now().wall);
     }
 }

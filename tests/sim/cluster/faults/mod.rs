@@ -47,7 +47,9 @@ impl World {
             self.break_something(&mut dice)?
         };
         let beside = if self.plan.rolling { self.disturb_payments(&mut dice) } else { None };
-        if let Some(what) = what.into_iter().chain(beside).reduce(|what, beside| format!("{what}; {beside}"))
+        let step = dice.percent(10).then(|| self.step_clock(&mut dice));
+        if let Some(what) =
+            what.into_iter().chain(beside).chain(step).reduce(|what, beside| format!("{what}; {beside}"))
         {
             self.tell_trouble(number, what);
         }

@@ -136,4 +136,11 @@ impl World {
         self.machine(node).clock.jump(dice);
         Some(format!("somebody sets the time of day at node {node}"))
     }
+
+    /// A wall clock steps. It is the same one throughout a run, so that never two are wrong.
+    pub(in crate::cluster) fn step_clock(&mut self, dice: &mut Dice) -> String {
+        let node = NodeId(1 + self.seed % 3);
+        let wrong_ms = self.machine(node).clock.step(dice);
+        format!("the wall clock of node {node} is wrong by {wrong_ms} ms")
+    }
 }

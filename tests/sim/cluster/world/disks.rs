@@ -67,7 +67,7 @@ impl World {
     pub(super) fn tend_disk(&mut self, node: NodeId) {
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &mut machine.process else { return };
-        process.tend_disk(machine.clock.now(self.now_us), &mut self.dice, &mut self.seen);
+        process.tend_disk(process.now(&machine.clock, self.now_us), &mut self.dice, &mut self.seen);
         if process.disk.as_ref().is_some_and(|disk| disk.storage.failure().is_some()) {
             return self.abort_process(node);
         }

@@ -60,8 +60,9 @@ impl World {
         for partition in (0..PARTITIONS).map(PartitionId) {
             let node = self.control.latest().configuration(partition).and_then(|held| held.primary_node());
             let machine = &self.machines[node.ok_or("lost")?.0 as usize - 1];
-            let said =
-                expiry::check(self.oracles.of(partition).timeline(), machine.clock.now(self.now_us).wall);
+            let Some(process) = &machine.process else { continue };
+            let Ok(now) = process.now(&machine.clock, self.now_us).wall.known() else { continue };
+            let said = expiry::check(self.oracles.of(partition).timeline(), now);
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         Ok(())

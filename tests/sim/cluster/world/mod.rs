@@ -272,6 +272,10 @@ impl World {
             // Nothing is lost, but some of it takes its time.
             self.network.weather.slow_us = 20_000;
         }
+        if self.seed % 5 == 2 {
+            let what = self.step_clock(&mut Dice::fork(self.seed, CHANCES - 1));
+            self.say(|| what);
+        }
         let index = self.control.index();
         for node in (1..=self.founders).map(NodeId) {
             self.machine(node).applied = index;

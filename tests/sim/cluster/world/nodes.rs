@@ -12,7 +12,7 @@ use embergrid_core::worker::supervision::{self, BEACON_EVERY_US};
 use super::super::control::{Answer, Asked, Asker};
 use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
-use super::super::oracle::{Verdict, copies, leases};
+use super::super::oracle::{Verdict, copies, leases, time};
 use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
 use super::{PARTITIONS, World};
@@ -176,6 +176,8 @@ impl World {
     /// A replica has committed an entry.
     fn committed(&mut self, partition: PartitionId, entry: &Arc<Entry>) -> Verdict {
         let before = self.oracles.of(partition).last();
+        let sent = entry.answered.as_ref().and_then(|answered| self.oracles.sent.get(&answered.id));
+        time::check(entry, sent.copied(), self.machines[0].clock.right(self.now_us))?;
         self.oracles.published(partition, entry)?;
         if before.is_some_and(|before| before >= entry.position) {
             return Ok(());
