@@ -122,6 +122,38 @@ async fn a_node_that_leaves_gives_away_what_it_holds_and_says_goodbye() {
     soon(read_all(&client, written)).await;
 }
 
+/// Raises a counter over HTTP, over and over; says how often. Nothing may be refused, and each answer has the next number.
+fn count_over_http(address: String, key: i64) -> Load<i64> {
+    Load::start(async move |enough| {
+        let row = format!("/v1/maps/payments/rows/{key}");
+        let (status, answer) =
+            json_of(&address, "PUT", &row, r#"{"amount": 0, "country": "DE", "attempts": 0}"#).await;
+        assert_eq!(status, 200, "{answer}");
+        let (path, mut count) = (format!("{row}/execute"), 0);
+        while !enough.load(Ordering::Relaxed) {
+            let (status, answer) =
+                json_of(&address, "POST", &path, r#"{"update": "SET attempts = attempts + 1"}"#).await;
+            count += 1;
+            assert_eq!((status, &answer["row"]["attempts"]), (200, &json!(count)), "{answer}");
+        }
+        count
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_over_http_wait_while_partitions_move_and_take_effect_once() {
+    let (mut cluster, _client, _map) = cluster().await;
+    let counters: Vec<_> = (0..8).map(|key| count_over_http(cluster.nodes[0].address.clone(), key)).collect();
+    let node = cluster.grid(1).me();
+    soon(cluster.grid(1).leave(Duration::from_secs(60), drop)).await;
+    cluster.kill(1);
+    cluster.restart(1).await;
+    cluster.wait_until("it leads its share", |grid| matches!(primaries(grid, node), 4 | 5)).await;
+    for counter in counters {
+        assert!(counter.end().await > 0);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_alone_leaves_at_once() {
     let cluster = Cluster::found(1).await;

@@ -69,6 +69,7 @@ impl Grid {
                 self.resign().await;
             }
         }
+        self.finish_forwarded().await;
         if self.has_heirs() && !matches!(timeout(GOODBYE, self.say_goodbye()).await, Ok(Ok(()))) {
             tracing::warn!("the others could not be told that this node ends: they find out by its silence");
         }

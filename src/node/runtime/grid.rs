@@ -71,6 +71,8 @@ pub(super) struct Inner {
     pub(super) backups: OpenSnapshots,
     pub(super) inference: InferenceQueue,
     pub(super) receiving: ReceiveBudget,
+    /// Has a receiver for each batch that another node has forwarded, until it is answered.
+    pub(super) forwarded: watch::Sender<()>,
 }
 
 impl Grid {

@@ -295,6 +295,7 @@ async fn start_workers(
         sessions: Sessions::new(SecretKey::of(&first, &options.secret)),
         receiving: ReceiveBudget::new(within(memory_limit, RECEIVE_PART, options.receive_bytes)),
         options,
+        forwarded: watch::Sender::new(()),
         deploys: Deploys::default(),
         backups: OpenSnapshots::default(),
         inference: InferenceQueue::new(shared.pool.threads()),

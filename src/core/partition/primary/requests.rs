@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::RowRef,
-    types::{Error, Seq, Timestamp},
+    types::{Class, Error, Seq, Timestamp},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -81,7 +81,7 @@ impl<'a> Requests<'a> {
     /// Whether the request was never seen before. An error if that is not known, or the replica does not serve.
     fn is_new(&self, request: &Request) -> Result<bool, Error> {
         let log = self.log();
-        log.check_serving()?;
+        log.check_serving().map_err(|error| not_done(request, error))?;
         let Some(id) = request.id else { return Ok(true) };
         if id.number < request.acknowledged_below {
             return Err(forgotten(id.number));
@@ -129,7 +129,7 @@ impl<'a> Requests<'a> {
         let log = self.log();
         self.view.check_not_restoring()?;
         if log.context.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
-            log.context.now.wall.known()?;
+            log.context.now.wall.known().map_err(|error| not_done(request, error))?;
         }
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
@@ -296,6 +296,16 @@ fn evicted(number: u64) -> Error {
         "request {number} was answered before, or may have been: its session was idle, and its answers made room"
     ))
     .hint("it may have taken effect: read the row to find out")
+}
+
+/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken effect, so it lets
+/// only a request with an id be retried; `not_primary` says that nothing was done (rule 18).
+#[cold]
+fn not_done(request: &Request, error: Error) -> Error {
+    match request.id {
+        None if !request.op.is_read() => Error { class: Class::NotPrimary, ..error },
+        _ => error,
+    }
 }
 
 fn refuse(request: &Request, error: Error, effects: &mut Vec<Effect>) {
