@@ -259,6 +259,8 @@ mutants! {
     RecoversOldest,
     /// Rule 42: a recovery goes on with the next seq.
     ReusesVersions,
+    /// Rule 43: a learner gets only the entries that the primary has in memory.
+    ShipsNoOlderLog,
 
     /// Rule 55: a node goes by its own wall clock, whatever the others say.
     TrustsOwnClock,

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use embergrid_client::{EventKind, Map, Subscribe, Timestamp};
+use embergrid_core::catalog::Catalog;
 use embergrid_node::{
     control::Survivor,
-    runtime::{Durability, Options},
+    runtime::{Burden, Durability, Options},
 };
 
 use crate::{
@@ -34,20 +35,51 @@ async fn check(map: &Map, rounds: i64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_windows_and_tokens_survive_a_restart_of_all_nodes() {
     let (mut cluster, map, now) = found(Durability::Sync).await;
-    let mut events = map.subscribe(Subscribe::default()).await.unwrap();
-    while soon(events.next()).await.unwrap().kind != EventKind::SnapshotEnd {}
-    let from = events.token();
-    drop(events);
+    let from = token(&map).await;
     pay(&map, 0..10, now).await;
 
     (0..3).for_each(|node| cluster.kill(node));
     cluster.restart_together(&[0, 1, 2]).await;
     pay(&map, 10..11, now).await;
     check(&map, 11).await;
+    check_resumes(&map, from, 11).await;
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_outlives_the_replicas_that_had_its_entries() {
+    let (mut cluster, map, now) = found(Durability::Async).await;
+    let from = token(&map).await;
+    for (node, round) in (0..2).zip(0..) {
+        let id = cluster.grid(node).me();
+        soon(cluster.grid(node).drain(id)).await.unwrap();
+        pay(&map, round..round + 1, now).await;
+        let holds_nothing =
+            |catalog: &Catalog| Burden::of(id, catalog) == Burden { primaries: 0, backups: 0 };
+        cluster.wait_until("it holds nothing", |grid| holds_nothing(&grid.catalog())).await;
+        cluster.kill(node);
+        std::fs::remove_dir_all(cluster.folder(node).join("rows")).unwrap();
+        cluster.restart(node).await;
+        cluster.wait_until_healthy().await;
+    }
+    // What was shipped gives the rows too.
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.restart_together(&[0, 1, 2]).await;
+    check(&map, 2).await;
+    check_resumes(&map, from, 2).await;
+}
+
+/// A token of the present.
+async fn token(map: &Map) -> Option<String> {
+    let mut events = map.subscribe(Subscribe::default()).await.unwrap();
+    while soon(events.next()).await.unwrap().kind != EventKind::SnapshotEnd {}
+    events.token()
+}
+
+/// Every payment follows the token, once.
+async fn check_resumes(map: &Map, from: Option<String>, rounds: i64) {
     let (mut events, mut seen) =
         (map.subscribe(Subscribe { from, ..Subscribe::default() }).await.unwrap(), BTreeSet::new());
-    while (seen.len() as i64) < 55 * CARDS {
+    while (seen.len() as i64) < 5 * rounds * CARDS {
         let event = soon(events.next()).await.unwrap();
         assert!(
             event.kind == EventKind::Bookmark

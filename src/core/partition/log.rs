@@ -44,6 +44,8 @@ pub struct LogRange {
     pub upto: Seq,
     /// Reading stops after about so many bytes.
     pub max_bytes: usize,
+    /// If the disk lacks the first of them, the read begins with the oldest that it has.
+    pub may_skip: bool,
 }
 
 impl Log {
@@ -77,7 +79,7 @@ impl Log {
     /// The entries between a committed position and the retained ones, if there are any.
     pub fn missing_after(&self, after: Position, max_bytes: usize) -> Option<LogRange> {
         let is_older = after.generation == self.floor.generation && after.seq < self.floor.seq;
-        is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes })
+        is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes, may_skip: false })
     }
 
     /// The position after which every committed entry is retained.

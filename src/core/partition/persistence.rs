@@ -31,6 +31,15 @@ pub enum DiskWrite {
         /// The receipt.
         receipt: Receipt,
     },
+    /// The log begins anew, and counts once it is followed by a [`DiskWrite::Save`].
+    Anchor,
+    /// Save the state at the end of the log, and hand back the receipt once that is synced.
+    Save {
+        /// The state.
+        snapshot: Box<Snapshot>,
+        /// The receipt.
+        receipt: Receipt,
+    },
     /// Remove what the disk has of the partition.
     Discard,
 }
@@ -55,6 +64,10 @@ pub(super) enum Mode {
     Volatile,
     /// The state is an unfinished copy, of no use by itself. Nothing is logged.
     Partial,
+    /// The state is of no use, and the log gets the primary's older entries. A whole log begins with the generation's first entry.
+    Shipping { is_whole: bool },
+    /// The state is an unfinished copy. Every entry is logged, after those that were shipped.
+    Copying { is_whole: bool },
     /// The state is consistent, but comes from damaged files. Nothing is logged until they are replaced.
     Detached,
     /// Every entry is logged.
@@ -98,19 +111,34 @@ impl Persistence {
     }
 
     pub(super) fn is_logging(&self) -> bool {
-        matches!(self.mode, Mode::Logging | Mode::Inheriting)
+        matches!(self.mode, Mode::Logging | Mode::Inheriting | Mode::Copying { .. })
+    }
+
+    /// Has a snapshot saved at the end of the log.
+    pub(super) fn save(&mut self, snapshot: Snapshot) {
+        let receipt = self.next_save();
+        self.push(DiskWrite::Save { snapshot: Box::new(snapshot), receipt });
+    }
+
+    pub(super) fn has_disk(&self) -> bool {
+        self.mode != Mode::Volatile
+    }
+
+    /// Whether the log belongs to a fill that is under way, and the state does not match it yet.
+    pub(super) fn is_filling(&self) -> bool {
+        matches!(self.mode, Mode::Shipping { .. } | Mode::Copying { .. })
     }
 
     /// Whether the state is that of some log position, and outlives its replica.
     pub(super) fn is_consistent(&self) -> bool {
-        !matches!(self.mode, Mode::Volatile | Mode::Partial)
+        matches!(self.mode, Mode::Detached | Mode::Logging | Mode::Inheriting)
     }
 
     /// The last entry up to `end` that may be acknowledged.
     pub(super) fn logged(&self, end: Seq) -> Seq {
         match self.mode {
-            Mode::Volatile | Mode::Partial | Mode::Detached => end,
-            Mode::Logging => self.logged.min(end),
+            Mode::Volatile | Mode::Partial | Mode::Shipping { .. } | Mode::Detached => end,
+            Mode::Logging | Mode::Copying { .. } => self.logged.min(end),
             Mode::Inheriting => Seq(0),
         }
     }
@@ -134,9 +162,41 @@ impl Persistence {
 
     /// The state is given up.
     pub(super) fn discard(&mut self) {
-        if self.is_consistent() {
+        if self.is_consistent() || self.is_filling() {
             self.mode = Mode::Partial;
             self.push(DiskWrite::Discard);
+        }
+    }
+
+    /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position before a whole log.
+    pub(super) fn begin_shipment(&mut self, start: Option<Position>, after: Seq) {
+        self.discard();
+        self.revision += 1;
+        (self.mode, self.logged, self.unconfirmed) =
+            (Mode::Shipping { is_whole: start.is_some() }, after, None);
+        self.push(start.map_or(DiskWrite::Anchor, DiskWrite::Begin));
+    }
+
+    /// The last entry that was shipped, until the copy begins.
+    pub(super) fn shipped(&self) -> Option<Seq> {
+        matches!(self.mode, Mode::Shipping { .. }).then_some(self.logged)
+    }
+
+    /// Logs committed entries that follow those that were shipped. It counts as a save.
+    pub(super) fn append_shipped(&mut self, entries: Vec<Arc<Entry>>) {
+        for entry in entries {
+            self.logged = entry.position.seq;
+            self.push(DiskWrite::Entry { entry, committed: self.logged });
+        }
+        let receipt = self.next_save();
+        self.push(DiskWrite::Confirm(receipt));
+    }
+
+    /// A copy begins after the entry `at`. The log goes on if it was shipped up to there.
+    pub(super) fn begin_copy(&mut self, at: Seq) {
+        match self.mode {
+            Mode::Shipping { is_whole } if self.logged == at => self.mode = Mode::Copying { is_whole },
+            _ => self.discard(),
         }
     }
 

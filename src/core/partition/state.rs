@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Change, Cutover, Definitions, Entry, Limits, Log,
+    Change, Cutover, Definitions, Entry, Limits, Log, Snapshot,
     histories::Histories,
     persistence::{Mode, Persistence},
     replication::{share_rows, snapshot_at_floor},
@@ -51,7 +51,7 @@ impl ReplicaState {
         definitions: Definitions,
         limits: &Limits,
     ) {
-        self.persistence.discard();
+        self.persistence.begin_copy(at.seq);
         self.store.clear();
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.histories = Histories::awaiting_copy(definitions, &mut self.store);
@@ -100,7 +100,12 @@ impl ReplicaState {
     pub(super) fn save(&mut self) {
         match self.persistence.mode {
             Mode::Volatile => share_rows(self),
-            Mode::Partial | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Copying { is_whole } => {
+                self.persistence.mode = Mode::Logging;
+                // A whole log gives the state by itself, as on the primary. A snapshot would take the same space again.
+                if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
+            }
             Mode::Logging | Mode::Inheriting => self.persistence.sync(),
         }
     }

@@ -94,6 +94,10 @@ impl OpenWrites {
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));
             }
+            DiskWrite::Anchor => log.append(partition, &Logged::Anchor)?,
+            DiskWrite::Save { snapshot, receipt } => {
+                tasks.extend(Task::save(log, partition, *snapshot, Some(receipt)));
+            }
             DiskWrite::Discard => {
                 log.append(partition, &Logged::Discard)?;
                 tasks.push(Task::remove(partition));

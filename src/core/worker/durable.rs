@@ -59,7 +59,8 @@ impl Worker {
 
     /// A snapshot of whatever this worker has of a partition.
     pub fn snapshot(&self, partition: PartitionId) -> Option<Snapshot> {
-        self.core(partition).map(Core::snapshot).or_else(|| self.dormant(partition).map(Dormant::snapshot))
+        let core = self.core(partition).filter(|core| !core.is_filling());
+        core.map(Core::snapshot).or_else(|| self.dormant(partition).map(Dormant::snapshot))
     }
 
     pub(super) fn confirm(

@@ -41,8 +41,8 @@ mod supervision;
 #[cfg(test)]
 mod tests;
 mod threads;
-mod token_request;
 mod time;
+mod token_request;
 mod upkeep;
 mod users;
 

@@ -32,8 +32,16 @@ impl Core {
         Snapshot::of(&self.state)
     }
 
+    /// Whether its log on disk belongs to a copy that is unfinished, of which no snapshot may be saved.
+    pub fn is_filling(&self) -> bool {
+        self.state.persistence.is_filling()
+    }
+
     /// What is left when the replica is removed.
-    pub fn into_dormant(self) -> Dormant {
+    pub fn into_dormant(mut self) -> Dormant {
+        if self.is_filling() {
+            self.state.persistence.discard();
+        }
         Dormant { state: self.state }
     }
 }

@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{Epoch, Position, Seq},
 };
 
-use super::{Body, Part, Receiver, Verdict, anti_entropy};
+use super::{Body, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{Effect, Entry, context::Context, log::is_unbroken, state::ReplicaState};
 
 /// Follows the primary's log.
@@ -172,13 +172,19 @@ pub(in crate::partition) struct Learner {
     pub(in crate::partition) follower: Follower,
     /// None until the primary begins the copy.
     receiver: Option<Receiver>,
-    /// The answer to the last part, until the disk has the copy (rule 38).
+    shipment: Shipment,
+    /// The answer to a page of the log or to the last part, until the disk has it (rule 38).
     withheld: Option<Body>,
 }
 
 impl Learner {
     pub(in crate::partition) fn new() -> Self {
-        Learner { follower: Follower::new(Seq(0)), receiver: None, withheld: None }
+        Learner {
+            follower: Follower::new(Seq(0)),
+            receiver: None,
+            shipment: Shipment::default(),
+            withheld: None,
+        }
     }
 
     /// Whether it has everything that a backup has.
@@ -187,7 +193,7 @@ impl Learner {
         self.receiver.as_ref().is_some_and(is_complete)
     }
 
-    /// Takes the first part of a fill. A learner that has kept a state says so first, and the primary begins again.
+    /// Takes the first part of a fill. A learner with a disk says first what it has, and the primary begins again.
     fn begin(
         &mut self,
         fill: Epoch,
@@ -197,9 +203,21 @@ impl Learner {
         state: &mut ReplicaState,
         effects: &mut Vec<Effect>,
     ) {
-        *self = Learner::new();
+        *self = Learner { shipment: self.shipment, withheld: self.withheld.take(), ..Learner::new() };
         let verdict = if number == 0 && state.persistence.is_consistent() {
             Verdict::Has(state.committed())
+        } else if number == 0 && state.persistence.has_disk() {
+            Verdict::WantsLog
+        } else if let Part::Shipped { after, entries } = part {
+            if !self.shipment.take((fill, number), (after, entries), &context.configuration, state) {
+                return;
+            }
+            // Flow control: pages would pile up in memory before a disk that is full.
+            let answer = Body::Filled { fill, number, verdict: Verdict::Taken };
+            match self.withheld.replace(answer) {
+                Some(_) => Verdict::Saving,
+                None => return,
+            }
         } else {
             let Some(receiver) = Receiver::begin(fill, number, part, state, &context.limits) else { return };
             self.receiver = Some(receiver);

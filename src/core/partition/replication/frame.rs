@@ -102,8 +102,10 @@ pub enum Verdict {
     Differs,
     /// The learner has the state up to this entry, and has not begun anew.
     Has(Position),
-    /// The copy is complete, and on its way to the disk.
+    /// The part, or the complete copy, is on its way to the disk.
     Saving,
+    /// The learner has a disk and no state: the log is to be shipped first.
+    WantsLog,
 }
 
 impl Frame {

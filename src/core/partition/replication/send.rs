@@ -60,6 +60,8 @@ impl Replication<'_> {
             let body = Body::Fill { fill: sender.fill(), number: sender.number(), part };
             context.send(peer.replica, body, effects);
         }
+        effects
+            .extend(sender.take_wanted().map(|range| Effect::ReadLog { learner: peer.replica.join, range }));
     }
 
     /// Sends a heartbeat to every replica, which asks it to extend the lease.
@@ -142,6 +144,7 @@ impl Replication<'_> {
             Verdict::Missed => sender.missed(),
             Verdict::Differs => give_up(peer, context, effects),
             Verdict::Saving => sender.keep_waiting(context.now.mono_us),
+            Verdict::WantsLog => sender.ship_log(self.log.state),
             Verdict::Has(has) => {
                 let range = sender.resume(has, self.log.state, context.limits.held_bytes);
                 effects.extend(range.map(|range| Effect::ReadLog { learner: from, range }));

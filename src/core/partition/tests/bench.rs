@@ -351,6 +351,7 @@ fn part_line(part: &Part) -> String {
         Part::Ended(sessions) => format!("{} ended", sessions.len()),
         Part::Sessions(copies) => format!("{} sessions", copies.len()),
         Part::Log { entries, .. } => format!("{} entries", entries.len()),
+        Part::Shipped { entries, .. } => format!("{} shipped", entries.len()),
         Part::Resume { at } => format!("resume {at}"),
         Part::Check { at, .. } => format!("check {}.{}", at.epoch, at.seq),
     }

@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{NodeId, PartitionId, Position, Result, Timestamp};
+use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
 use embergrid_core::{
     catalog::{Durability, Replica},
+    partition::LogRange,
     storage::{Options, Recovery, Replayed},
 };
 
-use super::World;
+use super::{PARTITIONS, World};
 use crate::{
-    cluster::{disk::FaultyDisk, events::Inner},
+    cluster::{
+        disk::FaultyDisk,
+        events::Inner,
+        oracle::{Verdict, ensure},
+    },
     dice::Dice,
 };
 
@@ -31,9 +36,16 @@ impl World {
     }
 
     fn recover(&self, node: NodeId, disk: Arc<FaultyDisk>) -> Result<(Recovery, Replayed)> {
-        // Small, so that segments and snapshots come and go all the time.
+        let options = self.storage_options(node, &disk);
+        let recovery = Recovery::open(disk, options, Timestamp(0))?;
+        let replayed = recovery.replay(&|_| true, &self.limits, 0, &mut |_| {})?;
+        Ok((recovery, replayed))
+    }
+
+    /// Small, so that segments and snapshots come and go all the time.
+    fn storage_options(&self, node: NodeId, disk: &FaultyDisk) -> Options {
         let mut dice = Dice::new(self.seed);
-        let options = Options {
+        Options {
             node,
             boot: Some(disk.0.lock().boot.to_string()),
             durability: self.durability,
@@ -42,10 +54,36 @@ impl World {
             retain_ms: i64::MAX,
             retain_bytes: dice.one_of(&[0, 64 << 10, u64::MAX]),
             reserve_bytes: 1,
-        };
-        let recovery = Recovery::open(disk, options, Timestamp(0))?;
-        let replayed = recovery.replay(&|_| true, &self.limits, 0, &mut |_| {})?;
-        Ok((recovery, replayed))
+        }
+    }
+
+    /// Where nothing fails and no segment is deleted, every replica has the whole log on disk, whenever it came (rule 43).
+    pub(super) fn check_retention(&self) -> Verdict {
+        for partition in (0..PARTITIONS).map(PartitionId).filter(|_| self.plan.only_moves) {
+            let held = self.control.latest().configuration(partition).ok_or("lost")?;
+            for Replica { node, .. } in &held.in_sync {
+                let machine = &self.machines[node.0 as usize - 1];
+                let keeps_all = self.storage_options(*node, &machine.disk).retain_bytes == u64::MAX;
+                let process = machine.process.as_ref().filter(|_| keeps_all);
+                let Some((disk, core)) =
+                    process.and_then(|process| process.disk.as_ref().zip(process.core(partition)))
+                else {
+                    continue;
+                };
+                let Seq(upto) = core.position().seq;
+                let range = LogRange {
+                    after: held.first_position(),
+                    upto: Seq(upto),
+                    max_bytes: usize::MAX,
+                    may_skip: false,
+                };
+                let read = disk.storage.read(partition, range).len() as u64;
+                ensure(read == upto, || {
+                    format!("node {node} can read {read} of {upto} entries of partition {partition}")
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// The last committed entry of a partition that the disk of any in-sync replica has.

@@ -32,6 +32,7 @@ impl World {
         self.let_expire()?;
         // A goodbye may have come meanwhile.
         self.get_well()?;
+        self.check_retention()?;
         self.check_end()
     }
 
