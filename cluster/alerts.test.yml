@@ -109,6 +109,20 @@ tests:
               summary: no node answers
               description: Prometheus reads the metrics of no node.
 
+  - name: a node returns with more than its partitions have
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_diverged_copies{job="grid", instance="a"}', values: 0x4 3x4 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridCopiesDiverged, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridCopiesDiverged
+        exp_alerts:
+          - exp_labels: { job: grid, severity: critical }
+            exp_annotations:
+              summary: 3 copies have acknowledged writes that their partitions lack
+              description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
+
   - name: a model file is damaged
     interval: 15s
     input_series:

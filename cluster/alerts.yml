@@ -51,6 +51,13 @@ groups:
             The node is cut off, or most voters are down. No partition fails over, and no map or model can be changed. Start
             the missing nodes with their data folders.
 
+      - alert: EmbergridCopiesDiverged
+        expr: max by (job) (embergrid_diverged_copies) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} copies have acknowledged writes that their partitions lack"
+          description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
+
       - alert: EmbergridReplicasDiffer
         expr: sum by (job) (increase(embergrid_replica_differences_total[5m])) > 0
         labels: { severity: critical }

@@ -261,6 +261,16 @@ mutants! {
     ReusesVersions,
     /// Rule 43: a learner gets only the entries that the primary has in memory.
     ShipsNoOlderLog,
+    /// Rule 45: a log that ends before its watermark counts as complete.
+    IgnoresWatermark,
+    /// Rule 45: an old copy of a snapshot counts as the present one.
+    TrustsOldSnapshot,
+    /// Rule 46: a restarted replica serves without a comparison with the others.
+    TrustsOwnDisk,
+    /// Rule 46: an unverified primary does not wait for holders that were removed for their silence.
+    VerifiesWithoutSilent,
+    /// Rule 46: a backup stays eligible although it has restarted without entries that it had acknowledged.
+    KeepsStaleBackup,
 
     /// Rule 55: a node goes by its own wall clock, whatever the others say.
     TrustsOwnClock,

@@ -172,6 +172,15 @@ impl Client {
         Ok(reset.await?.partitions)
     }
 
+    /// Ends the divergence of partitions from copies that have returned with writes which they lack. With `keep_returned` they go
+    /// on from those copies and lose what was written since; without, the copies are discarded. Returns how many had diverged.
+    pub async fn resolve(&self, keep_returned: bool) -> Result<u32> {
+        let resolved = self.call_once(|channel| async move {
+            channel::admin(channel).resolve(v1::ResolveRequest { keep_returned }).await
+        });
+        Ok(resolved.await?.partitions)
+    }
+
     /// Sets partition time back to cluster time after clocks were ahead, and returns that time. Where no majority of clocks
     /// decides, that of the node that is asked counts.
     pub async fn reset_time(&self) -> Result<Timestamp> {

@@ -99,6 +99,9 @@ pub struct StorageSection {
     pub retain: String,
     /// Length of the log beyond which nothing is kept for subscriptions.
     pub retain_bytes: usize,
+    /// Seconds that a restarted node waits for silent nodes which may have a newer copy, first of the metadata, then of each
+    /// partition. After that it goes on with its own.
+    pub wait_for_copies_s: u64,
 }
 
 impl Default for StorageSection {
@@ -107,6 +110,7 @@ impl Default for StorageSection {
             durability: None,
             retain: "1h".to_owned(),
             retain_bytes: runtime::Options::default().retain_bytes as usize,
+            wait_for_copies_s: runtime::Options::default().wait_for_copies.as_secs(),
         }
     }
 }

@@ -69,6 +69,7 @@ impl Settings {
             durability: durability(&config)?,
             retain: retain(&config.storage.retain)?,
             retain_bytes: config.storage.retain_bytes as u64,
+            wait_for_copies: Duration::from_secs(config.storage.wait_for_copies_s),
             name: config.node.name.clone(),
             advertise: config.node.advertise.clone().unwrap_or_else(|| config.node.listen.clone()),
             peer_listen: config.node.peer_listen.clone(),

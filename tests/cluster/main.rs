@@ -30,6 +30,7 @@ mod rolling;
 mod rows;
 mod scoring;
 mod sessions;
+mod stale;
 mod subscription;
 mod time;
 mod tls;

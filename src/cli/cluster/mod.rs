@@ -10,6 +10,7 @@ mod drain;
 mod force_new;
 mod reset_lost;
 mod reset_time;
+mod resolve;
 mod status;
 
 /// See how the cluster is, and set right what only you can.
@@ -26,6 +27,7 @@ enum Command {
     Drain(drain::Drain),
     Ca(ca::Ca),
     ResetLost(reset_lost::ResetLost),
+    Resolve(resolve::Resolve),
     ForceNew(force_new::ForceNew),
     ResetTime(reset_time::ResetTime),
 }
@@ -37,6 +39,7 @@ impl Cluster {
             Command::Drain(command) => command.run(context).await,
             Command::Ca(command) => command.run(context).await,
             Command::ResetLost(command) => command.run(context).await,
+            Command::Resolve(command) => command.run(context).await,
             Command::ForceNew(command) => command.run(context).await,
             Command::ResetTime(command) => command.run(context).await,
         }

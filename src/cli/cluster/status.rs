@@ -67,6 +67,7 @@ fn node(node: &NodeStatus) -> Value {
         "disk": { "used": node.disk_bytes, "full": node.disk_full },
         "format": node.format,
         "awaited_by": node.awaited_by,
+        "diverged": node.diverged,
     })
 }
 
@@ -166,6 +167,13 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
 /// What waits for a node's disk.
 fn disk_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { name, awaited_by, .. } = node;
+    if node.diverged > 0 {
+        return Some(format!(
+            "\n{} partitions have diverged: {name} has returned with acknowledged writes that they lack, and keeps its copies; \
+             see `embergrid cluster resolve --help`",
+            node.diverged
+        ));
+    }
     if *awaited_by > 0 {
         return Some(format!(
             "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \

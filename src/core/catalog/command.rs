@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState,
+    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState, Keep,
     MapFile, ModelVersion, Node, RestoreStep,
 };
 use embergrid_base::types::{
@@ -73,6 +73,8 @@ pub enum Command {
         /// lease has run out.
         unavailable: bool,
     },
+    /// Ends every divergence: one side's writes since then are given up.
+    Resolve(Keep),
     /// Sets partition time back to cluster time in every partition (protocol rule 56).
     ResetTime,
     /// Creates a map, or adds nullable columns to one.

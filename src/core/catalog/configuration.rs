@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{FormerHolder, GenerationStart, Offer};
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, Generation, JoinId, NodeId, PartitionId, SupervisorTerm},
+    types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm},
 };
 
 /// The replicas of a partition and their roles. Only the control group changes it (rule 1).
@@ -121,6 +121,28 @@ pub enum Step {
         join: JoinId,
         /// The supervisor's term in which they have run out.
         term: SupervisorTerm,
+    },
+    /// Promotes the copy on another node, which has more than the unverified primary. Proposed by that primary.
+    Yield {
+        /// A node with an in-sync or eligible replica, or a former holder.
+        node: NodeId,
+    },
+    /// Lets an unverified primary go on without the copies that are silent. Proposed by that primary.
+    Waive {
+        /// The end of its log.
+        end: Position,
+    },
+    /// Removes a replica that has restarted without entries that it had acknowledged. Proposed by the primary.
+    RemoveStale {
+        /// A backup or an eligible replica.
+        join: JoinId,
+    },
+    /// Tells the commit point of a copy that was waived. Proposed by its node.
+    Compare {
+        /// The node.
+        node: NodeId,
+        /// The last entry that it knows to be committed.
+        committed: Position,
     },
     /// Tells what a former holder has of a partition without in-sync replicas. Proposed by that node.
     Offer {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Generation, PartitionId};
+use embergrid_base::types::{CatalogVersion, Epoch, Generation, PartitionId};
 use serde::{Deserialize, Serialize};
+
+use super::Catalog;
 
 /// What an acknowledgement means for a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,9 @@ pub struct Inventory {
     pub replicas: BTreeMap<PartitionId, FoundReplica>,
     /// The integrity of all others. A replica that is complete and has left no trace is empty.
     pub others: Integrity,
+    /// The latest catalog version in their logs.
+    #[serde(default)]
+    pub catalog: CatalogVersion,
 }
 
 /// One replica on a disk.
@@ -55,16 +60,42 @@ pub struct Inventory {
 pub struct FoundReplica {
     /// The generation of its rows; none if they cannot be read.
     pub generation: Option<Generation>,
+    /// The epoch of its last entry.
+    #[serde(default)]
+    pub epoch: Epoch,
     /// Whether something may be missing.
     pub integrity: Integrity,
 }
 
 impl Inventory {
+    /// A folder that is missing.
+    pub fn missing() -> Self {
+        Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged, catalog: CatalogVersion(0) }
+    }
+
+    /// The same replicas in a folder that is known to be an old copy.
+    pub fn outdated(mut self) -> Self {
+        self.replicas.values_mut().for_each(|replica| replica.integrity = Integrity::Damaged);
+        Inventory { others: Integrity::Damaged, ..self }
+    }
+
+    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A forced cluster
+    /// accepts that within a generation: it begins the next one of every partition.
+    pub fn is_later_than(&self, catalog: &Catalog) -> bool {
+        let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
+            let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));
+            let epoch = if catalog.is_forced { Epoch(0) } else { found.epoch };
+            found.generation.map(|generation| (generation, epoch)) > known
+        };
+        self.catalog > catalog.version || self.replicas.iter().any(is_later)
+    }
+
     /// What the disk has of a partition.
     pub fn of(&self, partition: PartitionId) -> FoundReplica {
-        self.replicas
-            .get(&partition)
-            .copied()
-            .unwrap_or(FoundReplica { generation: None, integrity: self.others })
+        self.replicas.get(&partition).copied().unwrap_or(FoundReplica {
+            generation: None,
+            epoch: Epoch(0),
+            integrity: self.others,
+        })
     }
 }

@@ -22,6 +22,9 @@ pub struct Node {
     /// The latest format that its release knows.
     #[serde(default)]
     pub format: Format,
+    /// A random id of this start, which its data folder keeps: a folder without it is an older copy. 0 if it is not known.
+    #[serde(default)]
+    pub start_id: u64,
 }
 
 /// A member of the cluster.

@@ -57,7 +57,7 @@ pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy, OutputSignature};
-pub use recovery::{FormerHolder, GenerationStart, Offer};
+pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User};

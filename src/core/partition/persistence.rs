@@ -20,6 +20,8 @@ pub enum DiskWrite {
         /// The commit point.
         committed: Seq,
     },
+    /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last entries were committed.
+    Committed(Seq),
     /// Hand back the receipt once the log has everything before, as the node's durability asks.
     Confirm(Receipt),
     /// Hand back the receipt once everything before is synced.
@@ -86,6 +88,8 @@ pub(super) struct Persistence {
     revision: u64,
     /// The log has the entries up to here.
     logged: Seq,
+    /// The last commit point that was logged.
+    committed: Seq,
     /// The numbers of the last save that was asked for, and of the last that is done.
     asked: u64,
     saved: u64,
@@ -103,6 +107,7 @@ impl Persistence {
             owner,
             revision: 0,
             logged,
+            committed: Seq(0),
             asked: 0,
             saved: 0,
             due: SmallVec::new(),
@@ -149,8 +154,17 @@ impl Persistence {
 
     pub(super) fn append(&mut self, entry: &Arc<Entry>, committed: Seq) {
         if self.is_logging() {
-            self.unconfirmed = Some(entry.position.seq);
+            (self.unconfirmed, self.committed) =
+                (Some(entry.position.seq), committed.min(entry.position.seq));
             self.push(DiskWrite::Entry { entry: entry.clone(), committed });
+        }
+    }
+
+    /// Logs the commit point, unless an entry has. Called once a heartbeat.
+    pub(super) fn note_committed(&mut self, committed: Seq) {
+        if self.is_logging() && self.committed < committed {
+            self.committed = committed;
+            self.push(DiskWrite::Committed(committed));
         }
     }
 

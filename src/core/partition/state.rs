@@ -25,6 +25,8 @@ pub(super) struct ReplicaState {
     /// Partition time as of the last committed entry.
     pub(super) time: Timestamp,
     pub(super) persistence: Persistence,
+    /// False from a start from disk until other copies have shown that it lacks no committed entry (rule 46).
+    pub(super) is_verified: bool,
 }
 
 impl ReplicaState {
@@ -38,6 +40,7 @@ impl ReplicaState {
             histories: Histories::default(),
             time: Timestamp::UNKNOWN,
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
+            is_verified: true,
         }
     }
 

@@ -90,6 +90,7 @@ impl OpenWrites {
             DiskWrite::Entry { entry, committed } => {
                 log.append(partition, &Logged::Entry(entry, committed))?
             }
+            DiskWrite::Committed(seq) => log.append(partition, &Logged::Committed(seq))?,
             DiskWrite::Begin(start) => {
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));

@@ -21,6 +21,7 @@ use super::{
     administrator::FirstAdministrator,
     birth::Birth,
     blobs::Blobs,
+    disk::blocking,
     disk_space::wait_while_alone,
     election,
     election_timer::ElectionTimer,
@@ -30,11 +31,12 @@ use super::{
     group::{Admission, Group, failed},
     join,
     leadership::{self, Leadership},
-    log::Log,
+    log::{self, Log},
     opened::{Opened, broken},
     peers::{self, Peers},
     proposal,
     raft::{self, Raft},
+    starts::Starts,
     tending, voters,
 };
 use crate::net::Net;
@@ -66,6 +68,8 @@ pub struct Options {
     pub durability: Durability,
     /// What it has found on its disk.
     pub found: Option<Inventory>,
+    /// How long an election after a restart waits for silent voters, whose logs may be longer.
+    pub wait_for_copies: Duration,
     /// A voter that is silent for so long is replaced by another node.
     pub dead_after: Duration,
     /// What the catalog cannot judge by itself.
@@ -106,7 +110,11 @@ impl Control {
         let is_founded = opened.cluster != 0;
         let (group, mut tasks) = assemble(opened, &options, net).await?;
         tasks.spawn(tending::tend(Arc::downgrade(&group), options.dead_after));
-        let started = match group.enter(&options, is_founded).await {
+        let entered = tokio::select! {
+            entered = group.enter(&options, is_founded) => entered,
+            error = group.excluded(None) => Err(error),
+        };
+        let started = match entered {
             Ok(started) => started,
             Err(error) => {
                 stop(&group.raft).await;
@@ -120,7 +128,10 @@ impl Control {
 
     /// What is left to do once the start is recorded.
     async fn settle_in(&self) -> Result<()> {
-        let catalog = self.catalog();
+        let (catalog, starts, disk) = (self.catalog(), self.group.starts, &self.group.disk);
+        blocking(disk, move |disk| starts.finish(disk))
+            .await
+            .map_err(|fault| broken(fault, disk.file().as_deref()))?;
         if let Some(net) = &self.group.net {
             net.introduce(self.started.incarnation, catalog.cluster);
         }
@@ -225,12 +236,13 @@ impl Control {
         self.group.confirmed().await.map(drop)
     }
 
-    /// Returns when this node can be part of the group no more, with the reason: its log is full or damaged, or there is a
-    /// fault in the node. It must end; the others go on.
+    /// Returns when this node can be part of the group no more, with the reason: its log is full or damaged, another
+    /// process has taken its place, or there is a fault in the node. It must end; the others go on.
     pub async fn failed(&self) -> Error {
         tokio::select! {
             error = self.consensus_failed() => error,
             error = self.task_failed() => error,
+            error = self.group.excluded(Some(self.started.incarnation)) => error,
         }
     }
 
@@ -276,7 +288,9 @@ impl Control {
 
 /// Starts consensus, and answers the peers; the node has no place in the group yet.
 async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result<(Arc<Group>, JoinSet<()>)> {
-    let Opened { node, cluster, disk, machine, blobs, named } = opened;
+    let Opened { node, cluster, disk, machine, blobs, named, .. } = opened;
+    let starts = blocking(&disk, move |disk| log::step_down(disk, node).and_then(|()| Starts::begin(disk)));
+    let starts = starts.await.map_err(|fault| broken(fault, disk.file().as_deref()))?;
     let catalog = machine.watch();
     let log = Log::new(Arc::clone(&disk));
     let peers = Peers::new(net.clone());
@@ -291,19 +305,21 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         peer_address: options.peer_address.clone(),
         durability: options.durability,
         format: Format::LATEST,
+        start_id: starts.id(),
     };
     let start = random();
     let group = Arc::new(Group {
         me,
         found: options.found.clone(),
         start,
+        starts,
         raft,
         catalog,
         leadership,
         blobs,
         disk,
         log,
-        election_timer: Mutex::new(ElectionTimer::new(node, start)),
+        election_timer: Mutex::new(ElectionTimer::new(node, cluster != 0, options.wait_for_copies, start)),
         net,
         admission: options.admission.clone(),
         cluster: Mutex::new(cluster),
@@ -312,6 +328,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         admitting: tokio::sync::Mutex::default(),
         membership: tokio::sync::Mutex::default(),
         has_resigned: AtomicBool::new(false),
+        has_diverged: watch::Sender::new(false),
     });
     let mut tasks = JoinSet::new();
     tasks.spawn(leadership::follow(group.raft.metrics(), shown));

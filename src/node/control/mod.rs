@@ -23,6 +23,7 @@ mod disk;
 mod disk_space;
 mod election;
 mod election_timer;
+mod exclusion;
 mod fetch;
 mod folder;
 mod founding;
@@ -40,6 +41,7 @@ mod proposal;
 mod raft;
 mod seal;
 mod start;
+mod starts;
 mod survivor;
 mod tending;
 #[cfg(test)]

@@ -322,6 +322,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::Upgrade(_)
         | Command::Configure(_)
         | Command::ResetLost { .. }
+        | Command::Resolve(_)
         | Command::ResetTime
         | Command::StartJob { .. }
         | Command::StartBackfill { .. }

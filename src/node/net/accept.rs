@@ -60,6 +60,9 @@ async fn receive(shared: Arc<Shared>, incoming: Incoming, slot: OwnedSemaphorePe
         Ok(peer) => peer,
         Err(refusal) => return shared.incoming_ended(from, &refusal),
     };
+    if let Err(refusal) = shared.refuse_duplicate(&peer).await {
+        return shared.incoming_ended(from, &close_with(&peer.connection, refusal));
+    }
     shared.links.discover(&shared, peer.hello.peer.node, &peer.hello.address);
     if let Some(link) = shared.links.find(peer.hello.peer.node) {
         link.close_stale(peer.hello.process);

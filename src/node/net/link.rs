@@ -1,6 +1,6 @@
 //! The connections to one peer: one per lane, dialled again for as long as the peer is needed.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::Connection;
@@ -63,6 +63,12 @@ impl Link {
     /// The lane's connection, if there is one.
     pub(super) fn connection(&self, lane: Lane) -> Option<Connection> {
         self.lanes[lane as usize].connection.lock().as_ref().map(|live| live.connection.clone())
+    }
+
+    /// The address of the control connection, if it leads to another process than this one.
+    pub(super) fn other_process(&self, process: u64) -> Option<SocketAddr> {
+        let live = self.lanes[Lane::Control as usize].connection.lock();
+        live.as_ref().filter(|live| live.process != process).map(|live| live.connection.remote_address())
     }
 
     /// Takes the address of a peer that has shown that it is up: it is dialled there at once.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration, Node};
+use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Node};
 
 /// What has changed between two catalogs, as far as an operator wants to know.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,12 +22,19 @@ pub(super) enum News<'a> {
     Lost(usize),
     /// So many partitions go on from a copy that may lack the last writes.
     Recovered(usize),
+    /// So many partitions go on without a silent node that may have a newer copy.
+    Waived(usize),
+    /// A node has returned with writes that so many partitions lack.
+    Diverged(usize),
 }
 
 impl News<'_> {
     /// Whether an operator should look after it.
     pub(super) fn is_bad(&self) -> bool {
-        matches!(self, News::Down(_) | News::Lost(_) | News::Recovered(_))
+        matches!(
+            self,
+            News::Down(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
+        )
     }
 }
 
@@ -42,6 +49,14 @@ impl fmt::Display for News<'_> {
             News::Recovered(partitions) => write!(
                 f,
                 "{partitions} partitions go on from the newest copy on disk: their last writes may be missing"
+            ),
+            News::Waived(partitions) => write!(
+                f,
+                "{partitions} restarted partitions go on without a comparison with their other copies, whose nodes are silent"
+            ),
+            News::Diverged(partitions) => write!(
+                f,
+                "a node has returned with acknowledged writes that {partitions} partitions lack. It keeps its copies until `embergrid cluster resolve` decides"
             ),
             News::Lost(partitions) => write!(
                 f,
@@ -76,6 +91,10 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     let lost = begun(&|held| held.is_lost() && !held.is_recovering);
     let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());
     news.extend((recovered > 0).then_some(News::Recovered(recovered)));
+    let waived = begun(&|held| held.former.iter().any(|former| former.divergence.is_some()));
+    let diverged = begun(&|held| held.former.iter().any(FormerHolder::has_diverged));
+    news.extend((waived > 0).then_some(News::Waived(waived)));
+    news.extend((diverged > 0).then_some(News::Diverged(diverged)));
     news.extend((took > 0).then_some(News::Took(took)));
     news.extend((lost > 0).then_some(News::Lost(lost)));
     news

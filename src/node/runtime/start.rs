@@ -65,8 +65,6 @@ const SERVE_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 // The parts of the memory limit that buffers may take: one in so many.
-const LOG_PART: u64 = 8;
-const ANSWER_PART: u64 = 16;
 const SUBSCRIBER_PART: u64 = 16;
 const RECEIVE_PART: u64 = 4;
 /// What the tokens of subscriptions are signed for.
@@ -88,7 +86,8 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let opened = Control::open(options.data_dir.clone()).await?;
         let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
-        let recovered = blocking(move || storage::recover(&settings, node, cluster)).await?;
+        let limits = options.limits(opened.partition_count());
+        let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
         let net = start_net(&options, &opened, &metrics).await?;
         let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
         if let (Err(_), Some(net)) = (&started, net) {
@@ -239,12 +238,7 @@ async fn start_workers(
         number: 0,
         workers,
         partitions,
-        limits: Limits {
-            min_in_sync: first.min_in_sync.into(),
-            node_answer_bytes: within(memory_limit, ANSWER_PART, options.partition.node_answer_bytes),
-            log_bytes: within(memory_limit, LOG_PART * u64::from(partitions), options.partition.log_bytes),
-            ..options.partition
-        },
+        limits: Limits { min_in_sync: first.min_in_sync.into(), ..options.limits(partitions) },
         timing: options.timing(),
         feed_steps: TURN_STEPS,
         seed: first.cluster,

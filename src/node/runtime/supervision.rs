@@ -109,6 +109,10 @@ impl Supervision {
                         return;
                     }
                     let latest = catalog.borrow_and_update().clone();
+                    // Another process has this node's replicas now, and this one is about to end.
+                    if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
+                        return;
+                    }
                     self.tell(&latest);
                     self.handle(Input::Catalog(latest));
                 }

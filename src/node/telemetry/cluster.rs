@@ -14,6 +14,8 @@ pub struct ClusterState<'a> {
     pub nodes: Vec<(NodeId, &'a str, bool)>,
     /// Whether the control group has a leader that can decide.
     pub has_leader: bool,
+    /// The copies that have acknowledged writes which their partitions lack.
+    pub diverged: usize,
     /// How far this node's wall clock is from cluster time; none while it does not know that.
     pub clock_skew_ms: Option<u64>,
     /// How far partition time is ahead of cluster time here.
@@ -26,6 +28,7 @@ pub(super) struct Cluster {
     partitions: Family<Gauge>,
     nodes: Family<Gauge>,
     leader: Family<Gauge>,
+    diverged: Family<Gauge>,
     time_known: Family<Gauge>,
     clock_skew: Family<Gauge>,
     partitions_ahead: Family<Gauge>,
@@ -45,6 +48,12 @@ impl Cluster {
                 "embergrid_node_up",
                 "1 for each node that this one reaches, 0 for each that is down; none for those that were drained and stopped.",
                 &["node", "name"],
+                Gauge::default,
+            ),
+            diverged: Family::new(
+                "embergrid_diverged_copies",
+                "Copies on disk with acknowledged writes that their partitions lack. They are kept until `embergrid cluster resolve`.",
+                &[],
                 Gauge::default,
             ),
             time_known: Family::new(
@@ -82,6 +91,7 @@ impl Cluster {
         for (node, name, is_up) in &state.nodes {
             self.nodes.with(&[&node.to_string(), name]).set(u64::from(*is_up));
         }
+        self.diverged.with(&[]).set(state.diverged as u64);
         self.time_known.with(&[]).set(u64::from(state.clock_skew_ms.is_some()));
         self.clock_skew.with(&[]).set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
         self.partitions_ahead.with(&[]).set(state.partitions_ahead_ms / 1_000);
@@ -91,6 +101,7 @@ impl Cluster {
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.partitions.write(out)?;
         self.nodes.write(out)?;
+        self.diverged.write(out)?;
         self.time_known.write(out)?;
         self.clock_skew.write(out)?;
         self.partitions_ahead.write(out)?;

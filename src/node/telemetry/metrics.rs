@@ -521,6 +521,7 @@ mod tests {
             partitions: vec![("healthy", 7), ("lost", 2)],
             nodes,
             has_leader: true,
+            diverged: 0,
             clock_skew_ms: Some(2_001),
             partitions_ahead_ms: 0,
         };

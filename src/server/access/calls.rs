@@ -92,6 +92,7 @@ calls! {
 
     "Admin/Status" v1::StatusRequest: |_, _| Monitor;
     "Admin/ResetLost" v1::ResetLostRequest: |_, _| Operate => |it| if it.unavailable { "lost and unavailable" } else { "lost" };
+    "Admin/Resolve" v1::ResolveRequest: |_, _| Operate => |it| if it.keep_returned { "keep returned" } else { "keep current" };
     "Admin/ResetTime" v1::ResetTimeRequest: |_, _| Operate => |_| "all partitions";
     // An act that its handler notes, at the end of the stream.
     "Admin/Backup" v1::BackupRequest: |_, _| Operate;

@@ -257,12 +257,18 @@ impl Admin for Service {
 
     async fn reset_lost(&self, request: Request<v1::ResetLostRequest>) -> Reply<v1::ResetLostReply> {
         self.respond(request, async |v1::ResetLostRequest { unavailable }, _| {
-            match self.grid.propose(Command::ResetLost { unavailable }).await? {
-                catalog::Response::Reset { partitions } => {
-                    Ok(v1::ResetLostReply { partitions: partitions.into() })
-                }
-                _ => Err(Error::internal("unexpected kind of reply to a reset")),
-            }
+            let partitions = partitions_reset(self.grid.propose(Command::ResetLost { unavailable }).await?)?;
+            Ok(v1::ResetLostReply { partitions })
+        })
+        .await
+    }
+
+    async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveReply> {
+        self.respond(request, async |v1::ResolveRequest { keep_returned }, _| {
+            let keep = if keep_returned { catalog::Keep::Returned } else { catalog::Keep::Current };
+            Ok(v1::ResolveReply {
+                partitions: partitions_reset(self.grid.propose(Command::Resolve(keep)).await?)?,
+            })
         })
         .await
     }
@@ -390,6 +396,13 @@ fn map_file(request: &v1::CreateMapRequest) -> Result<MapFile> {
         .hint("names given in a file and beside it must agree"));
     }
     Ok(file)
+}
+
+fn partitions_reset(response: catalog::Response) -> Result<u32> {
+    match response {
+        catalog::Response::Reset { partitions } => Ok(partitions.into()),
+        _ => Err(Error::internal("unexpected kind of reply to a reset")),
+    }
 }
 
 #[cfg(test)]

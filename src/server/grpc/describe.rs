@@ -142,6 +142,7 @@ fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeS
         disk_bytes: 0,
         disk_full: false,
         format: member.node.format.0.into(),
+        diverged: catalog.diverged().get(&id).map_or(0, |partitions| *partitions as u32),
         awaited_by: catalog
             .configurations()
             .iter()

@@ -131,6 +131,7 @@ fn measure(grid: &Grid) {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
         has_leader: grid.leader().is_some(),
+        diverged: catalog.diverged().values().sum(),
         clock_skew_ms: clock.skew_ms.map(i64::unsigned_abs),
         partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
     });

@@ -85,6 +85,14 @@ pub(crate) struct Seen {
     pub(crate) recoveries: u64,
     /// Starts that found a file damaged or missing.
     pub(crate) damaged: u64,
+    /// Folders that were put back from a copy, and single files that were put back or cut short.
+    pub(crate) put_back: u64,
+    pub(crate) set_back: u64,
+    /// Unverified primaries that gave way to a copy with more, and those that went on without a silent one.
+    pub(crate) yielded: u64,
+    pub(crate) waived: u64,
+    /// Backups that were removed because their disks were behind.
+    pub(crate) stale: u64,
     /// Snapshots that were renewed.
     pub(crate) snapshots: u64,
     /// Learners that were sent only what they had missed.
@@ -101,7 +109,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 54] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 59] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -154,6 +162,11 @@ impl Seen {
             ("blackouts", &mut self.blackouts),
             ("recoveries", &mut self.recoveries),
             ("damaged", &mut self.damaged),
+            ("put_back", &mut self.put_back),
+            ("set_back", &mut self.set_back),
+            ("yielded", &mut self.yielded),
+            ("waived", &mut self.waived),
+            ("stale", &mut self.stale),
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),

@@ -3,6 +3,7 @@
 mod authorities;
 mod bindings;
 mod configurations;
+mod divergence;
 mod failover;
 mod features;
 mod jobs;
@@ -42,6 +43,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),
+        Command::Resolve(keep) => divergence::resolve(catalog, *keep),
         Command::ResetTime => {
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))

@@ -1,6 +1,6 @@
 //! Nodes: founding the cluster, starts, failures, returns, drains.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Change, bump_placement,
@@ -9,8 +9,8 @@ use super::{
     users,
 };
 use crate::catalog::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Integrity, Inventory, MAX_NODES,
-    Member, MemberState, Node, Response, check_name,
+    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
+    MemberState, Node, Response, check_name,
 };
 use embergrid_base::{
     topology::Loads,
@@ -79,7 +79,7 @@ pub(super) fn start(
     let was_durable = member.is_durable();
     *member = Member::started(node, incarnation);
     // Its files are missing, and may be put back.
-    let missing = Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged };
+    let missing = Inventory::missing();
     let found = found.or((was_durable && member.is_durable()).then_some(&missing));
     // No other node can have the rows, and an operator could only confirm the loss: all partitions are reset
     // (rule 22).

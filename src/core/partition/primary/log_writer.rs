@@ -108,6 +108,13 @@ impl LogWriter<'_> {
     /// Refuses work while this replica does not serve, or holds no lease.
     pub(in crate::partition) fn check_serving(&self) -> Result<(), Error> {
         let partition = self.context.partition;
+        if *self.phase != Phase::Serving && !self.state.is_verified {
+            let message =
+                format!("partition {partition} has restarted, and is being compared with its other copies");
+            return Err(
+                Error::unavailable(message).hint("retry in a moment, and start the nodes that are down")
+            );
+        }
         if *self.phase != Phase::Serving {
             let message = format!("partition {partition} has a new primary that does not serve yet");
             return Err(Error::unavailable(message).hint("retry in a moment"));
@@ -224,6 +231,7 @@ impl LogWriter<'_> {
     /// The last entry that may be committed; none while nothing may.
     fn commit_point(&self) -> Option<Seq> {
         match *self.phase {
+            Phase::TakingOver { .. } if !self.state.is_verified => None,
             // The previous primary may serve reads until its lease has run out.
             Phase::TakingOver { from_us, .. }
                 if self.context.now.mono_us < from_us && !Mutant::CommitsBeforeLeaseEnds.is_on() =>

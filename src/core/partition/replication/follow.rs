@@ -52,8 +52,19 @@ impl Follower {
             Body::Compare { at } => Some(*at),
             _ => None,
         };
+        let is_heartbeat = matches!(body, Body::Beacon { .. });
+        if let (false, Body::Prepare { prev, .. }) = (state.is_verified, &body) {
+            // The primary continues from all that this replica has acknowledged, before its restart too.
+            state.is_verified = has(state, *prev);
+            if !state.is_verified {
+                context.tell_primary(Body::Lacks { seq: prev.seq }, effects);
+            }
+        }
         self.take(body, state);
         self.apply(state, None, effects);
+        if is_heartbeat {
+            state.persistence.note_committed(state.committed().seq);
+        }
         if let Some(at) = compared {
             anti_entropy::answer(at, state, context, effects);
         }
@@ -71,8 +82,7 @@ impl Follower {
 
     /// Appends entries, if the log has the position before them.
     fn append(&mut self, prev: Position, entries: Vec<Arc<Entry>>, committed: Seq, state: &mut ReplicaState) {
-        let is_known = prev.seq <= state.committed().seq || state.tail.position_at(prev.seq) == Some(prev);
-        if !is_known || !is_unbroken(prev.seq, &entries) {
+        if !has(state, prev) || !is_unbroken(prev.seq, &entries) {
             self.has_gap = true;
             return;
         }
@@ -164,6 +174,11 @@ impl Follower {
     pub(in crate::partition) fn has_to_flush(&self) -> bool {
         self.is_ack_due || self.has_gap
     }
+}
+
+/// Whether the log has the entry at this position.
+fn has(state: &ReplicaState, position: Position) -> bool {
+    position.seq <= state.committed().seq || state.tail.position_at(position.seq) == Some(position)
 }
 
 /// A replica that is being filled: it receives a copy, and follows the log at the same time.

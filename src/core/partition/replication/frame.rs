@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Part;
+use super::{Part, Standing};
 use crate::partition::Entry;
-use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId, Position, Seq};
+use embergrid_base::types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, Seq};
 
 /// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -88,6 +88,23 @@ pub enum Body {
         at: Position,
         /// The checksum over all rows.
         checksum: u64,
+    },
+    /// From an unverified primary, also to former holders: asks whether their copy has more.
+    Survey {
+        /// The end of the primary's log.
+        end: Position,
+    },
+    /// To the primary: the answer.
+    Surveyed {
+        /// The node with the copy.
+        node: NodeId,
+        /// How the copy compares.
+        standing: Standing,
+    },
+    /// From an unverified backup: its log does not have the entry that the primary's frame follows.
+    Lacks {
+        /// The entry.
+        seq: Seq,
     },
 }
 

@@ -341,6 +341,9 @@ pub(crate) fn body_line(body: &Body) -> String {
         Body::Filled { fill, number, verdict } => format!("filled {fill}#{number} {verdict:?}"),
         Body::Compare { at: of } => format!("compare {}", at(*of)),
         Body::Checksum { at: of, .. } => format!("checksum {}", at(*of)),
+        Body::Survey { .. } | Body::Surveyed { .. } | Body::Lacks { .. } => {
+            unreachable!("there are no disks")
+        }
     }
 }
 

@@ -53,6 +53,7 @@ fn options() -> Options {
         peer_address: "127.0.0.1:7701".into(),
         durability: Default::default(),
         found: None,
+        wait_for_copies: Duration::from_millis(500),
         dead_after: DEAD_AFTER,
         admission: Admission::default(),
         administrator: FirstAdministrator::default(),

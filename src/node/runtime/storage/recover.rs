@@ -57,6 +57,7 @@ impl Recovered {
 /// Reads the rows; none if the node keeps none. It blocks for as long as that takes.
 pub(in crate::runtime) fn recover(
     options: &Options,
+    limits: Limits,
     node: NodeId,
     cluster: u64,
 ) -> Result<Option<Recovered>> {
@@ -72,7 +73,7 @@ pub(in crate::runtime) fn recover(
     let clock = Clock::start();
     let recovery =
         Recovery::open(Arc::new(folder), settings(options, node, space.total), Timestamp::UNKNOWN)?;
-    let limits = Limits { log_entries: RETAINED_ENTRIES, ..options.partition };
+    let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
     let replayed = replay(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {
         tracing::info!(bytes = recovery.bytes(), ms = clock.mono_us() / 1_000, "the rows are read from disk");

@@ -15,8 +15,7 @@ impl World {
     pub(super) fn break_disks(&mut self, dice: &mut Dice) -> Option<String> {
         let node = self.any_node(dice);
         let disk = self.machine(node).disk.clone();
-        // Most runs have no damage, so that nothing excuses a loss in them.
-        let may_damage = !self.plan.rolling && self.seed % 8 < 3;
+        let may_damage = self.plan.damages(self.seed);
         let what = match dice.below(100) {
             0..35 => return Some(self.blackout(dice)),
             35..50 => {
@@ -55,10 +54,10 @@ impl World {
         format!("all nodes are killed, and {percent} % of their machines lose power")
     }
 
-    /// The oracle of rolling features knows one generation, so no loss is risked there.
+    /// The oracle of rolling features knows one generation, so no loss is risked there, nor beside a folder that is behind.
     fn cut_power(&mut self, node: NodeId, roll: u64) {
         let may_lose = self.durability == Durability::Async;
-        if !(may_lose && self.plan.rolling) {
+        if !(may_lose && (self.plan.rolling || self.is_one_behind())) {
             self.machine(node).disk.0.lock().lose_power(&mut Dice::new(roll));
             self.machine(node).is_unsynced |= may_lose;
             self.oracles.recoveries.floors.clear();

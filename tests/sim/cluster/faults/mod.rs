@@ -4,6 +4,7 @@
 
 mod alone;
 mod control;
+mod copies;
 mod disks;
 mod network;
 mod nodes;
@@ -43,6 +44,8 @@ impl World {
             self.move_something(&mut dice)
         } else if self.plan.durable && dice.percent(22) {
             self.break_disks(&mut dice)
+        } else if self.plan.durable && dice.percent(18) {
+            self.use_copies(&mut dice)
         } else {
             self.break_something(&mut dice)?
         };

@@ -128,6 +128,17 @@ impl Plan {
         text
     }
 
+    /// Whether disks are damaged in this run. Most runs have no damage, so that nothing excuses a loss in them.
+    pub(super) fn damages(&self, seed: u64) -> bool {
+        !self.rolling && seed % 8 < 3
+    }
+
+    /// Whether folders are put back from copies in this run. Then restarted replicas wait for silent ones as long as it takes, and no
+    /// disk is damaged.
+    pub(super) fn puts_back(&self, seed: u64) -> bool {
+        self.durable && (3..7).contains(&(seed % 8))
+    }
+
     /// Whether the trouble of that number comes to pass.
     pub(super) fn has(&self, number: u32) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(&number))
@@ -253,7 +264,10 @@ impl World {
             view,
             limits,
             durability,
-            timing: Timing::default(),
+            timing: Timing {
+                survey_us: if plan.puts_back(seed) { u64::MAX } else { 300_000 },
+                ..Timing::default()
+            },
             settings,
             seen: Seen::default(),
             trace: Trace::default(),

@@ -8,7 +8,7 @@ const SURVIVOR: NodeId = NodeId(3);
 
 fn start(catalog: &mut Catalog, integrity: Integrity) {
     let node = Node { durability: Durability::Sync, ..node(SURVIVOR.0) };
-    let found = Some(Inventory { replicas: [].into(), others: integrity });
+    let found = Some(Inventory { others: integrity, ..Inventory::missing() });
     catalog.apply(&Command::StartNode { node, after: None, found }).unwrap();
     check(catalog);
 }
