@@ -18,6 +18,14 @@ pub(crate) fn check(entry: &Entry, sent: Option<Timestamp>, now: Timestamp) -> V
     ensure(sent.0 - SLACK_MS <= entry.time.0, || format!("a write of {sent} is dated {}", entry.time))
 }
 
+/// A node's cluster time is unknown, or between the true time without leaps and with them: `NOW()` is read from it.
+pub(crate) fn check_node(time: Timestamp, elapsed: Timestamp, now: Timestamp) -> Verdict {
+    let is_right = (elapsed.0 - SLACK_MS..=now.0 + SLACK_MS).contains(&time.0);
+    ensure(is_right || time == Timestamp::UNKNOWN, || {
+        format!("it is {now}, and a node takes it to be {time}")
+    })
+}
+
 fn is_dated(change: &Change) -> bool {
     match change {
         Change::Put { old, new, .. } => {

@@ -9,6 +9,7 @@ use embergrid_core::partition::{Entry, Frame};
 use embergrid_core::worker;
 use embergrid_core::worker::supervision::{self, BEACON_EVERY_US};
 
+use super::super::clock;
 use super::super::control::{Answer, Asked, Asker};
 use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
@@ -78,6 +79,8 @@ impl World {
             }
             Inner::Beat => {
                 process.beacon(&machine.clock, now_us, &mut out);
+                let taken = process.now(&machine.clock, now_us).wall;
+                time::check_node(taken, clock::elapsed(now_us), machine.clock.right(now_us))?;
                 self.within_after(node, BEACON_EVERY_US, Inner::Beat);
             }
             Inner::Bookmark => {
