@@ -39,7 +39,7 @@ tests:
               summary: node c (000000000000000c) is down
               description: >-
                 Another node does not reach it. Start it again: it gets its copies from the others. One that is drained before it
-                is stopped raises no alert.
+                is stopped raises no alert, nor does one whose restart the cluster waits for.
       - { eval_time: 10m, alertname: EmbergridPartitionsUnderReplicated, exp_alerts: [] }
       - eval_time: 13m
         alertname: EmbergridPartitionsUnderReplicated

@@ -39,7 +39,7 @@ groups:
           summary: "node {{ $labels.name }} ({{ $labels.node }}) is down"
           description: >-
             Another node does not reach it. Start it again: it gets its copies from the others. One that is drained before it is
-            stopped raises no alert.
+            stopped raises no alert, nor does one whose restart the cluster waits for.
 
       - alert: EmbergridNoControlLeader
         expr: embergrid_control_leader == 0

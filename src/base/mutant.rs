@@ -272,6 +272,14 @@ mutants! {
     /// Rule 46: a backup stays eligible although it has restarted without entries that it had acknowledged.
     KeepsStaleBackup,
 
+    // Nodes that come and go.
+    /// Rule 48: the replicas of a node that restarts are copied elsewhere at once.
+    CopiesDuringRestart,
+    /// Rule 48: the cluster goes on waiting for a restart when a second node fails.
+    WaitsAfterSecondFailure,
+    /// Rule 48: a node stops for a restart though a partition cannot commit without it.
+    RestartsBelowMinInSync,
+
     /// Rule 55: a node goes by its own wall clock, whatever the others say.
     TrustsOwnClock,
     /// Rule 55: a node that starts goes by its own wall clock until it hears a majority.

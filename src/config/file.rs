@@ -63,6 +63,12 @@ pub struct NodeSection {
     pub failure_timeout_ms: u32,
     /// Time that a node which is told to end has for handing its partitions over; 0 ends it at once.
     pub drain_timeout_s: u32,
+    /// Time for which the cluster waits for a node with rows on disk that is told to end, before it copies its replicas
+    /// elsewhere. 0: the node hands them all over before it ends.
+    pub restart_wait_s: u32,
+    /// Whether `/health/started` waits until partitions have all their copies. Without it a rollout goes on at the risk of
+    /// losing rows.
+    pub hold_rollout: bool,
     /// Memory at which the node refuses writes that add bytes: `2 GiB`, or a share of the least of the machine's memory, the
     /// limits of its control groups and `ulimit -v`.
     pub memory_limit: runtime::MemoryLimit,
@@ -242,6 +248,8 @@ impl Default for NodeSection {
             min_in_sync: node.min_in_sync,
             failure_timeout_ms: u32::try_from(node.failure_timeout.as_millis()).unwrap_or(u32::MAX),
             drain_timeout_s: 25,
+            restart_wait_s: u32::try_from(node.restart_wait.as_secs()).unwrap_or(u32::MAX),
+            hold_rollout: node.hold_rollout,
             memory_limit: node.memory_limit,
             workers: node.workers,
             audit_file: None,

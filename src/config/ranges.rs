@@ -30,6 +30,7 @@ pub(super) fn ranges(config: &Config) -> [Range; 32] {
         range("node.min_in_sync", node.min_in_sync.into(), 1, backups + 1),
         range("node.failure_timeout_ms", node.failure_timeout_ms as usize, 200, 600_000),
         range("node.drain_timeout_s", node.drain_timeout_s as usize, 0, 86_400),
+        range("node.restart_wait_s", node.restart_wait_s as usize, 0, 86_400),
         range("node.workers", node.workers.unwrap_or(1), 1, 1024),
         range("storage.retain_bytes", config.storage.retain_bytes, 0, UNLIMITED),
         range("storage.wait_for_copies_s", config.storage.wait_for_copies_s as usize, 0, 86_400),

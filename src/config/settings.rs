@@ -78,6 +78,8 @@ impl Settings {
             backup_count: config.node.backup_count,
             min_in_sync: config.node.min_in_sync,
             failure_timeout: Duration::from_millis(config.node.failure_timeout_ms.into()),
+            restart_wait: Duration::from_secs(config.node.restart_wait_s.into()),
+            hold_rollout: config.node.hold_rollout,
             seeds: config.node.seeds.0.clone(),
             expect: config.node.expect,
             memory_limit: config.node.memory_limit,

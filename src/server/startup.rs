@@ -50,6 +50,7 @@ fn entry() -> Entry {
     let routes = Router::new()
         .route("/health/live", get(async || http::live()))
         .route("/health/ready", get(async || http::not_ready(REASON)))
+        .route("/health/started", get(async || http::not_started(REASON)))
         .route("/v2/health/live", get(async || http::live()))
         .fallback(refuse);
     // No body is read.

@@ -25,18 +25,20 @@ use crate::{
 const KEYS: i64 = 400;
 
 /// Something that goes on until it is told to stop.
-struct Load<T> {
+pub(crate) struct Load<T> {
     enough: Arc<AtomicBool>,
     running: JoinHandle<T>,
 }
 
 impl<T: Send + 'static> Load<T> {
-    fn start<F: Future<Output = T> + Send + 'static>(run: impl FnOnce(Arc<AtomicBool>) -> F) -> Self {
+    pub(crate) fn start<F: Future<Output = T> + Send + 'static>(
+        run: impl FnOnce(Arc<AtomicBool>) -> F,
+    ) -> Self {
         let enough = Arc::new(AtomicBool::new(false));
         Load { running: tokio::spawn(run(Arc::clone(&enough))), enough }
     }
 
-    async fn end(self) -> T {
+    pub(crate) async fn end(self) -> T {
         self.enough.store(true, Ordering::Relaxed);
         soon(self.running).await.unwrap()
     }
@@ -68,8 +70,13 @@ fn read(map: Map) -> Load<()> {
     })
 }
 
+/// Nodes that the cluster does not wait for.
+fn draining() -> Options {
+    Options { backup_count: 1, restart_wait: Duration::ZERO, ..options() }
+}
+
 async fn cluster() -> (Cluster, Client, Map) {
-    let cluster = Cluster::found_with(3, Options { backup_count: 1, ..options() }).await;
+    let cluster = Cluster::found_with(3, draining()).await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let map = client.map("payments").await.unwrap();
@@ -185,7 +192,7 @@ fn leads(cluster: &Cluster, node: usize) -> bool {
 }
 
 /// Ends a node as a signal does: it leaves, then its process is gone.
-async fn leave(cluster: &mut Cluster, node: usize) {
+pub(crate) async fn leave(cluster: &mut Cluster, node: usize) {
     let leaving = cluster.grid(node).clone();
     soon(leaving.leave(Duration::from_secs(60), |_| {})).await;
     drop(leaving);
@@ -213,7 +220,7 @@ async fn works(cluster: &Cluster, node: usize, written: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_nodes_the_one_that_stays_goes_on_whoever_led() {
-    let mut cluster = Cluster::found_with(2, Options { backup_count: 1, ..options() }).await;
+    let mut cluster = Cluster::found_with(2, draining()).await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let map = client.map("payments").await.unwrap();

@@ -26,6 +26,7 @@ mod nodes;
 mod outage;
 mod proxy;
 mod raw;
+mod restart;
 mod rolling;
 mod rows;
 mod scoring;

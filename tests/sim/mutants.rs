@@ -112,7 +112,7 @@ fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
         return |seed| Plan { only_moves: true, ..durable(seed) };
     }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
-    match (27..=43).chain(45..=46).find(|rule| breaks(*rule)) {
+    match (27..=43).chain(45..=46).chain(48..=49).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
         Some(_) => durable,
         None => plan,

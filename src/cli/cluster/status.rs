@@ -160,8 +160,19 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     }
     text.extend(status.nodes.iter().map(clock::notices));
     text.push_str(&room(status, *under_replicated));
+    text.extend(status.nodes.iter().filter_map(restart_notice));
     text.extend(status.nodes.iter().filter_map(disk_notice));
     text
+}
+
+fn restart_notice(node: &NodeStatus) -> Option<String> {
+    let NodeStatus { id, name, state, .. } = node;
+    (state == "restarting").then(|| {
+        format!(
+            "\n{name} is restarting: its partitions have a copy fewer until it is back, for `node.restart_wait_s` at most; \
+             `embergrid cluster drain {id}` ends the wait"
+        )
+    })
 }
 
 /// What waits for a node's disk.

@@ -28,6 +28,8 @@ pub enum NodeState {
     Draining,
     /// It can be stopped: neither a partition nor the control group needs it.
     Drained,
+    /// It has stopped for a planned restart, and the cluster waits for it.
+    Restarting,
     /// It has failed.
     Down,
     /// It was drained and has stopped.
@@ -50,6 +52,7 @@ impl NodeState {
             NodeState::Up => "up",
             NodeState::Draining => "draining",
             NodeState::Drained => "drained",
+            NodeState::Restarting => "restarting",
             NodeState::Down => "down",
             NodeState::Left => "left",
         }
@@ -109,9 +112,12 @@ impl Observations {
 
     fn state(&self, catalog: &Catalog, member: &Member) -> NodeState {
         let node = member.node.id;
+        let is_away = !member.is_up() || self.silent.contains(&node);
         if catalog.has_left(member) {
             NodeState::Left
-        } else if !member.is_up() || self.silent.contains(&node) {
+        } else if is_away && catalog.is_restarting(node) {
+            NodeState::Restarting
+        } else if is_away {
             NodeState::Down
         } else if !member.draining {
             NodeState::Up

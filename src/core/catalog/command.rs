@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState, Keep,
-    MapFile, ModelVersion, Node, RestoreStep,
+    MapFile, ModelVersion, Node, Restart, RestoreStep,
 };
 use embergrid_base::types::{
     BindingId, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SchemaId, SessionId, SupervisorTerm,
@@ -54,6 +54,10 @@ pub enum Command {
         /// Its incarnation that will be stopped.
         incarnation: Incarnation,
     },
+    /// A node will be stopped and started again: it hands over its primaries, and the cluster waits for it.
+    BeginRestart(Restart),
+    /// The cluster waits for the node no more.
+    EndRestart(Restart),
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
     /// are not applied yet.
     Lead,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Configuration};
+use super::{Catalog, Configuration, Member};
 use embergrid_base::{topology::Loads, types::NodeId};
 
 /// The health of a partition, as far as the control group knows.
@@ -66,9 +66,14 @@ impl Catalog {
         self.members.values().filter(|member| member.is_up()).map(|member| member.node.id).collect()
     }
 
-    /// The nodes that are up and not draining, which may get replicas.
+    /// Whether a node is a member that may get replicas.
+    pub fn stays(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(Member::stays)
+    }
+
+    /// The nodes that may get replicas.
     pub fn staying(&self) -> BTreeSet<NodeId> {
-        let staying = self.members.values().filter(|member| member.is_up() && !member.draining);
+        let staying = self.members.values().filter(|member| member.stays());
         staying.map(|member| member.node.id).collect()
     }
 

@@ -37,7 +37,8 @@ pub struct Member {
     /// Whether it is up.
     #[serde(default)]
     pub state: MemberState,
-    /// Whether it will be stopped: its replicas move to other nodes, and it gets no new ones.
+    /// Whether it will be stopped: it hands over its primaries, and gets no new replicas. Those that it has move to other
+    /// nodes, unless the cluster waits for its [`Restart`](super::Restart).
     #[serde(default)]
     pub draining: bool,
 }
@@ -67,5 +68,10 @@ impl Member {
     /// Whether it is up.
     pub fn is_up(&self) -> bool {
         self.state == MemberState::Up
+    }
+
+    /// Whether it may get replicas: it is up, and is not draining.
+    pub fn stays(&self) -> bool {
+        self.is_up() && !self.draining
     }
 }

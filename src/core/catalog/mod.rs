@@ -32,6 +32,8 @@ mod name;
 mod recovery;
 #[cfg(test)]
 mod reference;
+mod restart;
+mod startup;
 mod state;
 mod submission;
 pub mod supervisor;
@@ -58,6 +60,8 @@ pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy, OutputSignature};
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
+pub use restart::Restart;
+pub use startup::Holdup;
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User};

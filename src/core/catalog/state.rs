@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
-    ModelVersion, Response, Target, User,
+    ModelVersion, Response, Restart, Target, User,
     founding::{default_backup_count, default_min_in_sync},
     name::{missing, unknown},
 };
@@ -64,6 +64,9 @@ pub struct Catalog {
     /// The version at which partition time was last reset.
     #[serde(default)]
     pub time_reset: CatalogVersion,
+    /// The planned restart that the cluster waits for.
+    #[serde(default)]
+    pub restart: Option<Restart>,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,

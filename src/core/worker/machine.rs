@@ -345,6 +345,7 @@ impl Worker {
                     Effect::ReadLog(LogRead { partition, range, reader: LogReader::Learner(learner) })
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
+                partition::Effect::Fill(kind) => Effect::Fill(kind),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
             });
         }

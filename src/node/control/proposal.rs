@@ -18,7 +18,7 @@ use super::{
 };
 use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
-use embergrid_core::catalog::{Catalog, Command, Response, Submission, SubmissionId};
+use embergrid_core::catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
 
 /// How long a proposal is retried.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -200,7 +200,7 @@ impl Group {
         {
             return Outcome::Elsewhere(None, error);
         }
-        if let Command::DrainNode { node, .. } = *command {
+        if let Command::DrainNode { node, .. } | Command::BeginRestart(Restart { node, .. }) = *command {
             return self.admit(&submission, |catalog| catalog.check_drain(node)).await;
         }
         if !is_metadata(command) {
@@ -318,6 +318,8 @@ fn is_metadata(command: &Command) -> bool {
         | Command::FailNode { .. }
         | Command::ReturnNode { .. }
         | Command::DrainNode { .. }
+        | Command::BeginRestart(_)
+        | Command::EndRestart(_)
         | Command::Lead
         | Command::Upgrade(_)
         | Command::Configure(_)

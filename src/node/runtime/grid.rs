@@ -140,6 +140,11 @@ impl Grid {
         ClusterHealth::new(&catalog, &observed)
     }
 
+    /// Whether the startup check waits until partitions have all their copies.
+    pub fn holds_rollout(&self) -> bool {
+        self.inner.options.hold_rollout
+    }
+
     /// The nodes that vote in the control group, as far as this one knows: with fewer than three nobody can take over.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.inner.control.voters()

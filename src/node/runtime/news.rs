@@ -14,6 +14,10 @@ pub(super) enum News<'a> {
     Down(&'a Node),
     /// A member has ended in good order.
     Left(&'a Node),
+    /// A member has ended for a planned restart.
+    Restarts(&'a Node),
+    /// The cluster waits no more for a member that has not come back.
+    Overdue(&'a Node),
     /// A member is heard again.
     Up(&'a Node),
     /// So many partitions have their primary on this node from now on, which nobody has handed to it.
@@ -33,7 +37,7 @@ impl News<'_> {
     pub(super) fn is_bad(&self) -> bool {
         matches!(
             self,
-            News::Down(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
+            News::Down(_) | News::Overdue(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
         )
     }
 }
@@ -44,6 +48,14 @@ impl fmt::Display for News<'_> {
             News::Joined(node) => write!(f, "{} ({}) has joined the cluster", node.name, node.id),
             News::Down(node) => write!(f, "{} ({}) is down: it was not heard in time", node.name, node.id),
             News::Left(node) => write!(f, "{} ({}) has left: it was drained", node.name, node.id),
+            News::Restarts(node) => {
+                write!(f, "{} ({}) restarts: the cluster waits for it", node.name, node.id)
+            }
+            News::Overdue(node) => write!(
+                f,
+                "{} ({}) is down: its time to restart is up, or another node has failed or stops",
+                node.name, node.id
+            ),
             News::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
             News::Took(partitions) => write!(f, "this node is the primary of {partitions} more partitions"),
             News::Recovered(partitions) => write!(
@@ -74,9 +86,14 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     let mut news = Vec::new();
     for member in after.members() {
         let was_up = before.member(member.node.id).map(|before| before.is_up());
+        let is_awaited = |catalog: &Catalog| catalog.is_restarting(member.node.id);
         news.extend(match (was_up, member.is_up()) {
             (None, _) => Some(News::Joined(&member.node)),
             (Some(true), false) if after.has_left(member) => Some(News::Left(&member.node)),
+            (Some(true), false) if is_awaited(after) => Some(News::Restarts(&member.node)),
+            (Some(false), false) if is_awaited(before) && !is_awaited(after) && !after.has_left(member) => {
+                Some(News::Overdue(&member.node))
+            }
             (Some(true), false) => Some(News::Down(&member.node)),
             (Some(false), true) => Some(News::Up(&member.node)),
             (Some(_), _) => None,

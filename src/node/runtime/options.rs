@@ -52,6 +52,10 @@ pub struct Options {
     /// A node that is silent for so long is taken to be down, and others take over. What is shorter finds dead nodes sooner,
     /// and takes more that are only slow for dead.
     pub failure_timeout: Duration,
+    /// How long the cluster waits for this node after an orderly stop, if it keeps rows on disk. Zero: the node is drained.
+    pub restart_wait: Duration,
+    /// Whether the startup check waits until partitions have all their copies.
+    pub hold_rollout: bool,
     /// The memory beyond which the node takes no more rows.
     pub memory_limit: MemoryLimit,
     /// How many workers share the partitions; none: as many as there are cores.
@@ -95,6 +99,8 @@ impl Default for Options {
             backup_count: DEFAULT_BACKUP_COUNT,
             min_in_sync: DEFAULT_MIN_IN_SYNC,
             failure_timeout: Duration::from_millis(500),
+            restart_wait: Duration::from_secs(300),
+            hold_rollout: true,
             memory_limit: MemoryLimit::Percent(80),
             workers: None,
             score_threads: None,

@@ -10,7 +10,7 @@ use embergrid_base::types::NodeId;
 pub struct ClusterState<'a> {
     /// The number of partitions in each health, by its name.
     pub partitions: Vec<(&'static str, usize)>,
-    /// Each node with its name, and whether it is up. A node that was drained and has stopped is none.
+    /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are left out.
     pub nodes: Vec<(NodeId, &'a str, bool)>,
     /// Whether the control group has a leader that can decide.
     pub has_leader: bool,
@@ -46,7 +46,7 @@ impl Cluster {
             ),
             nodes: Family::new(
                 "embergrid_node_up",
-                "1 for each node that this one reaches, 0 for each that is down; none for those that were drained and stopped.",
+                "1 for each node that this one reaches, 0 for each that is down; none for those that have left or are restarting as planned.",
                 &["node", "name"],
                 Gauge::default,
             ),

@@ -82,6 +82,7 @@ pub struct Metrics {
     sessions: Family<Gauge>,
     lost_audit_lines: Family<Counter>,
     differences: Family<Counter>,
+    fills: Family<Counter>,
     control_commits: Family<Histogram>,
     subscriptions: Family<Gauge>,
     catalog_version: Family<Gauge>,
@@ -268,6 +269,12 @@ impl Metrics {
                 &[],
                 counter,
             ),
+            fills: Family::new(
+                "embergrid_fills_total",
+                "Replicas that this node began to receive: as a whole `copy`, or by `catch_up` from the log.",
+                &["kind"],
+                counter,
+            ),
             subscriptions: Family::new("embergrid_subscriptions", "Subscriptions open.", &[], gauge),
             catalog_version: Family::new(
                 "embergrid_catalog_version",
@@ -385,6 +392,11 @@ impl Metrics {
         self.differences.with(&[])
     }
 
+    /// Replicas that this node began to receive in this way.
+    pub fn fills(&self, kind: &str) -> Arc<Counter> {
+        self.fills.with(&[kind])
+    }
+
     /// Subscriptions open.
     pub fn subscriptions(&self) -> Arc<Gauge> {
         self.subscriptions.with(&[])
@@ -467,6 +479,7 @@ impl Metrics {
         self.lost_audit_lines.write(out)?;
         self.control_commits.write(out)?;
         self.differences.write(out)?;
+        self.fills.write(out)?;
         self.subscriptions.write(out)?;
         self.catalog_version.write(out)?;
         self.map_rows.write(out)?;

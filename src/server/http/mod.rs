@@ -42,7 +42,7 @@ use self::{
 pub(super) use self::{decode::MAX_BATCH_ROWS, table::table};
 pub(super) use self::{
     error::Refusal,
-    health::{live, not_ready, why_not_ready},
+    health::{live, not_ready, not_started, why_not_ready},
 };
 use super::{access::Access, service::Service};
 use embergrid_base::types::{Error, Result};

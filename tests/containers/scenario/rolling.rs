@@ -1,4 +1,4 @@
-//! Every node is restarted in turn as an operator would do it (SIGTERM: it gives away what it holds), and at last one is
+//! Every node is restarted in turn as an operator would do it (SIGTERM: it hands over its primaries), and at last one is
 //! replaced: its volume is removed, and somebody else starts in its place. No operation is refused.
 
 use serde_json::{Value, json};

@@ -68,6 +68,9 @@ pub(crate) struct Seen {
     /// Nodes that were to be stopped, and those that nobody needed any more when they were.
     pub(crate) draining: u64,
     pub(crate) drained: u64,
+    /// Restarts that the cluster waited for, and second nodes that crashed meanwhile.
+    pub(crate) planned_restarts: u64,
+    pub(crate) crashes_amid_restarts: u64,
     /// Events of the map with rolling features, and those that were too late to get any.
     pub(crate) payments: u64,
     pub(crate) too_late: u64,
@@ -109,7 +112,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 59] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 61] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -152,6 +155,8 @@ impl Seen {
             ("joined", &mut self.joined),
             ("draining", &mut self.draining),
             ("drained", &mut self.drained),
+            ("planned_restarts", &mut self.planned_restarts),
+            ("crashes_amid_restarts", &mut self.crashes_amid_restarts),
             ("payments", &mut self.payments),
             ("too_late", &mut self.too_late),
             ("feature_reads", &mut self.feature_reads),

@@ -13,6 +13,7 @@ mod nodes;
 mod recovery;
 mod regroup;
 mod reset;
+mod restarts;
 mod restore;
 mod sessions;
 #[cfg(test)]
@@ -40,6 +41,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::FailNode { node, incarnation } => nodes::fail(catalog, *node, *incarnation),
         Command::ReturnNode { node, incarnation } => nodes::restore(catalog, *node, *incarnation),
         Command::DrainNode { node, incarnation } => nodes::drain(catalog, *node, *incarnation),
+        Command::BeginRestart(restart) => restarts::begin(catalog, *restart),
+        Command::EndRestart(restart) => restarts::end(catalog, *restart),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),

@@ -6,7 +6,7 @@ use super::{
     Change, bump_placement,
     failover::{Cause, fail_over},
     reset::{fresh_replica, renewed},
-    users,
+    restarts, users,
 };
 use crate::catalog::{
     Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
@@ -74,6 +74,10 @@ pub(super) fn start(
             node.name
         )));
     }
+    if catalog.is_up(node.id) {
+        // It has crashed, and is back within the failure timeout.
+        restarts::note_failure(catalog, node.id);
+    }
     let Some(member) = catalog.members.get_mut(&node.id) else { return admit(catalog, node) };
     let incarnation = Incarnation(member.incarnation.0 + 1);
     let was_durable = member.is_durable();
@@ -112,7 +116,7 @@ fn admit(catalog: &mut Catalog, node: &Node) -> Change {
 fn forgettable(catalog: &Catalog) -> Option<NodeId> {
     let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
     let silent = catalog.members.values().filter(|member| !member.is_up());
-    silent.map(|member| member.node.id).find(|node| !holds(*node))
+    silent.map(|member| member.node.id).find(|node| !holds(*node) && !catalog.is_restarting(*node))
 }
 
 fn begin_generation(catalog: &mut Catalog, node: NodeId) {
@@ -125,6 +129,7 @@ fn begin_generation(catalog: &mut Catalog, node: NodeId) {
 pub(super) fn fail(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = set_state(catalog, node, incarnation, MemberState::Down)?;
     if changed {
+        restarts::note_failure(catalog, node);
         fail_over(catalog, node, Cause::Unresponsive);
     }
     Ok((Response::Node { changed }, false))
@@ -136,9 +141,10 @@ pub(super) fn restore(catalog: &mut Catalog, node: NodeId, incarnation: Incarnat
 }
 
 pub(super) fn drain(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
-    let member = member_at(catalog, node, incarnation)?;
-    let changed = !std::mem::replace(&mut member.draining, true);
+    let changed = !member_at(catalog, node, incarnation)?.draining || catalog.is_restarting(node);
     if changed {
+        restarts::stop_waiting(catalog);
+        member_at(catalog, node, incarnation)?.draining = true;
         bump_placement(catalog);
     }
     Ok((Response::Node { changed }, false))
@@ -161,7 +167,11 @@ fn set_state(
 }
 
 /// The member, if this is its present incarnation.
-fn member_at(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Result<&mut Member> {
+pub(super) fn member_at(
+    catalog: &mut Catalog,
+    node: NodeId,
+    incarnation: Incarnation,
+) -> Result<&mut Member> {
     let member = catalog
         .members
         .get_mut(&node)

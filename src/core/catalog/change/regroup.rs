@@ -24,6 +24,7 @@ impl Catalog {
         }
         self.cluster = cluster;
         self.members.retain(|node, _| *node == survivor);
+        self.restart = None;
         Arc::make_mut(&mut self.configurations).iter_mut().for_each(|held| keep_only(held, survivor));
         self.version.0 += u64::from(SKIPPED_IDS);
         let next = &mut self.next;

@@ -11,6 +11,7 @@ pub(super) enum Kind {
     Lead,
     Fail,
     Return,
+    EndRestart,
     Configure,
     Upgrade,
 }

@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{Epoch, Position, Seq},
 };
 
-use super::{Body, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
+use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{Effect, Entry, context::Context, log::is_unbroken, state::ReplicaState};
 
 /// Follows the primary's log.
@@ -234,8 +234,10 @@ impl Learner {
                 None => return,
             }
         } else {
+            let kind = if matches!(part, Part::Resume { .. }) { FillKind::CatchUp } else { FillKind::Copy };
             let Some(receiver) = Receiver::begin(fill, number, part, state, &context.limits) else { return };
             self.receiver = Some(receiver);
+            effects.push(Effect::Fill(kind));
             Verdict::Taken
         };
         self.follower = Follower { has_gap: false, ..Follower::new(state.committed().seq) };

@@ -38,7 +38,7 @@ mod takeover;
 mod timing;
 mod verification;
 
-pub use fill::{Part, Snapshot};
+pub use fill::{FillKind, Part, Snapshot};
 pub use frame::{Body, Frame, Verdict};
 pub use membership::Proposal;
 pub use role::Place;

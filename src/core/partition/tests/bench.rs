@@ -320,6 +320,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
+        Effect::Fill(kind) => kind.name().to_owned(),
         Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::ReadLog { range, .. } => format!("read {range:?}"),
         Effect::Differ(difference) => format!("differ {difference:?}"),

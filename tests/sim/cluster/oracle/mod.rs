@@ -20,6 +20,7 @@ pub(crate) mod once;
 pub(crate) mod reads;
 pub(crate) mod recoveries;
 pub(crate) mod replicas;
+pub(crate) mod restarts;
 mod rolling;
 mod scores;
 pub(crate) mod silence;

@@ -5,7 +5,7 @@ use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Response, S
 
 use super::super::control::{Answer, Applied, Asked, Asker};
 use super::super::events::{ControlEvent, Event, Inner};
-use super::super::oracle::{Verdict, balance, heirs, losses, steps};
+use super::super::oracle::{Verdict, balance, heirs, losses, restarts, steps};
 use super::World;
 
 /// How often somebody looks whether the leader is well.
@@ -194,6 +194,8 @@ impl World {
             }
         }
         self.say(|| format!("applied {command:?}"));
+        restarts::applied(before, after)?;
+        self.seen.planned_restarts += u64::from(after.restart.is_some() && after.restart != before.restart);
         let is_damaged = self.machines.iter().any(|machine| machine.disk.0.lock().was_damaged);
         if is_damaged || matches!(command, Command::ResetLost { .. }) {
             self.oracles.recoveries.floors.clear();

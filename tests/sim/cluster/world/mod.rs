@@ -418,7 +418,7 @@ impl World {
             Event::Trouble(number) => return self.trouble(number),
             Event::Swap(swap) => self.swap(swap),
             Event::Crash { node, back_us } => self.crash_now(node, back_us),
-            Event::Stop { node, life, until_us, back_us } => self.stop(node, life, until_us, back_us),
+            Event::Stop { node, life, until_us, back_us } => return self.stop(node, life, until_us, back_us),
             Event::Strand { node, roll, for_us } => self.leave_alone(node, roll, for_us),
             Event::Part { a, b, for_us } => {
                 if !self.is_calm {

@@ -13,7 +13,7 @@ use super::super::clock;
 use super::super::control::{Answer, Asked, Asker};
 use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
-use super::super::oracle::{Verdict, copies, leases, time};
+use super::super::oracle::{Verdict, copies, leases, restarts, time};
 use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
 use super::{PARTITIONS, World};
@@ -162,6 +162,9 @@ impl World {
             Out::Propose { by, command } => {
                 if let (Command::FailNode { .. }, Some(process)) = (&*command, &self.machine(node).process) {
                     process.vigil.check(process.setup.settings.failure_timeout_us)?;
+                }
+                if let Some(process) = &self.machine(node).process {
+                    restarts::proposed(process.catalog(), &command)?;
                 }
                 self.propose(Asked { by, command: *command });
             }

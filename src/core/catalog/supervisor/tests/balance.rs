@@ -8,7 +8,7 @@ use crate::catalog::{
 };
 use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
-fn drain(id: u64) -> Command {
+pub(super) fn drain(id: u64) -> Command {
     Command::DrainNode { node: NodeId(id), incarnation: Incarnation(1) }
 }
 
@@ -24,7 +24,7 @@ fn answer(held: &Configuration) -> Option<Step> {
 }
 
 /// The primaries do as they are asked.
-fn answer_all(bench: &mut Bench) -> usize {
+pub(super) fn answer_all(bench: &mut Bench) -> usize {
     let partitions = (0..).map(PartitionId).zip(bench.catalog.configurations());
     let changes = partitions.filter_map(|(partition, held)| {
         let step = answer(held)?;
@@ -89,7 +89,7 @@ fn counts(catalog: &Catalog, of: impl Fn(&Configuration, NodeId) -> bool) -> Vec
     nodes.map(|node| catalog.configurations().iter().filter(|held| of(held, node)).count()).collect()
 }
 
-fn assert_even(catalog: &Catalog) {
+pub(super) fn assert_even(catalog: &Catalog) {
     let is_at = |held: &Configuration, node| held.in_sync.iter().any(|replica| replica.node == node);
     for counts in [counts(catalog, is_at), counts(catalog, |held, node| held.primary_node() == Some(node))] {
         assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");

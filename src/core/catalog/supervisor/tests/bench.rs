@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::catalog::{
-    Catalog, Command, Founding, Node, Response,
+    Catalog, Command, Durability, Founding, Node, Response,
     supervisor::{Beacon, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
@@ -28,6 +28,20 @@ pub(super) fn cluster(nodes: u64, partition_count: u16, backup_count: u8, min_in
     catalog
 }
 
+/// A node that keeps its rows on disk.
+pub(super) fn durable(id: u64) -> Node {
+    Node { durability: Durability::Async, ..node(id) }
+}
+
+/// A cluster of such nodes, with twelve partitions.
+pub(super) fn durable_cluster(nodes: u64, backup_count: u8, min_in_sync: u8) -> Catalog {
+    let mut catalog = Catalog::default();
+    let others = (2..=nodes).map(durable).collect();
+    let founding = Founding { backup_count, min_in_sync, others, ..Founding::alone(7, 12, durable(1)) };
+    catalog.apply(&Command::Found(founding)).unwrap();
+    catalog
+}
+
 pub(super) fn fail(node: u64) -> Command {
     Command::FailNode { node: NodeId(node), incarnation: Incarnation(1) }
 }
@@ -42,6 +56,8 @@ pub(super) struct Bench {
     pub(super) now_ms: u64,
     /// What nodes say that they have room for; others have for everything.
     pub(super) room: BTreeMap<u64, Room>,
+    /// The incarnations of nodes that have restarted.
+    pub(super) started: BTreeMap<u64, u64>,
     effects: Vec<Effect>,
 }
 
@@ -50,7 +66,14 @@ impl Bench {
     pub(super) fn new(catalog: Catalog) -> Self {
         let supervisor = Supervisor::new(NodeId(1), Settings::default());
         let room = BTreeMap::new();
-        let mut bench = Bench { supervisor, catalog, now_ms: 10_000, room, effects: Vec::new() };
+        let mut bench = Bench {
+            supervisor,
+            catalog,
+            now_ms: 10_000,
+            room,
+            started: BTreeMap::new(),
+            effects: Vec::new(),
+        };
         bench.publish();
         bench
     }
@@ -97,7 +120,7 @@ impl Bench {
     }
 
     pub(super) fn beacon(&mut self, node: u64) {
-        self.beacon_of(node, 1);
+        self.beacon_of(node, self.started.get(&node).copied().unwrap_or(1));
     }
 
     /// A beacon that took 5 ms, by the clock of its sender, which is a second ahead.

@@ -4,4 +4,5 @@ mod detection;
 mod fills;
 mod grants;
 mod moves;
+mod restarts;
 mod world;

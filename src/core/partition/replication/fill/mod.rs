@@ -44,6 +44,25 @@ use embergrid_base::types::{MapId, Position, Seq, SessionId, Timestamp};
 /// work waits.
 const PART_BYTES: usize = 128 << 10;
 
+/// The two ways to fill a learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FillKind {
+    /// It gets a copy of the whole partition.
+    Copy,
+    /// It keeps its state, and gets the entries that it has missed (rule 40).
+    CatchUp,
+}
+
+impl FillKind {
+    /// The name used in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            FillKind::Copy => "copy",
+            FillKind::CatchUp => "catch_up",
+        }
+    }
+}
+
 /// One part of a fill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Part {
