@@ -61,9 +61,9 @@ tests:
         exp_alerts:
           - exp_labels: { job: grid, severity: critical }
             exp_annotations:
-              summary: 271 partitions cannot be read or written
+              summary: 271 partitions cannot be written
               description: >-
-                The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
+                The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
                 restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are
                 missing.
       - eval_time: 2m
@@ -196,4 +196,4 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: critical }
             exp_annotations:
               summary: the disk of a is full or has failed
-              description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
+              description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.

@@ -17,9 +17,9 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions cannot be read or written"
+          summary: "{{ $value }} partitions cannot be written"
           description: >-
-            The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
+            The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
             restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are missing.
 
       - alert: EmbergridPartitionsUnderReplicated
@@ -71,7 +71,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the disk of {{ $labels.instance }} is full or has failed"
-          description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
+          description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.
 
       - alert: EmbergridModelUnavailable
         expr: embergrid_models_unavailable > 0

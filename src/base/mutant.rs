@@ -279,6 +279,8 @@ mutants! {
     WaitsAfterSecondFailure,
     /// Rule 48: a node stops for a restart though a partition cannot commit without it.
     RestartsBelowMinInSync,
+    /// Rule 49: a node whose disk stays full or hangs stays in sync.
+    KeepsFaultyDisk,
 
     /// Rule 55: a node goes by its own wall clock, whatever the others say.
     TrustsOwnClock,

@@ -148,8 +148,8 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
         );
     } else if *unavailable > 0 {
         text.push_str(&format!(
-            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, or too few are \
-             in sync"
+            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, too few are in \
+             sync, or a disk is full"
         ));
     }
     if *lost > 0 {
@@ -189,6 +189,11 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
         return Some(format!(
             "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \
              without it by `embergrid cluster reset-lost --unavailable --yes`"
+        ));
+    }
+    if node.state == "disk_fault" {
+        return Some(format!(
+            "\nthe disk of {name} was full or hung: the other nodes take over until it is well"
         ));
     }
     node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))

@@ -58,6 +58,20 @@ pub enum Command {
     BeginRestart(Restart),
     /// The cluster waits for the node no more.
     EndRestart(Restart),
+    /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and stays up.
+    FailDisk {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that says so.
+        incarnation: Incarnation,
+    },
+    /// A node's disk is well again.
+    RestoreDisk {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that says so.
+        incarnation: Incarnation,
+    },
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
     /// are not applied yet.
     Lead,

@@ -13,7 +13,8 @@ pub enum Health {
     /// It takes writes, but has fewer replicas than it should: than configured, or than the cluster has
     /// nodes, if these are fewer.
     UnderReplicated,
-    /// It takes no writes until nodes come back: those with the rows are down, or too few replicas are in sync.
+    /// It takes no writes until nodes come back: those with the rows are down, too few replicas are in sync, or the disk of
+    /// one of them is full.
     Unavailable,
     /// All nodes that had the rows have restarted without them.
     Lost,

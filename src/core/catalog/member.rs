@@ -41,6 +41,9 @@ pub struct Member {
     /// nodes, unless the cluster waits for its [`Restart`](super::Restart).
     #[serde(default)]
     pub draining: bool,
+    /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
+    #[serde(default)]
+    pub has_disk_fault: bool,
 }
 
 /// The state of a member, as the control group has decided last.
@@ -57,7 +60,13 @@ pub enum MemberState {
 impl Member {
     /// A member that has just started.
     pub(super) fn started(node: &Node, incarnation: Incarnation) -> Self {
-        Member { node: node.clone(), incarnation, state: MemberState::Up, draining: false }
+        Member {
+            node: node.clone(),
+            incarnation,
+            state: MemberState::Up,
+            draining: false,
+            has_disk_fault: false,
+        }
     }
 
     /// Whether it keeps its rows on disk.
@@ -70,8 +79,8 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it may get replicas: it is up, and is not draining.
+    /// Whether it may get replicas: it is up, it is not draining, and its disk is well.
     pub fn stays(&self) -> bool {
-        self.is_up() && !self.draining
+        self.is_up() && !self.draining && !self.has_disk_fault
     }
 }

@@ -222,6 +222,7 @@ impl Supervision {
         Observations {
             silent: self.supervisor.silent(now),
             unserved: unserved.collect(),
+            full_disks: self.nodes_where(|memory| memory.disk.is_full),
             ..Observations::default()
         }
     }
@@ -252,15 +253,15 @@ impl Supervision {
         }
         let before = self.memory.insert(beacon.from, beacon.memory).unwrap_or_default();
         if beacon.memory.is_full() != before.is_full() {
-            effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full)));
+            effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full).into()));
         }
         if beacon.memory.disk.is_full != before.disk.is_full {
-            effects.push(Effect::FullDisks(self.nodes_where(|memory| memory.disk.is_full)));
+            effects.push(Effect::FullDisks(self.nodes_where(|memory| memory.disk.is_full).into()));
         }
     }
 
-    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> Arc<BTreeSet<NodeId>> {
-        Arc::new(self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect())
+    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> BTreeSet<NodeId> {
+        self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect()
     }
 
     /// The placement first: what follows from the catalog may be decided by it.

@@ -189,7 +189,9 @@ impl Control {
     /// The voters that the group cannot go on without while these nodes are silent. A node that has just ended may not be
     /// silent yet, but the catalog knows that it is down.
     pub fn needed_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let staying = self.catalog().staying().difference(silent).copied().collect();
+        let catalog = self.catalog();
+        let staying = catalog.members().filter(|member| member.is_up() && !member.draining);
+        let staying = staying.map(|member| member.node.id).filter(|node| !silent.contains(node)).collect();
         let configs = self.group.voter_sets();
         let mut needed = voters::needed(&configs, &staying);
         // One that has handed over its vote leads until a voter takes its place.

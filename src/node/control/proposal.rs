@@ -320,6 +320,8 @@ fn is_metadata(command: &Command) -> bool {
         | Command::DrainNode { .. }
         | Command::BeginRestart(_)
         | Command::EndRestart(_)
+        | Command::FailDisk { .. }
+        | Command::RestoreDisk { .. }
         | Command::Lead
         | Command::Upgrade(_)
         | Command::Configure(_)

@@ -18,7 +18,9 @@ pub(super) enum News<'a> {
     Restarts(&'a Node),
     /// The cluster waits no more for a member that has not come back.
     Overdue(&'a Node),
-    /// A member is heard again.
+    /// A member has left its partitions because of its disk.
+    DiskFault(&'a Node),
+    /// A member is heard again, or its disk is well again.
     Up(&'a Node),
     /// So many partitions have their primary on this node from now on, which nobody has handed to it.
     Took(usize),
@@ -37,7 +39,7 @@ impl News<'_> {
     pub(super) fn is_bad(&self) -> bool {
         matches!(
             self,
-            News::Down(_) | News::Overdue(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
+            News::Down(_) | News::DiskFault(_) | News::Overdue(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
         )
     }
 }
@@ -54,6 +56,11 @@ impl fmt::Display for News<'_> {
             News::Overdue(node) => write!(
                 f,
                 "{} ({}) is down: its time to restart is up, or another node has failed or stops",
+                node.name, node.id
+            ),
+            News::DiskFault(node) => write!(
+                f,
+                "the disk of {} ({}) is full or hangs: the other nodes take over until it is well",
                 node.name, node.id
             ),
             News::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
@@ -86,6 +93,7 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     let mut news = Vec::new();
     for member in after.members() {
         let was_up = before.member(member.node.id).map(|before| before.is_up());
+        let had_disk_fault = before.member(member.node.id).is_some_and(|before| before.has_disk_fault);
         let is_awaited = |catalog: &Catalog| catalog.is_restarting(member.node.id);
         news.extend(match (was_up, member.is_up()) {
             (None, _) => Some(News::Joined(&member.node)),
@@ -96,6 +104,8 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
             }
             (Some(true), false) => Some(News::Down(&member.node)),
             (Some(false), true) => Some(News::Up(&member.node)),
+            (Some(_), _) if member.has_disk_fault && !had_disk_fault => Some(News::DiskFault(&member.node)),
+            (Some(_), _) if !member.has_disk_fault && had_disk_fault => Some(News::Up(&member.node)),
             (Some(_), _) => None,
         });
     }

@@ -71,6 +71,9 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if grid.leader().is_none() || !catalog.is_up(grid.me()) {
         return Some("the node is not in touch with a leader of the control group".to_owned());
     }
+    if grid.memory().get(&grid.me()).is_some_and(|memory| memory.disk.is_full) {
+        return Some("the disk of this node is full or hangs".to_owned());
+    }
     let holdup = match grid.health().holdup(&catalog, grid.me())? {
         Holdup::Incomplete(count) => format!("{count} replicas of this node are not complete yet"),
         Holdup::UnderReplicated(count) => {

@@ -1,4 +1,4 @@
-//! A disk that loses what was not synced, tears writes, flips bits, fills up and fails.
+//! A disk that loses what was not synced, tears writes, flips bits, fills up, hangs and fails.
 
 use std::{collections::BTreeMap, io};
 
@@ -23,6 +23,8 @@ pub(crate) struct State {
     /// Counts the losses of power.
     pub(crate) boot: u64,
     pub(crate) is_full: bool,
+    /// No sync returns.
+    pub(crate) hangs: bool,
     /// After so many more changes the process can make none: it dies in the midst of whatever it does.
     pub(crate) fuse: Option<u64>,
     /// The next sync fails, and drops the pages.
@@ -64,6 +66,11 @@ impl State {
             }
             *synced = bytes.len();
         }
+    }
+
+    /// It has room, and answers.
+    pub(crate) fn mend(&mut self) {
+        (self.is_full, self.hangs) = (false, false);
     }
 
     /// Flips a bit of some file, or removes it.

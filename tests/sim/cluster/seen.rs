@@ -96,6 +96,8 @@ pub(crate) struct Seen {
     pub(crate) waived: u64,
     /// Backups that were removed because their disks were behind.
     pub(crate) stale: u64,
+    /// Nodes that left their partitions because their disks stayed full or hung.
+    pub(crate) disk_faults: u64,
     /// Snapshots that were renewed.
     pub(crate) snapshots: u64,
     /// Learners that were sent only what they had missed.
@@ -112,7 +114,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 61] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 62] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -172,6 +174,7 @@ impl Seen {
             ("yielded", &mut self.yielded),
             ("waived", &mut self.waived),
             ("stale", &mut self.stale),
+            ("disk_faults", &mut self.disk_faults),
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),

@@ -85,6 +85,9 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
     let replica =
         taken(learners, join).or_else(|| taken(eligible, join)).ok_or_else(|| no_such_role(join))?;
     check_up(catalog, replica.node)?;
+    if catalog.member(replica.node).is_some_and(|member| member.has_disk_fault) {
+        return Err(Error::conflict(format!("the disk of the node {} is full or hangs", replica.node)));
+    }
     next.in_sync.push(replica);
     next.forget(replica.node);
     // The primary has outlived those that were removed before.

@@ -43,6 +43,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::DrainNode { node, incarnation } => nodes::drain(catalog, *node, *incarnation),
         Command::BeginRestart(restart) => restarts::begin(catalog, *restart),
         Command::EndRestart(restart) => restarts::end(catalog, *restart),
+        Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
+        Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),

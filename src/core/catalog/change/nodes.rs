@@ -150,6 +150,24 @@ pub(super) fn drain(catalog: &mut Catalog, node: NodeId, incarnation: Incarnatio
     Ok((Response::Node { changed }, false))
 }
 
+pub(super) fn fail_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
+    let changed = !std::mem::replace(&mut member_at(catalog, node, incarnation)?.has_disk_fault, true);
+    if changed {
+        restarts::stop_waiting(catalog);
+    }
+    fail_over(catalog, node, Cause::Unresponsive);
+    bump_placement(catalog);
+    Ok((Response::Node { changed }, false))
+}
+
+pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
+    let changed = std::mem::take(&mut member_at(catalog, node, incarnation)?.has_disk_fault);
+    if changed {
+        bump_placement(catalog);
+    }
+    Ok((Response::Node { changed }, false))
+}
+
 /// Sets the state of a member. Returns whether it has changed.
 fn set_state(
     catalog: &mut Catalog,

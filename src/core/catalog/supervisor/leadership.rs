@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Context, Effect, ProposalId, Settings, fills,
+    Context, Effect, ProposalId, Settings, disks, fills,
     lease_table::LeaseTable,
     moves, promotions,
     proposals::{Kind, Proposals},
@@ -140,6 +140,7 @@ impl Leadership {
         self.fail_one(context, next, effects);
         self.restore_one(context, next, effects);
         self.end_restart(context, next, effects);
+        self.propose(Kind::Disk, context, next, effects, |_| disks::due(context));
         self.configure(context, next, effects);
         self.upgrade(context, next, effects);
         if self.present_term(context).is_some() {

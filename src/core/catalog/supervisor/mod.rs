@@ -12,6 +12,7 @@
 //! all leases of earlier terms and of this one were waited out. A proposal from another term is refused,
 //! however late it is applied. So nobody has to know when exactly a leader was deposed.
 
+mod disks;
 mod failure_detector;
 mod fills;
 mod leadership;

@@ -12,6 +12,7 @@ pub(super) enum Kind {
     Fail,
     Return,
     EndRestart,
+    Disk,
     Configure,
     Upgrade,
 }

@@ -1,4 +1,4 @@
-//! All nodes are down at once, machines lose power, and disks are damaged, fill up and fail.
+//! All nodes are down at once, machines lose power, and disks are damaged, fill up, hang and fail.
 
 use embergrid_base::types::{NodeId, PartitionId};
 use embergrid_core::catalog::Durability;
@@ -19,9 +19,12 @@ impl World {
         let what = match dice.below(100) {
             0..35 => return Some(self.blackout(dice)),
             35..50 => {
-                disk.0.lock().is_full = true;
-                self.after(dice.between(50_000, 1_500_000), Event::FreeDisk(node));
-                "is full".to_owned()
+                let longest_us = dice.one_of(&[1_500_000, 1_500_000, 8_000_000]);
+                let (hangs, for_us) = (dice.percent(30), dice.between(50_000, longest_us));
+                let mut disk = disk.0.lock();
+                (disk.hangs, disk.is_full) = (hangs, !hangs);
+                self.after(for_us, Event::FreeDisk(node));
+                format!("{} for {for_us} us", if hangs { "hangs" } else { "is full" })
             }
             50..58 if may_damage => {
                 disk.0.lock().fails_sync = true;

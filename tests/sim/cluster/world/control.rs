@@ -194,6 +194,7 @@ impl World {
             }
         }
         self.say(|| format!("applied {command:?}"));
+        self.seen.disk_faults += u64::from(matches!(command, Command::FailDisk { .. }));
         restarts::applied(before, after)?;
         self.seen.planned_restarts += u64::from(after.restart.is_some() && after.restart != before.restart);
         let is_damaged = self.machines.iter().any(|machine| machine.disk.0.lock().was_damaged);

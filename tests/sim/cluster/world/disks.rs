@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
 use embergrid_core::{
-    catalog::{Durability, Replica},
+    catalog::{Configuration, Durability, Replica},
     partition::LogRange,
     storage::{Options, Recovery, Replayed},
 };
@@ -12,7 +12,7 @@ use embergrid_core::{
 use super::{PARTITIONS, World};
 use crate::{
     cluster::{
-        disk::FaultyDisk,
+        disk::{FaultyDisk, State},
         events::Inner,
         oracle::{Verdict, ensure},
     },
@@ -105,12 +105,45 @@ impl World {
     pub(super) fn tend_disk(&mut self, node: NodeId) {
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &mut machine.process else { return };
-        process.tend_disk(process.now(&machine.clock, self.now_us), &mut self.dice, &mut self.seen);
+        if machine.disk.0.lock().hangs {
+            process.note_hang();
+        } else {
+            process.tend_disk(process.now(&machine.clock, self.now_us), &mut self.dice, &mut self.seen);
+        }
         if process.disk.as_ref().is_some_and(|disk| disk.storage.failure().is_some()) {
             return self.abort_process(node);
         }
         let pause_us = self.dice.between(2_000, 60_000);
         self.within_after(node, pause_us, Inner::Disk);
+    }
+
+    /// A disk has room and answers again, unless the storm has ended: then it stays as it is for [`World::outlast_disk`].
+    pub(super) fn free_disk(&mut self, node: NodeId) {
+        if !self.is_calm {
+            self.machine(node).disk.0.lock().mend();
+        }
+    }
+
+    /// A disk that is full or hangs stays so until it holds up no partition with other replicas (protocol rule 49).
+    pub(super) fn outlast_disk(&mut self, patience_us: u64) -> Verdict {
+        let is_faulty = |disk: &State| disk.is_full || disk.hangs;
+        let faulty =
+            self.members().find(|machine| is_faulty(&machine.disk.0.lock())).map(|machine| machine.node);
+        for machine in self.machines.iter().filter(|machine| Some(machine.node) != faulty) {
+            machine.disk.0.lock().mend();
+        }
+        let Some(node) = faulty else { return Ok(()) };
+        let has_room = self.members().count() > self.control.latest().replicas_wanted();
+        let holds_up = |held: &Configuration| {
+            held.in_sync.len() > 1 && held.in_sync.iter().any(|replica| replica.node == node)
+        };
+        let until_us = self.now_us + patience_us;
+        while has_room && self.control.latest().configurations().iter().any(holds_up) {
+            ensure(self.now_us < until_us, || format!("node {node} stays in sync with a faulty disk"))?;
+            self.step()?;
+        }
+        self.machine(node).disk.0.lock().mend();
+        Ok(())
     }
 
     /// Begins the sync that a worker waits for. Now and then it takes long.

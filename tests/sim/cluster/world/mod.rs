@@ -226,6 +226,8 @@ impl World {
         let settings = if dice.percent(50) { patient } else { Settings::default() };
         // With few moves at a time, all of them may wait for one another.
         let settings = Settings {
+            disk_fault_us: 700_000,
+            disk_recovery_us: 700_000,
             moves: dice.one_of(&[16, 16, 2, 1]),
             fills_per_node: dice.one_of(&[8, 8, 2, 1]),
             ..settings
@@ -425,7 +427,7 @@ impl World {
                     self.cut_link(a.into(), b.into(), for_us);
                 }
             }
-            Event::FreeDisk(node) => self.machine(node).disk.0.lock().is_full = false,
+            Event::FreeDisk(node) => self.free_disk(node),
             Event::Mend => {
                 self.network.mend(self.now_us);
                 self.flow_again();

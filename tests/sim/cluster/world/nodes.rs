@@ -88,6 +88,7 @@ impl World {
                 self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
             }
             Inner::Disk => self.tend_disk(node),
+            Inner::Synced if machine.disk.0.lock().hangs => self.within_after(node, 50_000, Inner::Synced),
             Inner::Synced => process.end_sync(),
             Inner::Post(message) => process.post(message),
             Inner::Look { read, reader } => self.look(node, read, reader),

@@ -1,10 +1,13 @@
 //! One supervisor, that of node 1, and the catalog that its proposals are applied to.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::catalog::{
     Catalog, Command, Durability, Founding, Node, Response,
-    supervisor::{Beacon, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
+    supervisor::{Beacon, DiskUse, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
@@ -56,6 +59,8 @@ pub(super) struct Bench {
     pub(super) now_ms: u64,
     /// What nodes say that they have room for; others have for everything.
     pub(super) room: BTreeMap<u64, Room>,
+    /// The nodes that say that their disks are full.
+    pub(super) full_disks: BTreeSet<u64>,
     /// The incarnations of nodes that have restarted.
     pub(super) started: BTreeMap<u64, u64>,
     effects: Vec<Effect>,
@@ -71,6 +76,7 @@ impl Bench {
             catalog,
             now_ms: 10_000,
             room,
+            full_disks: BTreeSet::new(),
             started: BTreeMap::new(),
             effects: Vec::new(),
         };
@@ -128,7 +134,8 @@ impl Bench {
         let sent_us = sent_us(self.now_ms);
         let incarnation = Incarnation(incarnation);
         let room = self.room.get(&node).copied().unwrap_or_default();
-        let memory = MemoryUse { room, ..MemoryUse::default() };
+        let disk = DiskUse { used: 0, is_full: self.full_disks.contains(&node) };
+        let memory = MemoryUse { room, disk, ..MemoryUse::default() };
         let beacon = Beacon { from: NodeId(node), incarnation, sent_us, hears_you: true, memory };
         self.input(Input::Beacon(beacon));
     }

@@ -14,7 +14,7 @@ use embergrid_base::types::{Incarnation, NodeId};
 
 const WAIT_MS: u64 = 60_000;
 
-pub(super) fn restart(id: u64) -> Command {
+fn restart(id: u64) -> Command {
     Command::BeginRestart(Restart { node: NodeId(id), incarnation: Incarnation(1), wait_ms: WAIT_MS })
 }
 
