@@ -201,6 +201,17 @@ impl Client {
         Ok(drained.await?.id)
     }
 
+    /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition. Returns
+    /// the node's id.
+    pub async fn forget_node(&self, node: &str) -> Result<String> {
+        let request = v1::ForgetNodeRequest { node: node.to_owned() };
+        let forgotten = self.call_once(|channel| {
+            let request = request.clone();
+            async move { channel::admin(channel).forget_node(request).await }
+        });
+        Ok(forgotten.await?.id)
+    }
+
     /// The authorities by which clients know the nodes of this cluster: their certificates, in PEM. Only what comes over a
     /// connection that nobody else can have answered is to be trusted.
     pub async fn authorities(&self) -> Result<String> {

@@ -127,3 +127,22 @@ async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
     cluster.kill(1);
     assert_all_there(&map, 50).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_node_that_starts_again_joins_as_an_empty_one() {
+    let (mut cluster, _client, map) = cluster(options()).await;
+    let gone = (0..3).find(|node| cluster.grid(*node).leader() != Some(cluster.grid(*node).me())).unwrap();
+    let (id, client) = (cluster.grid(gone).me(), cluster.client((gone + 1) % 3).await);
+    for id in 0..50 {
+        set(&map, id).await;
+    }
+    leave(&mut cluster, gone).await;
+    cluster.wait_until("it is down", |grid| !grid.catalog().is_up(id)).await;
+    assert_eq!(client.forget_node(&id.to_string()).await.unwrap(), id.to_string());
+    cluster.wait_until("it is forgotten", |grid| grid.catalog().members().len() == 2).await;
+    cluster.wait_until_healthy().await;
+    cluster.restart(gone).await;
+    cluster.wait_until("it has its share", |grid| Burden::of(id, &grid.catalog()).primaries >= 4).await;
+    assert_eq!(fills(&cluster, gone, "catch_up"), 0);
+    assert_all_there(&map, 50).await;
+}

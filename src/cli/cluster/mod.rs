@@ -8,6 +8,7 @@ mod ca;
 mod clock;
 mod drain;
 mod force_new;
+mod forget;
 mod reset_lost;
 mod reset_time;
 mod resolve;
@@ -25,6 +26,7 @@ pub(super) struct Cluster {
 enum Command {
     Status(status::Status),
     Drain(drain::Drain),
+    Forget(forget::Forget),
     Ca(ca::Ca),
     ResetLost(reset_lost::ResetLost),
     Resolve(resolve::Resolve),
@@ -37,6 +39,7 @@ impl Cluster {
         match self.command {
             Command::Status(command) => command.run(context).await,
             Command::Drain(command) => command.run(context).await,
+            Command::Forget(command) => command.run(context).await,
             Command::Ca(command) => command.run(context).await,
             Command::ResetLost(command) => command.run(context).await,
             Command::Resolve(command) => command.run(context).await,

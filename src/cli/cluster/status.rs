@@ -34,6 +34,7 @@ impl Status {
             "restoring": status.restoring,
             "unavailable_models": status.unavailable_models,
             "leader": (!status.leader.is_empty()).then_some(&status.leader),
+            "leader_id": (!status.leader_id.is_empty()).then_some(&status.leader_id),
             "nodes": status.nodes.iter().map(node).collect::<Value>(),
             "partitions": {
                 "total": totals.total,
@@ -239,7 +240,7 @@ fn nodes(status: &StatusReply) -> Table {
         "CONTROL",
     ]);
     for node in &status.nodes {
-        let control = if !status.leader.is_empty() && node.name == status.leader { "leader" } else { "" };
+        let control = if node.id == status.leader_id { "leader" } else { "" };
         nodes.row([
             node.id.clone(),
             node.name.clone(),
@@ -390,6 +391,17 @@ mod tests {
         assert_eq!(lines[0], "2 learners are being filled; each is then a backup");
         assert!(lines[1].starts_with("3 partitions are unavailable: "), "{text}");
         assert!(lines[2].starts_with("4 partitions are lost: "), "{text}");
+    }
+
+    #[test]
+    fn of_two_namesakes_one_is_the_leader() {
+        let node = |id: &str| NodeStatus { id: id.into(), name: "a".into(), ..Default::default() };
+        let namesakes = vec![node("1"), node("2")];
+        let status =
+            StatusReply { leader: "a".into(), leader_id: "2".into(), nodes: namesakes, ..Default::default() };
+        let table = nodes(&status).to_string();
+        let leaders = table.lines().filter(|line| line.contains("leader"));
+        assert_eq!(leaders.filter_map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), ["2"]);
     }
 
     #[test]

@@ -72,6 +72,11 @@ pub enum Command {
         /// Its incarnation that says so.
         incarnation: Incarnation,
     },
+    /// Removes a member that is down and has no last copy. If it starts again, it joins as an empty node.
+    ForgetNode {
+        /// The node.
+        node: NodeId,
+    },
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
     /// are not applied yet.
     Lead,

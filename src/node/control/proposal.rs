@@ -322,6 +322,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::EndRestart(_)
         | Command::FailDisk { .. }
         | Command::RestoreDisk { .. }
+        | Command::ForgetNode { .. }
         | Command::Lead
         | Command::Upgrade(_)
         | Command::Configure(_)

@@ -99,6 +99,7 @@ calls! {
     "Admin/Restore" Streaming<v1::BackupPiece>: |_, _| Operate => |_| "all maps";
     "Admin/AbortRestore" v1::AbortRestoreRequest: |_, _| Operate => |_| "all maps";
     "Admin/DrainNode" v1::DrainNodeRequest: |_, _| Operate => |it| it.node;
+    "Admin/ForgetNode" v1::ForgetNodeRequest: |_, _| Operate => |it| it.node;
 
     "Admin/AddUser" v1::AddUserRequest: |_, _| Operate => |it| format!("{}: {}", it.name, it.grants.join(", "));
     "Admin/ListUsers" v1::ListUsersRequest: |_, _| Operate;

@@ -16,7 +16,7 @@ use embergrid_client::wire::{
     to_status,
     v1::{self, admin_server::Admin},
 };
-use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command, RestoreStep};
+use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command, MemberState, RestoreStep};
 use futures_util::stream::try_unfold;
 use tonic::codegen::BoxStream;
 
@@ -282,9 +282,18 @@ impl Admin for Service {
 
     async fn drain_node(&self, request: Request<v1::DrainNodeRequest>) -> Reply<v1::DrainNodeReply> {
         self.respond(request, async |request, _| {
-            let node = member_named(&self.grid.catalog(), &request.node)?;
+            let node = member_named(&self.grid.catalog(), &request.node, MemberState::Up)?;
             self.grid.drain(node).await?;
             Ok(v1::DrainNodeReply { id: node.to_string() })
+        })
+        .await
+    }
+
+    async fn forget_node(&self, request: Request<v1::ForgetNodeRequest>) -> Reply<v1::ForgetNodeReply> {
+        self.respond(request, async |request, _| {
+            let node = member_named(&self.grid.catalog(), &request.node, MemberState::Down)?;
+            self.grid.propose(Command::ForgetNode { node }).await?;
+            Ok(v1::ForgetNodeReply { id: node.to_string() })
         })
         .await
     }
@@ -366,15 +375,15 @@ fn authorities(service: &Service) -> Result<v1::Authorities> {
     Ok(v1::Authorities { certificates })
 }
 
-/// Finds a node by its id or its name. A node that is up takes precedence over those of its name that are down.
-fn member_named(catalog: &Catalog, name: &str) -> Result<NodeId> {
+/// Finds a node by its id or its name. Among namesakes, those in the `preferred` state take precedence.
+fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result<NodeId> {
     let id = u64::from_str_radix(name, 16).ok().map(NodeId);
     if let Some(id) = id.filter(|id| catalog.member(*id).is_some()) {
         return Ok(id);
     }
     let mut named: Vec<_> = catalog.members().filter(|member| member.node.name == name).collect();
-    if named.iter().any(|member| member.is_up()) {
-        named.retain(|member| member.is_up());
+    if named.iter().any(|member| member.state == preferred) {
+        named.retain(|member| member.state == preferred);
     }
     match named[..] {
         [member] => Ok(member.node.id),
@@ -417,16 +426,19 @@ mod tests {
     }
 
     #[test]
-    fn a_name_means_the_node_that_is_up() {
+    fn a_name_means_the_node_in_the_preferred_state() {
         let mut catalog = Catalog::default();
         let founding =
             Founding { others: vec![node(2, "b"), node(3, "b")], ..Founding::alone(9, 6, node(1, "a")) };
         catalog.apply(&Command::Found(founding)).unwrap();
-        assert_eq!(member_named(&catalog, "a").unwrap(), NodeId(1));
-        assert!(member_named(&catalog, "b").unwrap_err().to_string().contains("several nodes"));
+        assert_eq!(member_named(&catalog, "a", MemberState::Up).unwrap(), NodeId(1));
+        assert!(
+            member_named(&catalog, "b", MemberState::Up).unwrap_err().to_string().contains("several nodes")
+        );
         catalog.apply(&Command::FailNode { node: NodeId(2), incarnation: Incarnation(1) }).unwrap();
-        assert_eq!(member_named(&catalog, "b").unwrap(), NodeId(3));
-        assert_eq!(member_named(&catalog, "0000000000000002").unwrap(), NodeId(2));
-        assert!(member_named(&catalog, "c").unwrap_err().to_string().contains("no node"));
+        assert_eq!(member_named(&catalog, "b", MemberState::Up).unwrap(), NodeId(3));
+        assert_eq!(member_named(&catalog, "b", MemberState::Down).unwrap(), NodeId(2));
+        assert_eq!(member_named(&catalog, "0000000000000002", MemberState::Up).unwrap(), NodeId(2));
+        assert!(member_named(&catalog, "c", MemberState::Up).unwrap_err().to_string().contains("no node"));
     }
 }

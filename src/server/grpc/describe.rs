@@ -108,6 +108,7 @@ pub(super) fn status(
     v1::StatusReply {
         cluster: format!("{:016x}", catalog.cluster),
         leader: leader.map(|leader| name(catalog, leader)).unwrap_or_default(),
+        leader_id: leader.map(|leader| leader.to_string()).unwrap_or_default(),
         nodes: catalog.members().map(|member| node(catalog, health, member)).collect(),
         totals: Some(totals(health)),
         partitions: if partitions { each.collect() } else { Vec::new() },
@@ -121,6 +122,13 @@ pub(super) fn status(
 /// The name of a node, or its id if the catalog does not have it.
 fn name(catalog: &Catalog, node: NodeId) -> String {
     catalog.member(node).map_or_else(|| node.to_string(), |member| member.node.name.clone())
+}
+
+/// The name of a node, or its id if another member has the same name.
+fn unique_name(catalog: &Catalog, node: NodeId) -> String {
+    let name = name(catalog, node);
+    let has_namesake = catalog.members().any(|other| other.node.id != node && other.node.name == name);
+    if has_namesake { node.to_string() } else { name }
 }
 
 fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeStatus {
@@ -202,18 +210,18 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
     let primary = held.primary_node();
     let names = |replicas: &[Replica]| {
         let others = replicas.iter().filter(|replica| Some(replica.node) != primary);
-        others.map(|replica| name(catalog, replica.node)).collect()
+        others.map(|replica| unique_name(catalog, replica.node)).collect()
     };
     v1::PartitionStatus {
         partition: number,
         state: health.name().to_string(),
-        primary: primary.map(|node| name(catalog, node)).unwrap_or_default(),
+        primary: primary.map(|node| unique_name(catalog, node)).unwrap_or_default(),
         backups: names(&held.in_sync),
         epoch: held.epoch.0,
         learners: names(&held.learners),
         eligible: names(&held.eligible),
         generation: held.generation.0,
-        successor: held.successor_node().map(|node| name(catalog, node)).unwrap_or_default(),
+        successor: held.successor_node().map(|node| unique_name(catalog, node)).unwrap_or_default(),
         progress: None,
     }
 }
@@ -231,7 +239,7 @@ pub(super) fn add_accounts(
 
 fn progress(catalog: &Catalog, account: &Account) -> v1::PartitionProgress {
     let replica = |of: &Progress| v1::ReplicaProgress {
-        node: name(catalog, of.node),
+        node: unique_name(catalog, of.node),
         lag: of.lag,
         copied_rows: of.copied,
     };
@@ -294,6 +302,19 @@ mod tests {
         assert_eq!(held(|node| node.learners), learners as u32);
         assert!(shown.nodes.iter().all(|node| node.state == "up"));
         assert_eq!(status(&catalog, None, false).partitions, []);
+    }
+
+    #[test]
+    fn namesakes_are_told_apart_by_id() {
+        let mut catalog = cluster(6);
+        let namesake = Node { id: NodeId(4), ..named(2) };
+        catalog.apply(&Command::StartNode { node: namesake, after: None, found: None }).unwrap();
+        let shown = status(&catalog, Some(NodeId(2)), true);
+        assert_eq!((shown.leader.as_str(), shown.leader_id), ("n2", NodeId(2).to_string()));
+        let primaries: Vec<&str> = shown.partitions[..3].iter().map(|one| one.primary.as_str()).collect();
+        for primary in ["n1", "n3", &NodeId(2).to_string()] {
+            assert!(primaries.contains(&primary), "{primaries:?}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod configurations;
 mod divergence;
 mod failover;
 mod features;
+mod forget;
 mod jobs;
 mod maps;
 mod models;
@@ -45,6 +46,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::EndRestart(restart) => restarts::end(catalog, *restart),
         Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
         Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
+        Command::ForgetNode { node } => forget::node(catalog, *node),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),

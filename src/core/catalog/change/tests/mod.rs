@@ -1,5 +1,6 @@
 mod authorities;
 mod departure;
+mod forget;
 mod jobs;
 mod metadata;
 mod moves;
