@@ -7,8 +7,8 @@ use quinn::Connection;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    dial::{PeerConnection, REDIAL},
-    hello::{Hello, Purpose},
+    dial::{Address, PeerConnection, REDIAL},
+    hello::Hello,
     lane::Lane,
     outbox::Outbox,
     refusal::{Reason, Refusal},
@@ -26,7 +26,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The connections to one peer.
 pub(super) struct Link {
     pub(super) node: NodeId,
-    address: Mutex<String>,
+    address: Mutex<Address>,
     lanes: [LaneState; Lane::ALL.len()],
     /// Ends the backoff: there is news of the peer.
     wake: Notify,
@@ -52,6 +52,7 @@ impl Link {
             connection: Mutex::default(),
             maintainer: tokio::sync::Mutex::default(),
         };
+        let address = Address { advertised: address, seen_at: None };
         Link { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
     }
 
@@ -72,8 +73,10 @@ impl Link {
     }
 
     /// Takes the address of a peer that has shown that it is up: it is dialled there at once.
-    pub(super) fn set_address(&self, address: &str) {
-        address.clone_into(&mut self.address.lock());
+    pub(super) fn set_address(&self, advertised: &str, seen_at: Option<SocketAddr>) {
+        let mut address = self.address.lock();
+        *address = Address { advertised: advertised.to_owned(), seen_at: seen_at.or(address.seen_at) };
+        drop(address);
         self.wake.notify_waiters();
     }
 
@@ -93,7 +96,7 @@ impl Link {
         let mut last_connected = Instant::now();
         loop {
             let address = self.address.lock().clone();
-            let who = format!("node {} at {address}", self.node);
+            let who = format!("node {} at {}", self.node, address.advertised);
             // Registered before the attempt, so that no news is missed.
             let mut woken = pin!(self.wake.notified());
             let is_stale = async {
@@ -101,7 +104,7 @@ impl Link {
                 woken.as_mut().await;
             };
             let dialled = tokio::select! {
-                dialled = shared.dial(&address, Some(self.node), Purpose::Lane(lane)) => dialled,
+                dialled = shared.dial_peer(&address, self.node, lane) => dialled,
                 () = is_stale => continue,
             };
             let refusal = match dialled {
