@@ -38,6 +38,9 @@ pub struct NodeSection {
     pub data_dir: Option<PathBuf>,
     /// Name of the node; by default it is derived from the id.
     pub name: Option<String>,
+    /// Zone of the node: a rack, a host or a data centre. The replicas of a partition lie in different zones where there are
+    /// enough.
+    pub zone: Option<String>,
     /// Address to listen on for clients.
     pub listen: String,
     /// Address to listen on for peers (UDP).
@@ -236,6 +239,7 @@ impl Default for NodeSection {
         NodeSection {
             data_dir: node.data_dir,
             name: node.name,
+            zone: node.zone,
             listen: node.advertise,
             peer_listen: node.peer_listen,
             insecure: false,

@@ -42,6 +42,7 @@ impl Status {
                 "under_replicated": totals.under_replicated,
                 "unavailable": totals.unavailable,
                 "lost": totals.lost,
+                "sharing_a_zone": totals.sharing_a_zone,
             },
             "maps": status.maps.iter().map(map).collect::<Value>(),
         });
@@ -59,6 +60,7 @@ fn node(node: &NodeStatus) -> Value {
         "incarnation": node.incarnation,
         "state": node.state,
         "addr": node.addr,
+        "zone": (!node.zone.is_empty()).then_some(&node.zone),
         "primaries": node.primaries,
         "backups": node.backups,
         "learners": node.learners,
@@ -89,6 +91,7 @@ fn partition(partition: &PartitionStatus) -> Value {
         "learners": partition.learners,
         "eligible": partition.eligible,
         "successor": (!partition.successor.is_empty()).then_some(&partition.successor),
+        "shared_zone": (!partition.shared_zone.is_empty()).then_some(&partition.shared_zone),
         "generation": partition.generation,
         "epoch": partition.epoch,
         "position": partition.progress.as_ref().map(|progress| &progress.position),
@@ -118,7 +121,7 @@ fn text(status: &StatusReply, totals: &PartitionTotals) -> String {
 
 /// The partitions in numbers, and what is to be done or waited for.
 fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
-    let PartitionTotals { total, healthy, under_replicated, unavailable, lost } = totals;
+    let PartitionTotals { total, healthy, under_replicated, unavailable, lost, sharing_a_zone } = totals;
     let mut text = format!(
         "partitions: {} of {} healthy, {} under-replicated, {} unavailable, {} lost",
         count(*healthy),
@@ -157,6 +160,12 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
         text.push_str(&format!(
             "\n{lost} partitions are lost: every node that had their rows has restarted without all of them; `embergrid cluster \
              reset-lost --yes` goes on with what is left"
+        ));
+    }
+    if *sharing_a_zone > 0 {
+        text.push_str(&format!(
+            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with room, or replicas \
+             are still moving; `--partitions` names them"
         ));
     }
     text.extend(status.nodes.iter().map(clock::notices));
@@ -243,7 +252,7 @@ fn nodes(status: &StatusReply) -> Table {
         let control = if node.id == status.leader_id { "leader" } else { "" };
         nodes.row([
             node.id.clone(),
-            node.name.clone(),
+            if node.zone.is_empty() { node.name.clone() } else { format!("{} ({})", node.name, node.zone) },
             node.incarnation.to_string(),
             node.state.clone(),
             node.addr.clone(),
@@ -324,10 +333,12 @@ fn each(names: &[String], partition: &PartitionStatus) -> String {
 fn notice(partition: &PartitionStatus) -> String {
     if partition.progress.as_ref().is_some_and(|progress| progress.differs) {
         "the replicas hold different rows".to_owned()
-    } else if partition.successor.is_empty() {
-        String::new()
-    } else {
+    } else if !partition.successor.is_empty() {
         format!("to be led by {}", partition.successor)
+    } else if !partition.shared_zone.is_empty() {
+        format!("several replicas in the zone {}", partition.shared_zone)
+    } else {
+        String::new()
     }
 }
 

@@ -16,7 +16,7 @@ impl Catalog {
         let held: Vec<Option<Holders>> = self.configurations.iter().map(|held| self.holders(held)).collect();
         let staying = self.staying();
         let crowded = if self.restart.is_some() { &staying } else { crowded };
-        rebalance(&staying, crowded, self.replicas_wanted(), &held)
+        rebalance(&staying, crowded, &self.zones(), self.replicas_wanted(), &held)
     }
 
     /// Whether a draining node can be stopped without harm. It must be primary of no partition. And each

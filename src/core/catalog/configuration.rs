@@ -209,6 +209,11 @@ impl Configuration {
         self.in_sync.iter().chain(&self.learners).chain(&self.eligible).copied()
     }
 
+    /// The nodes of all replicas.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        self.replicas().map(|replica| replica.node).collect()
+    }
+
     /// The replica on `node`, in any role.
     pub fn replica_at(&self, node: NodeId) -> Option<Replica> {
         self.replicas().find(|replica| replica.node == node)

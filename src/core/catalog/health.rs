@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Catalog, Configuration, Member};
-use embergrid_base::{topology::Loads, types::NodeId};
+use embergrid_base::{
+    topology::{Loads, Zones},
+    types::NodeId,
+};
 
 /// The health of a partition, as far as the control group knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,6 +81,19 @@ impl Catalog {
         staying.map(|member| member.node.id).collect()
     }
 
+    /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way may add one
+    /// for a moment, which does not count.
+    pub fn shared_zone(&self, held: &Configuration) -> Option<&str> {
+        let zones = held.in_sync.iter().filter_map(|replica| self.member(replica.node)?.node.zone.as_deref());
+        let mut seen = BTreeSet::new();
+        let surplus = held.in_sync.len().saturating_sub(self.replicas_wanted());
+        zones.filter(|zone| !seen.insert(*zone)).nth(surplus)
+    }
+
+    pub(super) fn zones(&self) -> Zones {
+        Zones::new(self.members().filter_map(|member| Some((member.node.id, member.node.zone.as_deref()?))))
+    }
+
     pub(super) fn has_primary_up(&self, configuration: &Configuration) -> bool {
         configuration.primary_node().is_some_and(|node| self.is_up(node))
     }
@@ -85,7 +101,7 @@ impl Catalog {
     /// The load of these nodes. Eligible replicas do not count: they will either be removed or be admitted
     /// again.
     pub(super) fn loads(&self, nodes: impl IntoIterator<Item = NodeId>) -> Loads {
-        let mut loads = Loads::new(nodes);
+        let mut loads = Loads::new(nodes, self.zones());
         for configuration in self.configurations.iter() {
             let Some(primary) = configuration.primary_node() else { continue };
             loads.add_primary(primary);

@@ -16,6 +16,9 @@ pub struct Node {
     pub address: String,
     /// Its address for other nodes.
     pub peer_address: String,
+    /// Its zone: a group of nodes that may fail together.
+    #[serde(default)]
+    pub zone: Option<String>,
     /// What its acknowledgements mean.
     #[serde(default)]
     pub durability: Durability,

@@ -60,6 +60,8 @@ pub struct Options {
     pub has_seeds: bool,
     /// What the node is called; derived from its id if none is given.
     pub name: Option<String>,
+    /// Its zone, if it has one.
+    pub zone: Option<String>,
     /// Where clients reach the node.
     pub address: String,
     /// Where peers reach the node.
@@ -303,6 +305,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let me = Node {
         id: node,
         name: options.name.clone().unwrap_or_else(|| format!("node-{:04x}", node.0 >> 48)),
+        zone: options.zone.clone(),
         address: options.address.clone(),
         peer_address: options.peer_address.clone(),
         durability: options.durability,

@@ -33,6 +33,8 @@ pub struct Options {
     pub wait_for_copies: Duration,
     /// What people call the node; none: a name from its id.
     pub name: Option<String>,
+    /// Its zone: a group of nodes that may fail together.
+    pub zone: Option<String>,
     /// Where clients reach it, as told to them.
     pub advertise: String,
     /// Where it listens for peers, if it has a secret.
@@ -90,6 +92,7 @@ impl Default for Options {
             retain_bytes: 1 << 30,
             wait_for_copies: Duration::from_secs(10),
             name: None,
+            zone: None,
             advertise: "127.0.0.1:7700".to_owned(),
             peer_listen: "127.0.0.1:7701".to_owned(),
             peer_advertise: None,
@@ -163,6 +166,7 @@ impl Options {
             expect: self.expect,
             has_seeds: !self.seeds.is_empty(),
             name: self.name.clone(),
+            zone: self.zone.clone(),
             address: self.advertise.clone(),
             peer_address: self.peer_advertise.clone().unwrap_or(listening),
             durability: self.durability(),

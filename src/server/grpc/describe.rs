@@ -110,7 +110,7 @@ pub(super) fn status(
         leader: leader.map(|leader| name(catalog, leader)).unwrap_or_default(),
         leader_id: leader.map(|leader| leader.to_string()).unwrap_or_default(),
         nodes: catalog.members().map(|member| node(catalog, health, member)).collect(),
-        totals: Some(totals(health)),
+        totals: Some(totals(catalog, health)),
         partitions: if partitions { each.collect() } else { Vec::new() },
         maps: Vec::new(),
         format: catalog.format.0.into(),
@@ -140,6 +140,7 @@ fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeS
         name: member.node.name.clone(),
         incarnation: member.incarnation.0,
         state: health.node(id).name().to_string(),
+        zone: member.node.zone.clone().unwrap_or_default(),
         addr: member.node.address.clone(),
         primaries: primaries as u32,
         backups: backups as u32,
@@ -195,7 +196,7 @@ pub(super) fn add_clocks(status: &mut v1::StatusReply, catalog: &Catalog, grid: 
     }
 }
 
-fn totals(health: &ClusterHealth) -> v1::PartitionTotals {
+fn totals(catalog: &Catalog, health: &ClusterHealth) -> v1::PartitionTotals {
     let count = |of| health.count(of) as u32;
     v1::PartitionTotals {
         total: health.partitions().len() as u32,
@@ -203,6 +204,8 @@ fn totals(health: &ClusterHealth) -> v1::PartitionTotals {
         under_replicated: count(Health::UnderReplicated),
         unavailable: count(Health::Unavailable),
         lost: count(Health::Lost),
+        sharing_a_zone: catalog.configurations().iter().filter_map(|held| catalog.shared_zone(held)).count()
+            as u32,
     }
 }
 
@@ -223,6 +226,7 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
         generation: held.generation.0,
         successor: held.successor_node().map(|node| unique_name(catalog, node)).unwrap_or_default(),
         progress: None,
+        shared_zone: catalog.shared_zone(held).unwrap_or_default().to_owned(),
     }
 }
 
@@ -284,7 +288,7 @@ mod tests {
 
     fn states(status: &v1::StatusReply) -> [u32; 5] {
         let totals = status.totals.unwrap();
-        let v1::PartitionTotals { total, healthy, under_replicated, unavailable, lost } = totals;
+        let v1::PartitionTotals { total, healthy, under_replicated, unavailable, lost, .. } = totals;
         [total, healthy, under_replicated, unavailable, lost]
     }
 
@@ -314,6 +318,23 @@ mod tests {
         let primaries: Vec<&str> = shown.partitions[..3].iter().map(|one| one.primary.as_str()).collect();
         for primary in ["n1", "n3", &NodeId(2).to_string()] {
             assert!(primaries.contains(&primary), "{primaries:?}");
+        }
+    }
+
+    #[test]
+    fn a_status_says_where_replicas_share_a_zone() {
+        for (backup_count, sharing, zone) in [(1, 0, ""), (2, 6, "west")] {
+            let node = |id, zone: &str| Node { zone: Some(zone.to_owned()), ..named(id) };
+            let (alone, others) =
+                (Founding::alone(9, 6, node(1, "east")), vec![node(2, "west"), node(3, "west")]);
+            let mut catalog = Catalog::default();
+            catalog.apply(&Command::Found(Founding { backup_count, others, ..alone })).unwrap();
+            let shown = status(&catalog, None, true);
+            assert_eq!(
+                (shown.nodes[0].zone.as_str(), shown.totals.unwrap().sharing_a_zone),
+                ("east", sharing)
+            );
+            assert!(shown.partitions.iter().all(|one| one.shared_zone == zone));
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     let incarnation = Incarnation(1);
     let members = founding.nodes().map(|node| (node.id, Member::started(node, incarnation)));
     catalog.members = members.collect();
-    let mut loads = Loads::new(catalog.members.keys().copied());
+    let mut loads = Loads::new(catalog.members.keys().copied(), catalog.zones());
     let configurations = (0..founding.partition_count).map(|_| place(catalog, &mut loads, founding.node.id));
     catalog.configurations = Arc::new(configurations.collect());
     bump_placement(catalog);
@@ -49,7 +49,7 @@ fn place(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configura
     loads.add_primary(primary);
     let mut placed = Configuration::sole(Generation(1), Epoch(1), fresh_replica(next_join, primary));
     while placed.in_sync.len() < wanted
-        && let Some(node) = loads.next_replica(primary, |node| placed.replica_at(node).is_some())
+        && let Some(node) = loads.next_replica(primary, &placed.nodes())
     {
         loads.add_replica(primary, node);
         placed.in_sync.push(fresh_replica(next_join, node));

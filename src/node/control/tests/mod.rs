@@ -49,6 +49,7 @@ fn options() -> Options {
         expect: None,
         has_seeds: false,
         name: None,
+        zone: None,
         address: "127.0.0.1:7700".into(),
         peer_address: "127.0.0.1:7701".into(),
         durability: Default::default(),

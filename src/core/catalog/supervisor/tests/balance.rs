@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::catalog::{
-    Catalog, Command, Configuration, ConfigurationChange, Step, invariants::check_step, supervisor::Room,
+    Catalog, Command, Configuration, ConfigurationChange, Node, Step, invariants::check_step,
+    supervisor::Room,
 };
 use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
@@ -262,4 +263,23 @@ fn a_role_goes_to_nobody_who_is_silent() {
         held.in_sync.iter().find(|replica| replica.join == join).unwrap().node
     });
     assert_eq!(to.collect::<Vec<_>>(), [NodeId(2)], "the other one is for later");
+}
+
+#[test]
+fn replicas_share_a_zone_only_while_no_other_is_up() {
+    let mut bench = Bench::leading(cluster(1, 24, 1, 1));
+    for (id, zone) in [(1, "a"), (2, "a"), (3, "b"), (4, "b")] {
+        let node = Node { zone: Some(zone.to_owned()), ..node(id) };
+        bench.elsewhere(&Command::StartNode { node, after: None, found: None });
+    }
+    bench.effects();
+    bench.pass(1_100, &[2, 3, 4]);
+    let sharing = |bench: &mut Bench, heard: &[u64]| {
+        super::restarts::run(bench, 10_000, heard);
+        assert_even(&bench.catalog);
+        bench.catalog.configurations().iter().filter_map(|held| bench.catalog.shared_zone(held)).count()
+    };
+    assert_eq!(sharing(&mut bench, &[2, 3, 4]), 0);
+    assert_eq!(sharing(&mut bench, &[2]), 24);
+    assert_eq!(sharing(&mut bench, &[2, 3, 4]), 0);
 }
