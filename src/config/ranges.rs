@@ -19,7 +19,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 32] {
+pub(super) fn ranges(config: &Config) -> [Range; 33] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, least, most| Range { key, value, least, most };
     let backups = usize::from(node.backup_count);

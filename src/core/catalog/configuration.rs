@@ -209,9 +209,10 @@ impl Configuration {
         self.in_sync.iter().chain(&self.learners).chain(&self.eligible).copied()
     }
 
-    /// The nodes of all replicas.
+    /// The nodes that can get no further replica: they have one, or keep a copy that must not be overwritten.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
-        self.replicas().map(|replica| replica.node).collect()
+        let protected = self.former.iter().map(|former| former.node).filter(|node| self.protects_copy(*node));
+        self.replicas().map(|replica| replica.node).chain(protected).collect()
     }
 
     /// The replica on `node`, in any role.

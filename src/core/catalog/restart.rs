@@ -28,7 +28,7 @@ impl Catalog {
     /// Whether a partition waits for the restarting node, which has left it. One that cannot commit waits for nobody.
     pub(super) fn awaits_restart(&self, held: &Configuration) -> bool {
         let has_left = |node| held.former_holder(node).is_some() && held.replica_at(node).is_none();
-        self.restart.is_some_and(|restart| has_left(restart.node))
+        self.restart.is_some_and(|restart| has_left(restart.node) && !held.protects_copy(restart.node))
             && held.in_sync.len() >= usize::from(self.min_in_sync)
             && !Mutant::CopiesDuringRestart.is_on()
     }

@@ -23,7 +23,7 @@ impl ClusterHealth {
         let partitions = || catalog.configurations().iter().filter(has_copy);
         let is_incomplete = |held: &&Configuration| {
             let is_meant = held.replica_at(node).is_some() || held.former_holder(node).is_some();
-            is_meant && !held.in_sync.iter().any(|replica| replica.node == node)
+            is_meant && !held.protects_copy(node) && !held.in_sync.iter().any(|replica| replica.node == node)
         };
         let offers =
             catalog.configurations().iter().filter(|held| held.is_recovering && held.awaits_offer(node));

@@ -39,7 +39,13 @@ impl News<'_> {
     pub(super) fn is_bad(&self) -> bool {
         matches!(
             self,
-            News::Down(_) | News::DiskFault(_) | News::Overdue(_) | News::Lost(_) | News::Recovered(_) | News::Waived(_) | News::Diverged(_)
+            News::Down(_)
+                | News::DiskFault(_)
+                | News::Overdue(_)
+                | News::Lost(_)
+                | News::Recovered(_)
+                | News::Waived(_)
+                | News::Diverged(_)
         )
     }
 }

@@ -29,6 +29,12 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
         return Err(Error::conflict(format!("the node `{name}` ({node}) is up"))
             .hint("drain it with `embergrid cluster drain`, and stop it first"));
     }
+    if catalog.configurations.iter().any(|held| held.protects_copy(node)) {
+        return Err(Error::conflict(format!(
+            "the node `{name}` ({node}) may have writes that the others lack"
+        ))
+        .hint("see `embergrid cluster status`, and choose with `embergrid cluster resolve`"));
+    }
     let is_last = |held: &&Configuration| has_copy(held, node) && !catalog.has_primary_up(held);
     match catalog.configurations.iter().filter(is_last).count() {
         0 => Ok(()),

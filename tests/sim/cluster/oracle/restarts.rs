@@ -14,7 +14,9 @@ pub(crate) fn proposed(catalog: &Catalog, command: &Command) -> Verdict {
             return false;
         };
         let others = held.in_sync.iter().filter(|replica| catalog.stays(replica.node)).count();
-        let is_away = held.former_holder(restart.node).is_some() && held.replica_at(restart.node).is_none();
+        let is_away = held.former_holder(restart.node).is_some()
+            && held.replica_at(restart.node).is_none()
+            && !held.protects_copy(restart.node);
         held.former_holder(*node).is_none()
             && held.in_sync.len() + usize::from(is_away) >= catalog.replicas_wanted()
             && others >= usize::from(catalog.min_in_sync)

@@ -1,7 +1,5 @@
 //! Planned restarts, and the startup check.
 
-use std::collections::BTreeMap;
-
 use super::{
     balance::{answer_all, assert_even, drain},
     bench::{Bench, cluster, durable, durable_cluster, fail, node},
@@ -20,7 +18,7 @@ fn restart(id: u64) -> Command {
 
 /// The node's second start is recorded, with a complete disk.
 fn start(bench: &mut Bench, id: u64) {
-    let found = Some(Inventory { replicas: BTreeMap::new(), others: Integrity::Complete });
+    let found = Some(Inventory { others: Integrity::Complete, ..Inventory::missing() });
     bench.started.insert(id, 2);
     bench.elsewhere(&Command::StartNode { node: durable(id), after: None, found });
 }
