@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{CatalogVersion, Epoch, Generation, PartitionId};
+use embergrid_base::types::{CatalogVersion, Epoch, Generation, PartitionId, Position};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
@@ -60,9 +60,9 @@ pub struct Inventory {
 pub struct FoundReplica {
     /// The generation of its rows; none if they cannot be read.
     pub generation: Option<Generation>,
-    /// The epoch of its last entry.
+    /// The end of its log. Earlier builds have not recorded it.
     #[serde(default)]
-    pub epoch: Epoch,
+    pub end: Option<Position>,
     /// Whether something may be missing.
     pub integrity: Integrity,
 }
@@ -84,8 +84,8 @@ impl Inventory {
     pub fn is_later_than(&self, catalog: &Catalog) -> bool {
         let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
             let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));
-            let epoch = if catalog.is_forced { Epoch(0) } else { found.epoch };
-            found.generation.map(|generation| (generation, epoch)) > known
+            found.end.map(|end| (end.generation, if catalog.is_forced { Epoch(0) } else { end.epoch }))
+                > known
         };
         self.catalog > catalog.version || self.replicas.iter().any(is_later)
     }
@@ -94,7 +94,7 @@ impl Inventory {
     pub fn of(&self, partition: PartitionId) -> FoundReplica {
         self.replicas.get(&partition).copied().unwrap_or(FoundReplica {
             generation: None,
-            epoch: Epoch(0),
+            end: None,
             integrity: self.others,
         })
     }

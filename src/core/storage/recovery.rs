@@ -152,8 +152,8 @@ impl Recovery {
         let integrity = |is_damaged| if is_damaged { Integrity::Damaged } else { intact };
         let replicas = replayed.replicas.iter().map(|(partition, replica)| {
             let end = replica.state.as_ref().map(Dormant::end);
-            let (generation, epoch) = (end.map(|end| end.generation), end.unwrap_or_default().epoch);
-            (*partition, FoundReplica { generation, epoch, integrity: integrity(replica.damage.is_some()) })
+            let generation = end.map(|end| end.generation);
+            (*partition, FoundReplica { generation, end, integrity: integrity(replica.damage.is_some()) })
         });
         let states = replayed.replicas.values().flat_map(|replica| &replica.state);
         let catalog = states.map(Dormant::catalog).max().unwrap_or_default();

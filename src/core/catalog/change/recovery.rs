@@ -36,6 +36,10 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     let has = |generation| found.generation == Some(generation);
     match held.start.inherited {
         Some(inherited) if !has(inherited.generation) && !has(held.generation) => Integrity::Damaged,
+        // Another copy of the generation before would pass for the inherited one: both begin at the same position.
+        Some(inherited) if !has(held.generation) && found.end.is_some_and(|end| end != inherited) => {
+            Integrity::Damaged
+        }
         _ => found.integrity,
     }
 }
