@@ -10,11 +10,9 @@ impl Service {
         let (name, catalog) = (file.map.clone(), self.grid.catalog());
         let before = catalog.map(&name).ok().map(|map| &**map);
         if file.rolling.is_some() {
-            // A file that does not fit is refused by the control group, whose catalog may be newer.
             let mut after = Catalog::clone(&catalog);
-            if after.apply(&Command::CreateMap(file.clone())).is_ok() {
-                trial::check(&self.grid, caller, before, after.map(&name)?).await?;
-            }
+            after.apply(&Command::CreateMap(file.clone()))?;
+            trial::check(&self.grid, caller, before, after.map(&name)?).await?;
         }
         self.grid.propose(Command::CreateMap(file)).await?;
         let map = self.grid.catalog().map(&name)?.clone();

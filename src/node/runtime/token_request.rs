@@ -102,7 +102,8 @@ impl Grid {
     async fn next_token_request(&self, path: PathBuf) -> Option<TokenRequest> {
         let bytes = tokio::task::spawn_blocking(move || take(&path)).await.ok()?.ok()??;
         let request: TokenRequest = serde_json::from_slice(&bytes).ok()?;
-        (self.time_of_day() <= request.expires_at).then_some(request)
+        // The command has used this machine's clock, however wrong that is.
+        (self.inner.shared.clock.now().wall <= request.expires_at).then_some(request)
     }
 
     async fn issue_token(&self, name: &str) -> Result<AccessToken> {

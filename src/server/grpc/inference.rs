@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::response::Reply;
+use crate::server::receive::FREE_BYTES;
 use crate::server::{
     http,
     inference::{Inputs, metadata, repository, requested_outputs, run, select, tensor, unsupported_output},
@@ -113,7 +114,7 @@ impl GrpcInferenceService for Service {
 async fn infer(grid: &Grid, request: v2::ModelInferRequest) -> Result<v2::ModelInferResponse> {
     let model = select(grid, &request.model_name, &request.model_version)?;
     let requested = outputs(&model, request.outputs)?;
-    let memory = grid.receive_budget().share();
+    let memory = grid.receive_budget().share().with_allowance(FREE_BYTES);
     let inputs = inputs(Inputs::new(&model, &memory), request.inputs, request.raw_input_contents)?;
     let tensors = run(grid, &model, inputs).await?;
     let describe = |&at: &usize| InferOutputTensor {

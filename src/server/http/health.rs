@@ -74,6 +74,10 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     if grid.memory().get(&grid.me()).is_some_and(|memory| memory.disk.is_full) {
         return Some("the disk of this node is full or hangs".to_owned());
     }
+    // The other nodes may be the last ones that can score with it.
+    if !grid.unavailable_models().is_empty() && catalog.members().count() > 1 {
+        return Some("this node cannot load a model; `embergrid cluster status` names it".to_owned());
+    }
     let holdup = match grid.health().holdup(&catalog, grid.me())? {
         Holdup::Incomplete(count) => format!("{count} replicas of this node are not complete yet"),
         Holdup::UnderReplicated(count) => {

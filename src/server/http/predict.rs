@@ -15,6 +15,7 @@ use super::{
     encode::{self, Cell, Page},
     json::for_each_member,
 };
+use crate::server::receive::FREE_BYTES;
 use crate::server::{offload::offload, receive::charged};
 use embergrid_base::{
     row::{Column, Kind, Schema, read_json},
@@ -33,8 +34,9 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let grid = &call.service.grid;
     let model = grid.catalog().select_model(call.segment("model"))?.clone();
     let (body, version, budget) = (call.batch_body().await?, model.clone(), grid.receive_budget().clone());
-    let packing =
-        offload(body.len(), move || decode::batch(&body, |texts| pack(&version, texts, budget.share())));
+    let packing = offload(body.len(), move || {
+        decode::batch(&body, |texts| pack(&version, texts, budget.share().with_allowance(FREE_BYTES)))
+    });
     let Packed { schema, rows, memory } = packing.await?;
     let (mut page, mut done) = (Page::default(), 0);
     while done < rows.len() {

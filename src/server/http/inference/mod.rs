@@ -11,6 +11,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
 use super::{call::Call, encode::respond};
+use crate::server::receive::FREE_BYTES;
 use crate::server::{
     inference::{metadata, repository, run, select, tensor},
     offload::offload,
@@ -30,7 +31,7 @@ pub(super) async fn infer(call: Call) -> Result<Response> {
     let mut binary = call.batch_body().await?;
     let (bytes, version) = (binary.len(), model.clone());
     let json = binary.split_to(request::json_length(&call.headers, bytes)?);
-    let memory = call.service.grid.receive_budget().share();
+    let memory = call.service.grid.receive_budget().share().with_allowance(FREE_BYTES);
     let decode = move || Ok((request::decode(&version, &json, &binary, &memory)?, memory));
     let ((inputs, form), memory) = offload(bytes, decode).await?;
     let outputs = run(&call.service.grid, &model, inputs).await?;
