@@ -172,8 +172,16 @@ fn a_segment_of_another_node_is_not_replayed() {
 #[test]
 fn metadata_that_is_older_than_the_rows_is_refused() {
     let folder = Folder::killed("async");
+    folder.node("async").run(&["map", "create", "gone", "--plain"]).json();
     fs::copy(folder.path("data/control.redb"), folder.path("older")).unwrap();
-    put(&folder.node("async"), "third");
+    // The rows go on in another generation, and in another map of the same name.
+    fs::remove_file(folder.path("data/rows/manifest")).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    node.run(&["map", "drop", "gone", "--yes"]).json();
+    node.run(&["map", "create", "gone", "--plain"]).json();
+    put(&node, "third");
+    drop(node);
     fs::rename(folder.path("older"), folder.path("data/control.redb")).unwrap();
     let refusal =
         run(&["--json", "node", "--listen", "127.0.0.1:0", "--data-dir", &folder.path("data")]).refusal(1);
@@ -185,6 +193,8 @@ fn metadata_that_is_older_than_the_rows_is_refused() {
     let node = folder.node("async");
     eventually(|| partitions(&node, "healthy") == 1);
     assert_eq!(size(&node), 3);
+    node.run(&["map", "put", "gone", "a", "\"aGk=\""]).json();
+    node.run(&["map", "get", "gone", "a"]).json();
 }
 
 #[test]

@@ -89,7 +89,10 @@ fn feature_names(map: &Description) -> Vec<String> {
     let names = || {
         let file: toml::Table = map.rolling.as_ref()?.parse().ok()?;
         let features = file.get("rolling")?.get("features")?.as_array()?;
-        features.iter().map(|feature| Some(feature.get("name")?.as_str()?.to_owned())).collect()
+        features
+            .iter()
+            .map(|feature| Some(feature.get("name")?.as_str()?.to_owned()))
+            .collect::<Option<Vec<_>>>()
     };
     names().unwrap_or_default()
 }

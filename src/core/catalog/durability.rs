@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{CatalogVersion, Epoch, Generation, PartitionId, Position};
+use embergrid_base::types::{CatalogVersion, Generation, PartitionId, Position};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
@@ -79,15 +79,14 @@ impl Inventory {
         Inventory { others: Integrity::Damaged, ..self }
     }
 
-    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A forced cluster
-    /// accepts that within a generation: it begins the next one of every partition.
+    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A forced cluster accepts
+    /// that: its counters leap.
     pub fn is_later_than(&self, catalog: &Catalog) -> bool {
         let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
             let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));
-            found.end.map(|end| (end.generation, if catalog.is_forced { Epoch(0) } else { end.epoch }))
-                > known
+            found.end.map(|end| (end.generation, end.epoch)) > known
         };
-        self.catalog > catalog.version || self.replicas.iter().any(is_later)
+        !catalog.is_forced && (self.catalog > catalog.version || self.replicas.iter().any(is_later))
     }
 
     /// What the disk has of a partition.

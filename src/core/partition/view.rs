@@ -1,7 +1,7 @@
 //! The part of the catalog that partitions work with.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
     sync::Arc,
 };
@@ -112,6 +112,14 @@ impl View {
             true => known.filter(|map| !self.maps.contains_key(map)).collect(),
             false => Vec::new(),
         };
+        Cutover { version: self.version, created, dropped }
+    }
+
+    /// The same for maps that need not be those of an earlier version: the catalog of a forced cluster may be older than the rows.
+    pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
+        let stored: BTreeSet<MapId> = stored.collect();
+        let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();
+        let dropped = stored.into_iter().filter(|map| !self.maps.contains_key(map)).collect();
         Cutover { version: self.version, created, dropped }
     }
 }

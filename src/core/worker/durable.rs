@@ -170,12 +170,9 @@ impl Worker {
 
 /// The report that a partition awaits from a former holder.
 fn report(held: &Configuration, node: NodeId, copy: Option<&Dormant>) -> Option<Proposal> {
-    if held.awaits_offer(node) {
-        return Some(Proposal::Offer {
-            node,
-            offer: copy.map_or(Offer::Nothing, |copy| Offer::UpTo(copy.end())),
-        });
+    if let Some(Divergence::Possible(_)) = held.former_holder(node)?.divergence {
+        return Some(Proposal::Compare { node, committed: copy.map(Dormant::committed).unwrap_or_default() });
     }
-    let is_waived = matches!(held.former_holder(node)?.divergence, Some(Divergence::Possible(_)));
-    is_waived.then(|| Proposal::Compare { node, committed: copy.map(Dormant::committed).unwrap_or_default() })
+    let offer = copy.map_or(Offer::Nothing, |copy| Offer::UpTo(copy.end()));
+    held.awaits_offer(node).then_some(Proposal::Offer { node, offer })
 }

@@ -82,6 +82,7 @@ pub(super) fn resolve(catalog: &mut Catalog, keep: Keep) -> Change {
         }
         held.former.retain(|former| former.has_diverged() == (keep == Keep::Returned));
         if keep == Keep::Returned {
+            held.former.iter_mut().for_each(|former| former.divergence = None);
             held.lose();
             held.is_recovering = true;
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Change, bump_placement};
-use crate::catalog::{Catalog, Configuration, Response};
+use crate::catalog::{Catalog, Configuration, FormerHolder, Response};
 use embergrid_base::types::{Error, NodeId, Result};
 
 pub(super) fn node(catalog: &mut Catalog, node: NodeId) -> Change {
@@ -29,11 +29,13 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
         return Err(Error::conflict(format!("the node `{name}` ({node}) is up"))
             .hint("drain it with `embergrid cluster drain`, and stop it first"));
     }
-    if catalog.configurations.iter().any(|held| held.protects_copy(node)) {
-        return Err(Error::conflict(format!(
-            "the node `{name}` ({node}) may have writes that the others lack"
-        ))
-        .hint("see `embergrid cluster status`, and choose with `embergrid cluster resolve`"));
+    if catalog
+        .configurations
+        .iter()
+        .any(|held| held.former_holder(node).is_some_and(FormerHolder::has_diverged))
+    {
+        return Err(Error::conflict(format!("the node `{name}` ({node}) has writes that the others lack"))
+            .hint("see `embergrid cluster status`, and choose with `embergrid cluster resolve`"));
     }
     let is_last = |held: &&Configuration| has_copy(held, node) && !catalog.has_primary_up(held);
     match catalog.configurations.iter().filter(is_last).count() {

@@ -83,8 +83,8 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::SwitchAuthority => authorities::switch(catalog),
         Command::GrantSessions { count } => sessions::grant(catalog, *count),
     }?;
-    if let Command::StartNode { node, .. } = command {
-        regroup::skip_versions(catalog, node.id);
+    if let Command::StartNode { node, found, .. } = command {
+        regroup::skip_versions(catalog, node.id, found.as_ref());
     }
     if changed {
         catalog.version = CatalogVersion(catalog.version.0 + 1);

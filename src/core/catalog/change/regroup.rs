@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::bump_placement;
-use crate::catalog::{Catalog, Configuration, Member};
+use crate::catalog::{Catalog, Configuration, Inventory, Member};
 use embergrid_base::types::{Error, NodeId, Result};
 
 /// The leap of the catalog's version, and of the ids of definitions and jobs.
@@ -55,10 +55,11 @@ fn keep_only(held: &mut Configuration, survivor: NodeId) {
 
 /// At the survivor's first start, has its complete replicas begin a new generation, whose versions leap (protocol rule 42): the
 /// old cluster may have gone on without it. Not earlier, because only the start tells which replicas are damaged.
-pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId) {
+pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId, found: Option<&Inventory>) {
     if !std::mem::take(&mut catalog.is_forced) || !catalog.member(survivor).is_some_and(Member::is_durable) {
         return;
     }
+    found.into_iter().for_each(|found| catch_up(catalog, found));
     for held in Arc::make_mut(&mut catalog.configurations).iter_mut().filter(|held| !held.is_lost()) {
         held.lose();
         held.remember(survivor);
@@ -66,4 +67,17 @@ pub(super) fn skip_versions(catalog: &mut Catalog, survivor: NodeId) {
         held.begin_epoch();
     }
     bump_placement(catalog);
+}
+
+/// Raises the counters to those of the rows, which are later if the log was put back from a copy.
+fn catch_up(catalog: &mut Catalog, found: &Inventory) {
+    if catalog.version <= found.catalog {
+        catalog.version.0 = found.catalog.0 + 1;
+    }
+    let configurations = Arc::make_mut(&mut catalog.configurations);
+    for (partition, replica) in &found.replicas {
+        if let Some((held, end)) = configurations.get_mut(usize::from(partition.0)).zip(replica.end) {
+            (held.generation, held.epoch) = (held.generation.max(end.generation), held.epoch.max(end.epoch));
+        }
+    }
 }

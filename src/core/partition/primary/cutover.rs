@@ -36,7 +36,7 @@ impl Primary<'_> {
             // A new primary has no view yet. It serves once all its entries are committed, so the store has the
             // maps of the last one.
             let cutover = match before.version == CatalogVersion::default() {
-                true => view.cutover(self.state.store.maps()),
+                true => view.first_cutover(self.state.store.maps()),
                 false => view.cutover(before.maps.keys().copied()),
             };
             let mut defined = self.new_definitions(&view, &cutover);

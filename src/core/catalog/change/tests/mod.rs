@@ -1,5 +1,6 @@
 mod authorities;
 mod departure;
+mod divergence;
 mod forget;
 mod jobs;
 mod metadata;

@@ -57,7 +57,8 @@ impl Shipper {
         self.read = match read {
             Read::Idle if state.persistence.is_logging() && !Mutant::ShipsNoOlderLog.is_on() => {
                 let (after, max_bytes) = (Position { seq: after, ..floor }, self.page_bytes());
-                Read::Wanted(LogRange { after, upto: floor.seq, max_bytes, may_skip: true })
+                // Beyond the floor, which has moved on by the time that the learner has the page.
+                Read::Wanted(LogRange { after, upto: state.committed().seq, max_bytes, may_skip: true })
             }
             Read::Wanted(_) | Read::UnderWay => read,
             Read::Done(entries) if entries.first().is_some_and(|first| first.position.seq > after) => {
