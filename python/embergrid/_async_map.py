@@ -97,17 +97,10 @@ class AsyncMap:
 
     async def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""
-        text = _entity(entity)
+        if not isinstance(entity, str | Integral):
+            raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
         at_ms = None if at is None else normalize(at, self._timezone)[1]
-        return await self._session.run((await self._open()).get_features(text, at_ms))
-
-    async def forget(self, entity: str | int) -> bool:
-        """See `Map.forget`."""
-        return await self._session.run((await self._open()).forget(_entity(entity)))
-
-    async def forget_idle(self, idle: Seconds) -> int:
-        """See `Map.forget_idle`."""
-        return await self._session.run((await self._open()).forget_idle(duration("idle", idle)))
+        return await self._session.run((await self._open()).get_features(str(entity), at_ms))
 
     async def size(self) -> int:
         """See `Map.size`."""
@@ -134,9 +127,3 @@ class AsyncMap:
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncMap {self.name}>"
-
-
-def _entity(entity: str | int) -> str:
-    if not isinstance(entity, str | Integral):
-        raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
-    return str(entity)

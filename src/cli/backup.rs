@@ -1,12 +1,11 @@
 //! `embergrid backup`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{context::Context, failure::Result, figures::bytes};
-use embergrid_client::BackupSummary;
 
 /// Write the rows, rolling histories, maps, models and bindings of a running cluster into a folder.
 ///
@@ -14,48 +13,21 @@ use embergrid_client::BackupSummary;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A folder on this machine: new, empty, or left by a backup that failed.
+    /// A new or empty folder on this machine.
     folder: PathBuf,
-    /// Leave out the partitions and model files that no running node has, instead of failing.
-    #[arg(long)]
-    skip_lost: bool,
 }
 
 impl Backup {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
         let bar = context.output.progress(None, "bytes");
-        let written = match self.skip_lost {
-            true => client.backup_skipping_lost(&self.folder, |bytes| bar.inc(bytes)).await,
-            false => client.backup(&self.folder, |bytes| bar.inc(bytes)).await,
-        };
+        let written = client.backup(&self.folder, |bytes| bar.inc(bytes)).await;
         let total = bar.position();
         bar.finish_and_clear();
         written?;
         let text = format!("{} written to {}", bytes(total), self.folder.display());
-        let object = json!({ "folder": self.folder.to_string_lossy(), "bytes": total });
-        answer(context, &self.folder, object, text).await
+        Ok(context
+            .output
+            .answer(&json!({ "folder": self.folder.to_string_lossy(), "bytes": total }), text)?)
     }
-}
-
-/// Prints the result of a backup or a restore, with what the backup lacks.
-pub(super) async fn answer(context: &Context, folder: &Path, mut object: Value, mut text: String) -> Result {
-    let summary = BackupSummary::read(folder).await?;
-    if !summary.skipped_partitions.is_empty() {
-        text += &format!("\nthe backup lacks the rows of {} partitions", summary.skipped_partitions.len());
-    }
-    for model in &summary.skipped_models {
-        text += &format!(
-            "\nthe backup lacks the file of the model {model}: it is unavailable until it is deployed again"
-        );
-    }
-    for map in &summary.awaiting_backfill {
-        text += &format!(
-            "\nfeatures that were added to {map} are null until `embergrid job backfill {map}` is done"
-        );
-    }
-    object["skipped_partitions"] = json!(summary.skipped_partitions);
-    object["skipped_models"] = json!(summary.skipped_models);
-    object["awaiting_backfill"] = json!(summary.awaiting_backfill);
-    Ok(context.output.answer(&object, text)?)
 }

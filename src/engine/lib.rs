@@ -53,7 +53,6 @@ pub struct Model {
     inputs: Vec<Port>,
     outputs: Vec<Port>,
     summary: Summary,
-    limits: Limits,
     plan: BackendPlan,
     columnar: Option<columnar::Program>,
 }
@@ -88,7 +87,7 @@ impl Model {
             Backend::Wgpu => compile(&graph, options, gpu::device()?, BackendPlan::Wgpu)?,
         };
         let (inputs, outputs) = ports(&graph);
-        Ok(Model { inputs, outputs, summary, limits: options.limits, plan, columnar })
+        Ok(Model { inputs, outputs, summary, plan, columnar })
     }
 
     /// What it takes, in the order of [`Model::run`]'s arguments.
@@ -126,10 +125,7 @@ impl Model {
             }
         }
         match one_row::rows(&self.inputs, inputs) {
-            Some(rows) => {
-                let _budget = Budget::new(&self.limits);
-                one_row::run(rows, inputs, |row| self.run_together(row, finished))
-            }
+            Some(rows) => one_row::run(rows, inputs, |row| self.run_together(row, finished)),
             None => self.run_together(inputs, finished),
         }
     }

@@ -25,7 +25,6 @@ use tonic::codegen::Service;
 use super::{
     connections::{ActiveRequest, Connection},
     cross_site,
-    grpc::MessageAdmission,
     hosts::Hosts,
     http,
     receive::Receiving,
@@ -47,26 +46,14 @@ pub(super) struct Entry(Arc<Admission>);
 struct Admission {
     hosts: Hosts,
     budget: ReceiveBudget,
-    messages: Arc<MessageAdmission>,
     clock: Clock,
     routes: Router,
 }
 
 impl Entry {
-    pub(super) fn new(
-        hosts: Hosts,
-        budget: ReceiveBudget,
-        messages: Arc<MessageAdmission>,
-        routes: Router,
-    ) -> Self {
+    pub(super) fn new(hosts: Hosts, budget: ReceiveBudget, routes: Router) -> Self {
         // With their state, handlers become services once and not for each request.
-        Entry(Arc::new(Admission {
-            hosts,
-            budget,
-            messages,
-            clock: Clock::start(),
-            routes: routes.with_state(()),
-        }))
+        Entry(Arc::new(Admission { hosts, budget, clock: Clock::start(), routes: routes.with_state(()) }))
     }
 }
 
@@ -121,7 +108,7 @@ impl Admission {
                 true => request,
                 false => {
                     let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
-                    self.messages.guard(request.map(|body| receiving.pass_on(body)), &share)
+                    request.map(|body| receiving.pass_on(body))
                 }
             };
         let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
@@ -181,7 +168,7 @@ mod tests {
         let routes = Router::new()
             .route("/fault", get(async || -> StatusCode { panic!("a fault in a handler") }))
             .route("/length", post(async |body: Bytes| body.len().to_string()));
-        Entry::new(Hosts::any(), ReceiveBudget::new(budget), Arc::default(), routes)
+        Entry::new(Hosts::any(), ReceiveBudget::new(budget), routes)
     }
 
     async fn answer(router: &Entry, request: Request) -> Response<ResponseBody> {

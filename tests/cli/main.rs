@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod amplification;
 mod bad_input;
 mod burn;
 mod demo;

@@ -8,7 +8,6 @@ use embergrid_client::AccessToken;
 
 mod add;
 mod list;
-mod recover;
 mod remove;
 mod rotate;
 
@@ -26,7 +25,6 @@ enum Command {
     List(list::List),
     Rotate(rotate::Rotate),
     Remove(remove::Remove),
-    Recover(recover::Recover),
 }
 
 impl User {
@@ -36,7 +34,6 @@ impl User {
             Command::List(command) => command.run(context).await,
             Command::Rotate(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
-            Command::Recover(command) => command.run(context).await,
         }
     }
 }

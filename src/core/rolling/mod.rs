@@ -15,7 +15,6 @@
 //!
 //! Events and histories are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 
-mod bound;
 mod compile;
 mod event;
 mod history;
@@ -28,7 +27,6 @@ mod tests;
 mod timeline;
 mod values;
 
-pub use bound::MAX_HISTORY_BYTES;
 pub use compile::with_features;
 pub use event::Event;
 pub use history::History;

@@ -24,11 +24,7 @@ pub(crate) use kernels::{Binary, Lines, Metric, Order, Reduction};
 pub(crate) use lower::{Call, Lowered, Rule, compile};
 pub(crate) use symbol::{Precision, Term, constants, repeat_each};
 
-use crate::{
-    Limits, Tensor, TensorView,
-    budget::{self, Budget},
-    scratch,
-};
+use crate::{Limits, Tensor, TensorView, scratch};
 use instruction::{Instruction, Text, Tile};
 use output::Output;
 
@@ -78,13 +74,8 @@ impl Program {
         let rows = *inputs.first()?.shape().first()?;
         let is_batch =
             rows >= self.min_rows && inputs.iter().all(|input| input.shape().first() == Some(&rows));
-        if !is_batch || self.pads_too_much(rows) {
+        if !is_batch || self.pads_too_much(rows) || !self.is_within_limits(rows, inputs) {
             return None;
-        }
-        let bytes = self.bytes_within_limits(rows, inputs)?;
-        let large = (bytes > self.limits.small_memory).then(|| Budget::new(&self.limits));
-        if large.is_some() {
-            budget::room(bytes).ok()?;
         }
         let mut results: Vec<Tensor> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
         scratch::with(self.columns * self.lanes_for(rows), |memory| {
@@ -122,16 +113,13 @@ impl Program {
         wasted * self.cost.products > self.instructions.len().saturating_mul(OVERHEAD.0 + rows * OVERHEAD.1)
     }
 
-    /// The memory of a run; none if the run is over a limit.
-    fn bytes_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> Option<usize> {
+    fn is_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> bool {
         let RowCost { widest, work, output_bytes, texts, longest_text, .. } = self.cost;
         let text_bytes =
             texts * inputs.iter().filter_map(TensorView::longest_text).fold(longest_text, usize::max);
         let working = self.columns * self.lanes_for(rows) * size_of::<f64>();
-        let bytes = rows.saturating_mul(output_bytes + text_bytes).saturating_add(working);
-        let fits = rows.saturating_mul(widest) <= self.limits.elements
+        rows.saturating_mul(widest) <= self.limits.elements
             && rows.saturating_mul(work + text_bytes) <= self.limits.work
-            && bytes <= self.limits.memory;
-        fits.then_some(bytes)
+            && rows.saturating_mul(output_bytes + text_bytes).saturating_add(working) <= self.limits.memory
     }
 }

@@ -68,7 +68,6 @@ pub(super) enum Fact {
     SnapshotMeta,
     Snapshot,
     Named,
-    Starts,
 }
 
 impl Fact {
@@ -80,7 +79,6 @@ impl Fact {
             Fact::SnapshotMeta => "snapshot meta",
             Fact::Snapshot => "snapshot",
             Fact::Named => "named",
-            Fact::Starts => "starts",
         }
     }
 }

@@ -25,9 +25,6 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 /// When it is first said what is waited for, and how often again.
 const SAY_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(60);
-const OUTDATED: &str = "Its replicas count as damaged, and are brought up to date from the others. Where there is none, \
-    `embergrid cluster status` shows the partitions as lost";
-
 /// What a node has learned on its way in.
 #[derive(Default)]
 pub(super) struct Search {
@@ -106,13 +103,7 @@ impl Group {
             net.call(to, &self.join(search.after), JOINING).await
         };
         match asked {
-            Ok(Joined::Refused(error)) => Err(error),
-            Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated }) => {
-                if is_outdated {
-                    tracing::error!(
-                        "the data folder is a copy from before this node's last start. {OUTDATED}"
-                    );
-                }
+            Ok(Joined::Recorded { incarnation, new_generation, index }) => {
                 self.catch_up(index).await?;
                 Ok(Some(Started { node: self.me.id, incarnation, new_generation }))
             }
@@ -134,13 +125,7 @@ impl Group {
     }
 
     fn join(&self, after: Incarnation) -> Join {
-        Join {
-            node: self.me.clone(),
-            start: self.start,
-            after,
-            found: self.found.clone(),
-            starts: self.starts,
-        }
+        Join { node: self.me.clone(), start: self.start, after, found: self.found.clone() }
     }
 
     /// The last start of this node that its catalog tells of.
@@ -183,7 +168,6 @@ impl Group {
             Joined::Recorded { incarnation, new_generation, .. } => {
                 Ok(Started { node: self.me.id, incarnation, new_generation })
             }
-            Joined::Refused(error) => Err(error),
             Joined::At(_) | Joined::Elsewhere { .. } => {
                 Err(Error::internal("the start of the node was not recorded"))
             }

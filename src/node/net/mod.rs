@@ -32,7 +32,6 @@ mod call;
 mod certificate;
 pub mod codec;
 mod dial;
-mod duplicate;
 mod framing;
 mod handlers;
 mod hello;

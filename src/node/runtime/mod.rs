@@ -41,8 +41,6 @@ mod supervision;
 #[cfg(test)]
 mod tests;
 mod threads;
-mod time;
-mod token_request;
 mod upkeep;
 mod users;
 
@@ -62,6 +60,5 @@ pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::{Notice, Subscription};
 pub use threads::runtime;
-pub use token_request::TokenRequest;
 
 pub use embergrid_core::{catalog::Durability, worker::Primaries};

@@ -37,8 +37,7 @@ impl RetryBudget {
 fn final_error(mut error: Error) -> Error {
     if error.class == Class::NotPrimary {
         error.class = Class::Unavailable;
-        error =
-            error.hint("nothing was done: retry in a moment; if it lasts, see `embergrid cluster status`");
+        error = error.hint("the partition is moving to another node: retry in a moment");
     }
     error
 }

@@ -25,7 +25,6 @@ use super::{
     meters::{Meters, Took},
     pool::Pool,
     subscription::Subscribers,
-    time::ClusterTime,
 };
 use crate::{
     net::Net,
@@ -72,7 +71,6 @@ pub(super) struct Shared {
     /// None for a node that is alone.
     pub(super) net: Option<Net>,
     pub(super) clock: Clock,
-    pub(super) time: ClusterTime,
     pub(super) runtime: Handle,
     pub(super) connections: Connections,
     pub(super) subscribers: Subscribers,

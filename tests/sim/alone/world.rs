@@ -336,7 +336,6 @@ impl<'p> World<'p> {
                 other @ (Effect::Send { .. }
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
-                | Effect::Fill(_)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {

@@ -44,9 +44,7 @@ impl PlacementIndex {
         let needed = in_sync.map(|replica| replica.node).collect();
         let sole = held().filter_map(|(_, held)| held.sole_node()).collect();
         let mut lacking = choose(&|held| {
-            let replicas =
-                held.in_sync.len() + held.learners.len() + usize::from(catalog.awaits_restart(held));
-            (replicas < catalog.replicas_wanted() || catalog.blocks_restart(held))
+            held.in_sync.len() + held.learners.len() < catalog.replicas_wanted()
                 && catalog.has_primary_up(held)
                 && !is_being_handed_over(&catalog, held)
                 && returns::candidate(&catalog, held).is_none()

@@ -11,8 +11,6 @@ pub(super) enum Kind {
     Lead,
     Fail,
     Return,
-    EndRestart,
-    Disk,
     Configure,
     Upgrade,
 }

@@ -69,10 +69,9 @@ impl Backfill {
             rows.extend(shard);
             cursor = next;
         }
-        let (plan, as_of, now) = (self.plan.clone(), barrier.version.unwrap_or_default(), shared.now());
+        let (plan, as_of, now) = (self.plan.clone(), barrier.version.unwrap_or_default(), shared.clock.now());
         reader.check(now.mono_us)?;
-        let time = now.wall.known()?;
-        self.on_pool(move || Replay::new(plan, rows, as_of, time)).await
+        self.on_pool(move || Replay::new(plan, rows, as_of, now.wall)).await
     }
 
     /// Runs work behind everything that a client waits for.

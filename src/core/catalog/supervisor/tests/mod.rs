@@ -1,9 +1,7 @@
 mod balance;
 mod bench;
 mod detection;
-mod disks;
 mod fills;
 mod grants;
 mod moves;
-mod restarts;
 mod world;

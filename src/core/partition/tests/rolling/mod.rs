@@ -3,7 +3,6 @@
 mod backfill;
 mod definitions;
 mod events;
-mod forget;
 mod order;
 mod reads;
 

@@ -84,11 +84,7 @@ impl Control {
                 }
                 self.remove(&mut next, join);
             }
-            Proposal::Offer { .. }
-            | Proposal::Yield { .. }
-            | Proposal::Waive { .. }
-            | Proposal::RemoveStale { .. }
-            | Proposal::Compare { .. } => unreachable!("there are no disks"),
+            Proposal::Offer { .. } => unreachable!("there are no disks"),
             Proposal::Expel { join } => {
                 assert!(join != next.primary);
                 next.in_sync.retain(|replica| replica.join != join);
