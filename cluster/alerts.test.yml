@@ -39,7 +39,7 @@ tests:
               summary: node c (000000000000000c) is down
               description: >-
                 Another node does not reach it. Start it again: it gets its copies from the others. One that is drained before it
-                is stopped raises no alert.
+                is stopped raises no alert, nor does one whose restart the cluster waits for.
       - { eval_time: 10m, alertname: EmbergridPartitionsUnderReplicated, exp_alerts: [] }
       - eval_time: 13m
         alertname: EmbergridPartitionsUnderReplicated
@@ -61,9 +61,9 @@ tests:
         exp_alerts:
           - exp_labels: { job: grid, severity: critical }
             exp_annotations:
-              summary: 271 partitions cannot be read or written
+              summary: 271 partitions cannot be written
               description: >-
-                The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
+                The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
                 restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are
                 missing.
       - eval_time: 2m
@@ -109,6 +109,81 @@ tests:
               summary: no node answers
               description: Prometheus reads the metrics of no node.
 
+  - name: a node returns with more than its partitions have
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_diverged_copies{job="grid", instance="a"}', values: 0x4 3x4 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridCopiesDiverged, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridCopiesDiverged
+        exp_alerts:
+          - exp_labels: { job: grid, severity: critical }
+            exp_annotations:
+              summary: 3 copies have acknowledged writes that their partitions lack
+              description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
+
+  - name: a model file is damaged
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_models_unavailable{job="grid", instance="a"}', values: 0x4 1x12 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: EmbergridModelUnavailable, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridModelUnavailable
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: a cannot load a model
+              description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+
+  - name: the audit log cannot be written
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_audit_lines_lost_total{job="grid", instance="a"}', values: 0x4 3x8 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridAuditLinesLost, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridAuditLinesLost
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: a cannot write its audit log
+              description: Acts go on without a line. The node's log says why; most often the disk is full.
+
+
+  - name: clocks go wrong
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_clock_skew_seconds{job="grid", instance="a"}', values: 0x4 60x20 }
+      - { series: 'embergrid_time_known{job="grid", instance="a"}', values: 1x4 0x20 }
+      - { series: 'embergrid_partition_time_ahead_seconds{job="grid", instance="a"}', values: 0x4 60x20 }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: EmbergridClockWrong, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridClockWrong
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: the clock of a is wrong
+              description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+      - { eval_time: 1m, alertname: EmbergridTimeUnknown, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridTimeUnknown
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: a does not know the time
+              description: No other clock confirms its own. No row expires, and events and writes with a time to live are refused. See `embergrid cluster status`.
+      - { eval_time: 1m, alertname: EmbergridPartitionTimeAhead, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: EmbergridPartitionTimeAhead
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: critical }
+            exp_annotations:
+              summary: partition time is ahead at a
+              description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
+
   - name: a disk fills up
     interval: 15s
     input_series:
@@ -121,4 +196,4 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: critical }
             exp_annotations:
               summary: the disk of a is full or has failed
-              description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
+              description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.

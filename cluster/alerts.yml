@@ -17,9 +17,9 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions cannot be read or written"
+          summary: "{{ $value }} partitions cannot be written"
           description: >-
-            The nodes that have their rows are down or cut off, or too few replicas are in sync. Bring the nodes back without
+            The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
             restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are missing.
 
       - alert: EmbergridPartitionsUnderReplicated
@@ -39,7 +39,7 @@ groups:
           summary: "node {{ $labels.name }} ({{ $labels.node }}) is down"
           description: >-
             Another node does not reach it. Start it again: it gets its copies from the others. One that is drained before it is
-            stopped raises no alert.
+            stopped raises no alert, nor does one whose restart the cluster waits for.
 
       - alert: EmbergridNoControlLeader
         expr: embergrid_control_leader == 0
@@ -50,6 +50,13 @@ groups:
           description: >-
             The node is cut off, or most voters are down. No partition fails over, and no map or model can be changed. Start
             the missing nodes with their data folders.
+
+      - alert: EmbergridCopiesDiverged
+        expr: max by (job) (embergrid_diverged_copies) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} copies have acknowledged writes that their partitions lack"
+          description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
 
       - alert: EmbergridReplicasDiffer
         expr: sum by (job) (increase(embergrid_replica_differences_total[5m])) > 0
@@ -64,7 +71,47 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the disk of {{ $labels.instance }} is full or has failed"
-          description: Writes to its partitions are refused. Free some space in its data folder, and see its log.
+          description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.
+
+      - alert: EmbergridModelUnavailable
+        expr: embergrid_models_unavailable > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot load a model"
+          description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+
+      - alert: EmbergridAuditLinesLost
+        expr: increase(embergrid_audit_lines_lost_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: Acts go on without a line. The node's log says why; most often the disk is full.
+
+
+      - alert: EmbergridClockWrong
+        expr: embergrid_clock_skew_seconds > 2
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "the clock of {{ $labels.instance }} is wrong"
+          description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+
+      - alert: EmbergridTimeUnknown
+        expr: embergrid_time_known == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not know the time"
+          description: No other clock confirms its own. No row expires, and events and writes with a time to live are refused. See `embergrid cluster status`.
+
+      - alert: EmbergridPartitionTimeAhead
+        expr: embergrid_partition_time_ahead_seconds > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "partition time is ahead at {{ $labels.instance }}"
+          description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
 
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)

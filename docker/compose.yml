@@ -3,7 +3,7 @@
 x-node: &node
   image: ${EMBERGRID_IMAGE:-embergrid}
   secrets: [cluster, admin]
-  # A node that is stopped gives away what it holds first, in at most 25 s (node.drain_timeout_s).
+  # A node that is stopped hands over its primaries first, in at most 25 s (node.drain_timeout_s).
   stop_grace_period: 40s
   # Writes go to the volume, and nowhere else.
   read_only: true

@@ -97,10 +97,17 @@ class AsyncMap:
 
     async def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""
-        if not isinstance(entity, str | Integral):
-            raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
+        text = _entity(entity)
         at_ms = None if at is None else normalize(at, self._timezone)[1]
-        return await self._session.run((await self._open()).get_features(str(entity), at_ms))
+        return await self._session.run((await self._open()).get_features(text, at_ms))
+
+    async def forget(self, entity: str | int) -> bool:
+        """See `Map.forget`."""
+        return await self._session.run((await self._open()).forget(_entity(entity)))
+
+    async def forget_idle(self, idle: Seconds) -> int:
+        """See `Map.forget_idle`."""
+        return await self._session.run((await self._open()).forget_idle(duration("idle", idle)))
 
     async def size(self) -> int:
         """See `Map.size`."""
@@ -127,3 +134,9 @@ class AsyncMap:
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncMap {self.name}>"
+
+
+def _entity(entity: str | int) -> str:
+    if not isinstance(entity, str | Integral):
+        raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
+    return str(entity)

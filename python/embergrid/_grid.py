@@ -178,6 +178,8 @@ class Grid:
     def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> Map:
         """Creates a map, or adds what it lacks. The arguments are the entries of a schema file.
 
+        Rolling features that the map has and the arguments lack are retired: new rows have null there.
+
         Example::
 
             grid.create_map(

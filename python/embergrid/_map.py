@@ -99,6 +99,14 @@ class Map:
         """
         return complete(self._rows.get_features(entity, at=at))
 
+    def forget(self, entity: str | int) -> bool:
+        """Drops what rolling features keep of an entity, and tells whether there was anything. Its rows stay."""
+        return complete(self._rows.forget(entity))
+
+    def forget_idle(self, idle: Seconds) -> int:
+        """Forgets all entities whose newest event is at least so old, and returns their number."""
+        return complete(self._rows.forget_idle(idle))
+
     def size(self) -> int:
         """The number of rows."""
         return complete(self._rows.size())

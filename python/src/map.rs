@@ -65,6 +65,16 @@ impl Map {
         Call::new(async move { map.get_features_at(entity, at_ms.map(Timestamp)).await.map(PyFeatures) })
     }
 
+    fn forget(&self, entity: String) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { map.forget(entity).await })
+    }
+
+    fn forget_idle(&self, idle: Duration) -> Call {
+        let map = self.0.clone();
+        Call::new(async move { map.forget_idle(idle).await })
+    }
+
     fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>) -> Call {
         Call::new(bulk::put_all(self.0.clone(), keys, columns))
     }

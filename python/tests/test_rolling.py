@@ -70,3 +70,11 @@ def test_every_client_reads_features_and_tries_a_row(logins, grid, address, name
     logins = create(grid, name)
     command("load", name, tmp_path / "logins.csv")
     assert list(logins.query("who = 'ada'").to_pandas().sort_values("id")["n"]) == list(range(13))
+
+
+def test_entities_are_forgotten_by_name_or_when_they_are_idle(grid, name):
+    logins = create(grid, name)
+    for key, (who, hours) in enumerate([("ann", 0), ("bob", 0), ("eve", 2)]):
+        logins.put(key, {"who": who, "time": NOW - pd.Timedelta(hours=hours)})
+    assert (logins.forget("ann"), logins.forget("ann"), logins.forget_idle(3600)) == (True, False, 1)
+    assert [logins.get_features(who)["n"] for who in ["ann", "bob", "eve"]] == [0, 1, 0]

@@ -259,6 +259,33 @@ mutants! {
     RecoversOldest,
     /// Rule 42: a recovery goes on with the next seq.
     ReusesVersions,
+    /// Rule 43: a learner gets only the entries that the primary has in memory.
+    ShipsNoOlderLog,
+    /// Rule 45: a log that ends before its watermark counts as complete.
+    IgnoresWatermark,
+    /// Rule 45: an old copy of a snapshot counts as the present one.
+    TrustsOldSnapshot,
+    /// Rule 46: a restarted replica serves without a comparison with the others.
+    TrustsOwnDisk,
+    /// Rule 46: an unverified primary does not wait for holders that were removed for their silence.
+    VerifiesWithoutSilent,
+    /// Rule 46: a backup stays eligible although it has restarted without entries that it had acknowledged.
+    KeepsStaleBackup,
+
+    // Nodes that come and go.
+    /// Rule 48: the replicas of a node that restarts are copied elsewhere at once.
+    CopiesDuringRestart,
+    /// Rule 48: the cluster goes on waiting for a restart when a second node fails.
+    WaitsAfterSecondFailure,
+    /// Rule 48: a node stops for a restart though a partition cannot commit without it.
+    RestartsBelowMinInSync,
+    /// Rule 49: a node whose disk stays full or hangs stays in sync.
+    KeepsFaultyDisk,
+
+    /// Rule 55: a node goes by its own wall clock, whatever the others say.
+    TrustsOwnClock,
+    /// Rule 55: a node that starts goes by its own wall clock until it hears a majority.
+    StartsByOwnClock,
 }
 
 impl Mutant {

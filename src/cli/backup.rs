@@ -1,11 +1,12 @@
 //! `embergrid backup`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{context::Context, failure::Result, figures::bytes};
+use embergrid_client::BackupSummary;
 
 /// Write the rows, rolling histories, maps, models and bindings of a running cluster into a folder.
 ///
@@ -13,21 +14,48 @@ use super::{context::Context, failure::Result, figures::bytes};
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A new or empty folder on this machine.
+    /// A folder on this machine: new, empty, or left by a backup that failed.
     folder: PathBuf,
+    /// Leave out the partitions and model files that no running node has, instead of failing.
+    #[arg(long)]
+    skip_lost: bool,
 }
 
 impl Backup {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
         let bar = context.output.progress(None, "bytes");
-        let written = client.backup(&self.folder, |bytes| bar.inc(bytes)).await;
+        let written = match self.skip_lost {
+            true => client.backup_skipping_lost(&self.folder, |bytes| bar.inc(bytes)).await,
+            false => client.backup(&self.folder, |bytes| bar.inc(bytes)).await,
+        };
         let total = bar.position();
         bar.finish_and_clear();
         written?;
         let text = format!("{} written to {}", bytes(total), self.folder.display());
-        Ok(context
-            .output
-            .answer(&json!({ "folder": self.folder.to_string_lossy(), "bytes": total }), text)?)
+        let object = json!({ "folder": self.folder.to_string_lossy(), "bytes": total });
+        answer(context, &self.folder, object, text).await
     }
+}
+
+/// Prints the result of a backup or a restore, with what the backup lacks.
+pub(super) async fn answer(context: &Context, folder: &Path, mut object: Value, mut text: String) -> Result {
+    let summary = BackupSummary::read(folder).await?;
+    if !summary.skipped_partitions.is_empty() {
+        text += &format!("\nthe backup lacks the rows of {} partitions", summary.skipped_partitions.len());
+    }
+    for model in &summary.skipped_models {
+        text += &format!(
+            "\nthe backup lacks the file of the model {model}: it is unavailable until it is deployed again"
+        );
+    }
+    for map in &summary.awaiting_backfill {
+        text += &format!(
+            "\nfeatures that were added to {map} are null until `embergrid job backfill {map}` is done"
+        );
+    }
+    object["skipped_partitions"] = json!(summary.skipped_partitions);
+    object["skipped_models"] = json!(summary.skipped_models);
+    object["awaiting_backfill"] = json!(summary.awaiting_backfill);
+    Ok(context.output.answer(&object, text)?)
 }

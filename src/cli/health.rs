@@ -35,6 +35,8 @@ enum Question {
     Live,
     /// Can any rows be read and written through it?
     Ready,
+    /// May a rollout go on? Its replicas are complete, and no partition lacks a copy that it could have.
+    Started,
     /// Can it be stopped? No row would be lost, and the other nodes would go on.
     SafeToStop,
 }
@@ -58,6 +60,7 @@ impl Question {
         match self {
             Question::Live => "live",
             Question::Ready => "ready",
+            Question::Started => "started",
             Question::SafeToStop => "safe to stop",
         }
     }
@@ -66,6 +69,7 @@ impl Question {
         match self {
             Question::Live => "/health/live",
             Question::Ready => "/health/ready",
+            Question::Started => "/health/started",
             Question::SafeToStop => "/health/safe-to-stop",
         }
     }
@@ -78,7 +82,7 @@ impl Question {
         let reason = answer["reason"].as_str().unwrap_or("it does not say why");
         let message = format!("not {}: {reason}", self.name());
         Err(match self {
-            Question::Live | Question::Ready => Error::unavailable(message),
+            Question::Live | Question::Ready | Question::Started => Error::unavailable(message),
             Question::SafeToStop => Error::conflict(message),
         })
     }

@@ -99,5 +99,9 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
 }
 
 fn tell(Burden { primaries, backups }: Burden) {
-    tracing::info!(primaries, backups, "giving away what this node holds; a second signal ends it at once");
+    tracing::info!(
+        primaries,
+        backups,
+        "handing over what the other nodes need; a second signal ends it at once"
+    );
 }

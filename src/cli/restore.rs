@@ -5,26 +5,35 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use super::{context::Context, failure::Result, figures::count};
+use super::{backup::answer, context::Context, failure::Result, figures::count};
 
 /// Fill a new cluster of any size from a backup.
 ///
-/// Rows keep their versions, scores and expiry times. The cluster refuses writes until the restore is done. If it is
-/// interrupted, run it again.
+/// Rows keep their versions, scores and expiry times. The cluster refuses reads and writes until the restore is done. If
+/// it is interrupted, run it again, or give it up with `--abort`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid restore ./backups/monday")]
 pub(super) struct Restore {
     /// A folder that `embergrid backup` has written.
-    folder: PathBuf,
+    #[arg(required_unless_present = "abort")]
+    folder: Option<PathBuf>,
+    /// Give up a restore that is not done: drops what it has brought, which leaves the cluster empty.
+    #[arg(long, conflicts_with = "folder")]
+    abort: bool,
 }
 
 impl Restore {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
+        let Some(folder) = self.folder else {
+            client.abort_restore().await?;
+            let text = "the restore is given up; the cluster is empty";
+            return Ok(context.output.answer(&json!({ "aborted": self.abort }), text)?);
+        };
         let bar = context.output.progress(None, "bytes");
-        let restored = client.restore(&self.folder, |bytes| bar.inc(bytes)).await;
+        let restored = client.restore(&folder, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let rows = restored?;
-        Ok(context.output.answer(&json!({ "rows": rows }), format!("{} rows restored", count(rows)))?)
+        answer(context, &folder, json!({ "rows": rows }), format!("{} rows restored", count(rows))).await
     }
 }

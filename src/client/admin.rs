@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Binding, Client, Description, channel};
 use crate::wire::v1::{self, deploy_request::Part};
-use embergrid_base::types::Result;
+use embergrid_base::types::{Result, Timestamp};
 
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -172,6 +172,24 @@ impl Client {
         Ok(reset.await?.partitions)
     }
 
+    /// Ends the divergence of partitions from copies that have returned with writes which they lack. With `keep_returned` they go
+    /// on from those copies and lose what was written since; without, the copies are discarded. Returns how many had diverged.
+    pub async fn resolve(&self, keep_returned: bool) -> Result<u32> {
+        let resolved = self.call_once(|channel| async move {
+            channel::admin(channel).resolve(v1::ResolveRequest { keep_returned }).await
+        });
+        Ok(resolved.await?.partitions)
+    }
+
+    /// Sets partition time back to cluster time after clocks were ahead, and returns that time. Where no majority of clocks
+    /// decides, that of the node that is asked counts.
+    pub async fn reset_time(&self) -> Result<Timestamp> {
+        let reset = self.call_once(|channel| async move {
+            channel::admin(channel).reset_time(v1::ResetTimeRequest {}).await
+        });
+        Ok(Timestamp(reset.await?.time_ms))
+    }
+
     /// Drains a node, given by its id or name: other nodes take over its partitions until it restarts. The status shows when it
     /// is drained. Returns the node's id.
     pub async fn drain_node(&self, node: &str) -> Result<String> {
@@ -181,6 +199,17 @@ impl Client {
             async move { channel::admin(channel).drain_node(request).await }
         });
         Ok(drained.await?.id)
+    }
+
+    /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition. Returns
+    /// the node's id.
+    pub async fn forget_node(&self, node: &str) -> Result<String> {
+        let request = v1::ForgetNodeRequest { node: node.to_owned() };
+        let forgotten = self.call_once(|channel| {
+            let request = request.clone();
+            async move { channel::admin(channel).forget_node(request).await }
+        });
+        Ok(forgotten.await?.id)
     }
 
     /// The authorities by which clients know the nodes of this cluster: their certificates, in PEM. Only what comes over a

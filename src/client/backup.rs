@@ -1,12 +1,15 @@
 //! Backups of a running cluster, in a folder of the client's machine.
 
 use std::{
+    collections::BTreeMap,
+    fs::TryLockError,
     io,
     path::{Path, PathBuf},
 };
 
 use bytes::{BufMut, BytesMut};
 use embergrid_base::types::{Error, Result};
+use serde::Deserialize;
 use tokio::{
     fs::{self, File},
     io::{AsyncReadExt, AsyncWriteExt},
@@ -20,15 +23,56 @@ use crate::wire::{from_status, v1};
 
 /// Lists the other files with their XXH3 checksums. It is written last: a folder without it is no complete backup.
 const CHECKSUMS: &str = "checksums";
+/// Its name until it is complete.
+const PARTIAL_CHECKSUMS: &str = "checksums.part";
+const METADATA: &str = "metadata.json";
 /// Less than the smallest message that a node may be set to take.
 const PIECE_BYTES: usize = 60 << 10;
 
+/// The summary of a backup: what it lacks.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct BackupSummary {
+    /// The partitions that were left out.
+    pub skipped_partitions: Vec<u16>,
+    /// The model versions whose files were left out, as `name@1`.
+    pub skipped_models: Vec<String>,
+    /// The maps with features that stay null until a backfill.
+    pub awaiting_backfill: Vec<String>,
+    /// The checksum of each file, as the node has sent it.
+    files: BTreeMap<String, u64>,
+}
+
+impl BackupSummary {
+    /// Reads the summary of the backup in a folder.
+    pub async fn read(folder: &Path) -> Result<Self> {
+        let path = folder.join(METADATA);
+        let json = fs::read(&path).await.map_err(failed(&path))?;
+        serde_json::from_slice(&json).map_err(|error| failed(&path)(error.into()))
+    }
+}
+
 impl Client {
-    /// Writes the cluster's rows, histories, maps, models and bindings into a new or empty folder. Writes go on meanwhile; each
-    /// partition is as it was at one moment. `progress` hears the bytes of each piece.
-    pub async fn backup(&self, folder: &Path, mut progress: impl FnMut(u64)) -> Result<()> {
-        prepare(folder).await?;
-        let begin = |channel| async move { channel::admin(channel).backup(v1::BackupRequest {}).await };
+    /// Writes the cluster's rows, histories, maps, models and bindings into a folder that is new, empty, or left by a backup that
+    /// failed. Writes go on meanwhile; each partition is as it was at one moment. `progress` hears the bytes of each piece.
+    pub async fn backup(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<()> {
+        self.write_backup(folder, v1::BackupRequest { skip_lost: false }, progress).await
+    }
+
+    /// Like [`backup`](Self::backup), but leaves out the partitions and model files that no running node has. The
+    /// [`BackupSummary`] lists them.
+    pub async fn backup_skipping_lost(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<()> {
+        self.write_backup(folder, v1::BackupRequest { skip_lost: true }, progress).await
+    }
+
+    async fn write_backup(
+        &self,
+        folder: &Path,
+        request: v1::BackupRequest,
+        mut progress: impl FnMut(u64),
+    ) -> Result<()> {
+        let locked = prepare(folder).await?;
+        let begin = |channel| async move { channel::admin(channel).backup(request).await };
         let mut pieces = self.call_idempotent(begin).await?;
         let (mut checksums, mut open) = (String::new(), None::<NewFile>);
         while let Some(piece) = pieces.message().await.map_err(from_status)? {
@@ -46,14 +90,16 @@ impl Client {
         }
         checksums +=
             &open.ok_or_else(|| Error::internal("the node has sent an empty backup"))?.finish().await?;
-        let mut list = NewFile::create(folder, CHECKSUMS.to_owned()).await?;
+        let mut list = NewFile::create(folder, PARTIAL_CHECKSUMS.to_owned()).await?;
         list.write(checksums.as_bytes()).await?;
         list.finish().await?;
-        async { File::open(folder).await?.sync_all().await }.await.map_err(failed(folder))
+        fs::rename(folder.join(PARTIAL_CHECKSUMS), folder.join(CHECKSUMS)).await.map_err(failed(folder))?;
+        locked.sync_all().await.map_err(failed(folder))
     }
 
     /// Fills an empty cluster of any size from a backup, and returns the number of rows. All files are checked first. The cluster
-    /// refuses writes until it is done; after an interruption, call it again. `progress` hears the bytes of each piece.
+    /// refuses reads and writes until it is done; after an interruption, call it again, or
+    /// [`abort_restore`](Self::abort_restore). `progress` hears the bytes of each piece.
     pub async fn restore(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<u64> {
         let mut names = verify(folder).await?;
         // Models, metadata, rows.
@@ -64,6 +110,14 @@ impl Client {
             Ok(reply.map_err(from_status)?.into_inner().rows)
         };
         tokio::try_join!(restored, send(folder, names, sender, progress)).map(|(rows, ())| rows)
+    }
+
+    /// Gives up a restore that is open. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.
+    pub async fn abort_restore(&self) -> Result<()> {
+        let aborted = self.call_once(|channel| async move {
+            channel::admin(channel).abort_restore(v1::AbortRestoreRequest {}).await
+        });
+        aborted.await.map(drop)
     }
 }
 
@@ -99,37 +153,79 @@ impl NewFile {
     }
 }
 
-async fn prepare(folder: &Path) -> Result<()> {
-    let first = async {
-        fs::create_dir_all(folder).await?;
-        fs::read_dir(folder).await?.next_entry().await
+/// Creates a folder, or removes the files of a backup that has failed in it. It stays locked against other backups for as long
+/// as the returned handle is open.
+async fn prepare(folder: &Path) -> Result<File> {
+    let refuse = |what: &str| {
+        Error::conflict(format!("the folder `{}` {what}", folder.display()))
+            .hint("give each backup a folder of its own")
     };
-    match first.await.map_err(failed(folder))? {
-        Some(_) => Err(Error::conflict(format!("the folder `{}` is not empty", folder.display()))
-            .hint("give each backup a folder of its own")),
-        None => Ok(()),
+    fs::create_dir_all(folder).await.map_err(failed(folder))?;
+    let handle = File::open(folder).await.map_err(failed(folder))?.into_std().await;
+    // Not every file system has locks.
+    if let Err(TryLockError::WouldBlock) = handle.try_lock() {
+        return Err(refuse("is being written by another backup"));
+    }
+    let (mut entries, mut leftovers) = (fs::read_dir(folder).await.map_err(failed(folder))?, Vec::new());
+    while let Some(entry) = entries.next_entry().await.map_err(failed(folder))? {
+        if !entry.file_name().to_str().is_some_and(is_leftover) {
+            return Err(refuse("is not empty"));
+        }
+        leftovers.push(entry.path());
+    }
+    for path in leftovers {
+        fs::remove_file(&path).await.map_err(failed(&path))?;
+    }
+    Ok(handle.into())
+}
+
+/// Whether a backup that fails can leave a file of this name.
+fn is_leftover(name: &str) -> bool {
+    match name.split_once('.') {
+        Some((number, "rows")) => number.len() == 4 && number.bytes().all(|byte| byte.is_ascii_digit()),
+        Some((digest, "model")) => digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        _ => [METADATA, PARTIAL_CHECKSUMS].contains(&name),
     }
 }
 
-/// The names of the files, if each has its checksum.
+/// The names of the files, if each has its checksum, and they are those that the metadata lists.
 async fn verify(folder: &Path) -> Result<Vec<String>> {
     let list = folder.join(CHECKSUMS);
     let incomplete = |error| failed(&list)(error).hint("give a folder that `embergrid backup` has finished");
-    let mut names = Vec::new();
+    let refuse = |name: &str, what: &str| {
+        Err(Error::invalid(format!("the file `{}` {what}", folder.join(name).display()))
+            .hint("nothing was restored; use another copy of the backup"))
+    };
+    let mut found = BTreeMap::new();
     for line in fs::read_to_string(&list).await.map_err(incomplete)?.lines() {
         let (expected, name) = line.split_once("  ").unwrap_or((line, CHECKSUMS));
-        let (path, mut checksum) = (within(folder, name)?, Xxh3::new());
-        let mut file = File::open(&path).await.map_err(failed(&path))?;
-        while let Some(piece) = read_piece(&mut file, &path).await? {
-            checksum.update(&piece);
+        let checksum = checksum_of(&within(folder, name)?).await?;
+        if format!("{checksum:016x}") != expected {
+            return refuse(name, "is damaged");
         }
-        if format!("{:016x}", checksum.digest()) != expected {
-            return Err(Error::invalid(format!("the file `{}` is damaged", path.display()))
-                .hint("nothing was restored; use another copy of the backup"));
-        }
-        names.push(name.to_owned());
+        found.insert(name.to_owned(), checksum);
     }
-    Ok(names)
+    let listed = BackupSummary::read(folder).await?.files;
+    if let Some(name) =
+        listed.keys().map(String::as_str).chain([METADATA]).find(|name| !found.contains_key(*name))
+    {
+        return refuse(name, "is missing from `checksums`");
+    }
+    // Earlier builds have written no list.
+    let is_foreign =
+        |name: &String| !listed.is_empty() && name != METADATA && listed.get(name) != found.get(name);
+    match found.keys().find(|name| is_foreign(name)) {
+        Some(name) => refuse(name, "does not belong to this backup"),
+        None => Ok(found.into_keys().collect()),
+    }
+}
+
+async fn checksum_of(path: &Path) -> Result<u64> {
+    let (mut file, mut checksum) = (File::open(path).await.map_err(failed(path))?, Xxh3::new());
+    while let Some(piece) = read_piece(&mut file, path).await? {
+        checksum.update(&piece);
+    }
+    Ok(checksum.digest())
 }
 
 async fn send(

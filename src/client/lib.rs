@@ -33,6 +33,7 @@ mod write;
 mod writer;
 
 pub use admin::Deployment;
+pub use backup::BackupSummary;
 pub use cluster::Client;
 pub use description::Description;
 // What the SDK takes and gives, so that its users depend on one crate.

@@ -1,10 +1,12 @@
-//! Rolling features and dry runs: what the grid would compute, without storing anything.
+//! Rolling features: reading them, forgetting entities, and dry runs.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{IntoKey, Map, Row};
-use crate::wire::v1::{self, PutMode, op::Verb};
+use super::{IntoKey, Map, Row, channel};
+use crate::wire::v1::{self, PutMode, forget_request::Entities, op::Verb};
 use embergrid_base::types::{Key, Result, Timestamp};
 
 impl Map {
@@ -24,6 +26,30 @@ impl Map {
     pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
         let key = Key::of_entity(entity.to_string().as_bytes())?;
         self.call_for_row(key, Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) })).await
+    }
+
+    /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its
+    /// first. True if it had a history.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no rolling features.
+    pub async fn forget(&self, entity: impl ToString) -> Result<bool> {
+        Ok(self.forget_entities(Entities::Entity(entity.to_string())).await? > 0)
+    }
+
+    /// [Forgets](Self::forget) all entities whose newest event is at least so old, and returns their number. After an error some
+    /// may be forgotten: call it again.
+    pub async fn forget_idle(&self, idle: Duration) -> Result<u64> {
+        self.forget_entities(Entities::IdleMs(idle.as_millis().try_into().unwrap_or(u64::MAX))).await
+    }
+
+    async fn forget_entities(&self, entities: Entities) -> Result<u64> {
+        let request = v1::ForgetRequest { map: self.name(), entities: Some(entities) };
+        let reply = self.client().call_idempotent(|channel| {
+            let request = request.clone();
+            async move { channel::grid(channel).forget(request).await }
+        });
+        Ok(reply.await?.forgotten)
     }
 
     /// The row with the rolling features and the scores that a put would give it. Nothing is stored or counted.

@@ -38,6 +38,9 @@ pub struct NodeSection {
     pub data_dir: Option<PathBuf>,
     /// Name of the node; by default it is derived from the id.
     pub name: Option<String>,
+    /// Zone of the node: a rack, a host or a data centre. The replicas of a partition lie in different zones where there are
+    /// enough.
+    pub zone: Option<String>,
     /// Address to listen on for clients.
     pub listen: String,
     /// Address to listen on for peers (UDP).
@@ -63,6 +66,12 @@ pub struct NodeSection {
     pub failure_timeout_ms: u32,
     /// Time that a node which is told to end has for handing its partitions over; 0 ends it at once.
     pub drain_timeout_s: u32,
+    /// Time for which the cluster waits for a node with rows on disk that is told to end, before it copies its replicas
+    /// elsewhere. 0: the node hands them all over before it ends.
+    pub restart_wait_s: u32,
+    /// Whether `/health/started` waits until partitions have all their copies. Without it a rollout goes on at the risk of
+    /// losing rows.
+    pub hold_rollout: bool,
     /// Memory at which the node refuses writes that add bytes: `2 GiB`, or a share of the least of the machine's memory, the
     /// limits of its control groups and `ulimit -v`.
     pub memory_limit: runtime::MemoryLimit,
@@ -99,6 +108,9 @@ pub struct StorageSection {
     pub retain: String,
     /// Length of the log beyond which nothing is kept for subscriptions.
     pub retain_bytes: usize,
+    /// Seconds that a restarted node waits for silent nodes which may have a newer copy, first of the metadata, then of each
+    /// partition. After that it goes on with its own.
+    pub wait_for_copies_s: u64,
 }
 
 impl Default for StorageSection {
@@ -107,6 +119,7 @@ impl Default for StorageSection {
             durability: None,
             retain: "1h".to_owned(),
             retain_bytes: runtime::Options::default().retain_bytes as usize,
+            wait_for_copies_s: runtime::Options::default().wait_for_copies.as_secs(),
         }
     }
 }
@@ -164,7 +177,7 @@ pub struct ModelsSection {
     pub elements: usize,
     /// Iterations of all loops in one run.
     pub steps: usize,
-    /// Memory for the tensors of one run. A loaded model may take as much, and four times its files.
+    /// Memory for the tensors of one run, within a quarter of `node.memory_limit`. A loaded model may take as much, and four times its files.
     pub memory_bytes: usize,
     /// Elementary operations of one run, each about a nanosecond.
     pub work: usize,
@@ -226,6 +239,7 @@ impl Default for NodeSection {
         NodeSection {
             data_dir: node.data_dir,
             name: node.name,
+            zone: node.zone,
             listen: node.advertise,
             peer_listen: node.peer_listen,
             insecure: false,
@@ -238,6 +252,8 @@ impl Default for NodeSection {
             min_in_sync: node.min_in_sync,
             failure_timeout_ms: u32::try_from(node.failure_timeout.as_millis()).unwrap_or(u32::MAX),
             drain_timeout_s: 25,
+            restart_wait_s: u32::try_from(node.restart_wait.as_secs()).unwrap_or(u32::MAX),
+            hold_rollout: node.hold_rollout,
             memory_limit: node.memory_limit,
             workers: node.workers,
             audit_file: None,

@@ -19,7 +19,7 @@ pub(super) struct Range {
 }
 
 /// Every numeric setting.
-pub(super) fn ranges(config: &Config) -> [Range; 31] {
+pub(super) fn ranges(config: &Config) -> [Range; 33] {
     let Config { node, partition, scoring, models, server, .. } = config;
     let range = |key, value, least, most| Range { key, value, least, most };
     let backups = usize::from(node.backup_count);
@@ -30,8 +30,10 @@ pub(super) fn ranges(config: &Config) -> [Range; 31] {
         range("node.min_in_sync", node.min_in_sync.into(), 1, backups + 1),
         range("node.failure_timeout_ms", node.failure_timeout_ms as usize, 200, 600_000),
         range("node.drain_timeout_s", node.drain_timeout_s as usize, 0, 86_400),
+        range("node.restart_wait_s", node.restart_wait_s as usize, 0, 86_400),
         range("node.workers", node.workers.unwrap_or(1), 1, 1024),
         range("storage.retain_bytes", config.storage.retain_bytes, 0, UNLIMITED),
+        range("storage.wait_for_copies_s", config.storage.wait_for_copies_s as usize, 0, 86_400),
         range("scoring.threads", scoring.threads.unwrap_or(1), 1, 1024),
         range("server.frame_bytes", server.frame_bytes, 1 << 16, 1 << 30),
         range("server.batch_bytes", server.batch_bytes, 1 << 16, 1 << 30),

@@ -69,7 +69,9 @@ impl Settings {
             durability: durability(&config)?,
             retain: retain(&config.storage.retain)?,
             retain_bytes: config.storage.retain_bytes as u64,
+            wait_for_copies: Duration::from_secs(config.storage.wait_for_copies_s),
             name: config.node.name.clone(),
+            zone: zone(config.node.zone.as_deref())?,
             advertise: config.node.advertise.clone().unwrap_or_else(|| config.node.listen.clone()),
             peer_listen: config.node.peer_listen.clone(),
             peer_advertise: config.node.peer_advertise.clone(),
@@ -77,6 +79,8 @@ impl Settings {
             backup_count: config.node.backup_count,
             min_in_sync: config.node.min_in_sync,
             failure_timeout: Duration::from_millis(config.node.failure_timeout_ms.into()),
+            restart_wait: Duration::from_secs(config.node.restart_wait_s.into()),
+            hold_rollout: config.node.hold_rollout,
             seeds: config.node.seeds.0.clone(),
             expect: config.node.expect,
             memory_limit: config.node.memory_limit,
@@ -150,6 +154,18 @@ fn durability(config: &Config) -> Result<runtime::Durability> {
                 .hint("give one: `--data-dir DIR`"),
         ),
         asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
+    }
+}
+
+/// An empty zone is none, as a template leaves it where a machine has no label.
+fn zone(zone: Option<&str>) -> Result<Option<String>> {
+    const MAX_BYTES: usize = 128;
+    match zone {
+        Some(zone) if zone.len() > MAX_BYTES || zone.contains(char::is_control) => {
+            Err(Error::invalid(format!("node.zone = `{}` is no name of a zone", zone.escape_debug()))
+                .hint(format!("write one line of at most {MAX_BYTES} bytes")))
+        }
+        zone => Ok(zone.filter(|zone| !zone.is_empty()).map(str::to_owned)),
     }
 }
 

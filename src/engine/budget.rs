@@ -5,7 +5,10 @@
 //!
 //! What is alive is not followed exactly, which would cost an operator on one row a few percent. What operators give is
 //! added up, and only when the sum is a quarter of the memory is it counted what of that is left.
+//!
+//! Threads share memory in two steps: each may take [`Limits::small_memory`], and more only with one of a few permits.
 
+mod permit;
 #[cfg(test)]
 mod tests;
 
@@ -26,8 +29,11 @@ pub(crate) const PRODUCTS: usize = 16;
 
 #[derive(Clone, Copy)]
 struct State {
-    /// Bytes that may be alive at a time.
+    /// Bytes that may be alive at a time, and those of them that need no further permit.
     memory: usize,
+    granted: usize,
+    /// The number of permits; none outside of a budget.
+    permits: Option<usize>,
     /// Bytes that are alive, and some that no longer are.
     alive: usize,
     /// Units of work in all, each about a nanosecond, and those that are left.
@@ -43,6 +49,8 @@ thread_local! {
     static STATE: Cell<State> = const {
         Cell::new(State {
             memory: usize::MAX,
+            granted: usize::MAX,
+            permits: None,
             alive: 0,
             work: usize::MAX,
             left: usize::MAX,
@@ -66,8 +74,18 @@ impl Budget {
     }
 
     pub(super) fn new(limits: &Limits) -> Budget {
-        let Limits { memory, work, .. } = *limits;
-        let state = State { memory, alive: 0, work, left: work, element: NUMBER, is_exceeded: false };
+        let Limits { memory, small_memory, large_runs, work, .. } = *limits;
+        let (granted, permits) = (memory.min(small_memory), Some(large_runs));
+        let state = State {
+            memory,
+            granted,
+            permits,
+            alive: 0,
+            work,
+            left: work,
+            element: NUMBER,
+            is_exceeded: false,
+        };
         Budget { before: STATE.replace(state) }
     }
 }
@@ -75,6 +93,9 @@ impl Budget {
 impl Drop for Budget {
     fn drop(&mut self) {
         STATE.set(self.before);
+        if self.before.permits.is_none() {
+            permit::release();
+        }
     }
 }
 
@@ -88,7 +109,20 @@ pub(super) fn ask(elements: usize) -> Result<(), Reason> {
 /// Asks for memory for the time of one operator.
 #[inline]
 pub(super) fn room(bytes: usize) -> Result<(), Reason> {
-    if bytes <= left() { Ok(()) } else { Err(no_memory(bytes)) }
+    let State { granted, alive, .. } = STATE.get();
+    if bytes <= granted.saturating_sub(alive) { Ok(()) } else { grow(bytes) }
+}
+
+/// Waits for the permit to take all of the memory, if that is enough.
+#[cold]
+fn grow(bytes: usize) -> Result<(), Reason> {
+    if bytes > left() {
+        return Err(no_memory(bytes));
+    }
+    let state = STATE.get();
+    state.permits.into_iter().for_each(permit::acquire);
+    STATE.set(State { granted: state.memory, ..state });
+    Ok(())
 }
 
 /// Asks for memory that is kept until the budget ends, or until it is [counted anew](settle).
@@ -129,7 +163,7 @@ pub(super) fn products(sums: usize, inner: usize) -> Result<(), Reason> {
 pub(super) fn call(read: usize) -> Result<bool, Reason> {
     work(CALL.saturating_add(read))?;
     let state = STATE.get();
-    Ok(state.alive > state.memory / 4)
+    Ok(state.alive > state.granted / 4)
 }
 
 /// The work of reading a tensor: all of each string, for a search or a look-up.

@@ -53,6 +53,7 @@ pub struct Model {
     inputs: Vec<Port>,
     outputs: Vec<Port>,
     summary: Summary,
+    limits: Limits,
     plan: BackendPlan,
     columnar: Option<columnar::Program>,
 }
@@ -87,7 +88,7 @@ impl Model {
             Backend::Wgpu => compile(&graph, options, gpu::device()?, BackendPlan::Wgpu)?,
         };
         let (inputs, outputs) = ports(&graph);
-        Ok(Model { inputs, outputs, summary, plan, columnar })
+        Ok(Model { inputs, outputs, summary, limits: options.limits, plan, columnar })
     }
 
     /// What it takes, in the order of [`Model::run`]'s arguments.
@@ -125,7 +126,10 @@ impl Model {
             }
         }
         match one_row::rows(&self.inputs, inputs) {
-            Some(rows) => one_row::run(rows, inputs, |row| self.run_together(row, finished)),
+            Some(rows) => {
+                let _budget = Budget::new(&self.limits);
+                one_row::run(rows, inputs, |row| self.run_together(row, finished))
+            }
             None => self.run_together(inputs, finished),
         }
     }

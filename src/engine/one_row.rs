@@ -1,7 +1,7 @@
 //! Models that were exported for one row: more of them run one after the other.
 
 use super::{
-    Dim, Error, Port, Tensor, TensorView,
+    Dim, Error, Port, Tensor, TensorView, budget,
     tensor::{Element, each_data, each_view},
 };
 
@@ -25,6 +25,8 @@ pub(super) fn run(
         let inputs: Vec<Tensor> = given.iter().map(|view| cut(view, row, rows)).collect();
         let views: Vec<TensorView<'_>> = inputs.iter().map(Tensor::view).collect();
         let outputs = run(&views)?;
+        budget::hold(outputs.iter().map(|output| output.view().bytes()).sum())
+            .map_err(|reason| Error::Run { node: "the model".to_owned(), reason })?;
         if joined.is_empty() {
             joined = outputs;
             continue;

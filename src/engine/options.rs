@@ -117,6 +117,10 @@ pub struct Limits {
     pub rank: usize,
     /// Bytes of all tensors of one run that are alive at a time. A loaded model may take as many, and four times its file.
     pub memory: usize,
+    /// Bytes that a run or a load may take without waiting. One that needs more is *large*.
+    pub small_memory: usize,
+    /// Large runs and loads of the process at a time. A further one waits where it becomes large.
+    pub large_runs: usize,
     /// Elementary operations of one run, each about a nanosecond.
     pub work: usize,
     /// Bytes of a name or string.
@@ -137,6 +141,8 @@ impl Default for Limits {
             steps: 1 << 20,
             rank: 8,
             memory: 1 << 30,
+            small_memory: usize::MAX,
+            large_runs: usize::MAX,
             work: 1 << 34,
             text: 1 << 20,
             texts: 1 << 24,

@@ -1,14 +1,19 @@
 //! Defines a map, and starts the backfill of the rolling features that this adds to it.
 
-use super::{service::Service, size};
+use super::{access::Caller, service::Service, size, trial};
 use embergrid_base::types::{JobId, Result};
-use embergrid_core::catalog::{Command, Map, MapFile};
+use embergrid_core::catalog::{Catalog, Command, Map, MapFile};
 
 impl Service {
-    /// Creates a map, or adds what it lacks.
-    pub(super) async fn define_map(&self, file: MapFile) -> Result<()> {
-        let name = file.map.clone();
-        let before = self.grid.catalog().map(&name).ok().and_then(|map| Some(map.schema()?.id()));
+    /// Creates a map, or brings it to what its file says.
+    pub(super) async fn define_map(&self, caller: &Caller, file: MapFile) -> Result<()> {
+        let (name, catalog) = (file.map.clone(), self.grid.catalog());
+        let before = catalog.map(&name).ok().map(|map| &**map);
+        if file.rolling.is_some() {
+            let mut after = Catalog::clone(&catalog);
+            after.apply(&Command::CreateMap(file.clone()))?;
+            trial::check(&self.grid, caller, before, after.map(&name)?).await?;
+        }
         self.grid.propose(Command::CreateMap(file)).await?;
         let map = self.grid.catalog().map(&name)?.clone();
         let features = map.features_added(before);

@@ -25,6 +25,7 @@ use tonic::codegen::Service;
 use super::{
     connections::{ActiveRequest, Connection},
     cross_site,
+    grpc::MessageAdmission,
     hosts::Hosts,
     http,
     receive::Receiving,
@@ -46,14 +47,26 @@ pub(super) struct Entry(Arc<Admission>);
 struct Admission {
     hosts: Hosts,
     budget: ReceiveBudget,
+    messages: Arc<MessageAdmission>,
     clock: Clock,
     routes: Router,
 }
 
 impl Entry {
-    pub(super) fn new(hosts: Hosts, budget: ReceiveBudget, routes: Router) -> Self {
+    pub(super) fn new(
+        hosts: Hosts,
+        budget: ReceiveBudget,
+        messages: Arc<MessageAdmission>,
+        routes: Router,
+    ) -> Self {
         // With their state, handlers become services once and not for each request.
-        Entry(Arc::new(Admission { hosts, budget, clock: Clock::start(), routes: routes.with_state(()) }))
+        Entry(Arc::new(Admission {
+            hosts,
+            budget,
+            messages,
+            clock: Clock::start(),
+            routes: routes.with_state(()),
+        }))
     }
 }
 
@@ -108,7 +121,7 @@ impl Admission {
                 true => request,
                 false => {
                     let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
-                    request.map(|body| receiving.pass_on(body))
+                    self.messages.guard(request.map(|body| receiving.pass_on(body)), &share)
                 }
             };
         let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
@@ -168,7 +181,7 @@ mod tests {
         let routes = Router::new()
             .route("/fault", get(async || -> StatusCode { panic!("a fault in a handler") }))
             .route("/length", post(async |body: Bytes| body.len().to_string()));
-        Entry::new(Hosts::any(), ReceiveBudget::new(budget), routes)
+        Entry::new(Hosts::any(), ReceiveBudget::new(budget), Arc::default(), routes)
     }
 
     async fn answer(router: &Entry, request: Request) -> Response<ResponseBody> {

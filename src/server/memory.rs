@@ -1,4 +1,4 @@
-//! The bytes of each map's rows, added up over the nodes that lead its partitions.
+//! The bytes of each map's rows and histories, added up over the nodes that lead its partitions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,42 +9,43 @@ use embergrid_base::types::{MapId, NodeId, Result};
 use embergrid_node::{
     net::{Call, Net},
     runtime::Grid,
+    telemetry::MapUsage,
 };
 
 /// Timeout for another node. A status leaves out what is missing then: it is needed most while something is wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks for the bytes of the rows in the partitions that a node leads, by map.
+/// Asks for the usage of the partitions that a node leads, by map.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct MapBytes;
 
 impl Call for MapBytes {
     const NAME: &'static str = "server.memory";
-    type Answer = BTreeMap<MapId, u64>;
+    type Answer = BTreeMap<MapId, MapUsage>;
 }
 
-/// The bytes of the rows of each map, each row counted once, as far as the nodes answer in time.
-pub(super) async fn of_maps(grid: &Grid) -> BTreeMap<MapId, u64> {
+/// The usage of each map, each partition counted once, as far as the nodes answer in time.
+pub(super) async fn of_maps(grid: &Grid) -> BTreeMap<MapId, MapUsage> {
     let mut asked = JoinSet::new();
     for node in grid.others() {
         asked.spawn(ask(grid.clone(), node));
     }
     let mut maps = led(grid);
     while let Some(answer) = asked.join_next().await {
-        for (map, bytes) in answer.into_iter().flatten().flatten() {
-            *maps.entry(map).or_default() += bytes;
+        for (map, usage) in answer.into_iter().flatten().flatten() {
+            *maps.entry(map).or_default() += usage;
         }
     }
     maps
 }
 
-async fn ask(grid: Grid, node: NodeId) -> Result<BTreeMap<MapId, u64>> {
+async fn ask(grid: Grid, node: NodeId) -> Result<BTreeMap<MapId, MapUsage>> {
     grid.call_node(node, &MapBytes, TIMEOUT).await
 }
 
-fn led(grid: &Grid) -> BTreeMap<MapId, u64> {
+fn led(grid: &Grid) -> BTreeMap<MapId, MapUsage> {
     let view = grid.view();
-    view.maps.keys().filter_map(|map| Some((*map, grid.row_bytes(*map).ok()?))).collect()
+    view.maps.keys().filter_map(|map| Some((*map, grid.usage(*map).ok()?))).collect()
 }
 
 /// Answers other nodes from now on.

@@ -21,11 +21,13 @@ mod busy_poll;
 mod connections;
 mod cross_site;
 mod entry;
+mod forget;
 mod gather;
 mod grpc;
 mod hosts;
 mod http;
 mod inference;
+mod inflate;
 mod limits;
 mod memory;
 mod offload;
@@ -43,6 +45,7 @@ mod size;
 mod startup;
 mod stream;
 mod tls;
+mod trial;
 mod turn;
 
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, time::Duration};
@@ -61,6 +64,7 @@ use self::{
     audit::Audit,
     connections::{ACCEPT_BACKLOG, Connections, accept, streams},
     entry::Entry,
+    grpc::MessageAdmission,
     hosts::Hosts,
     query::OpenQueries,
     service::Service,
@@ -144,6 +148,9 @@ impl Server {
             None => Audit::default(),
         };
         let mut tasks = JoinSet::from_iter([audit.clone().run()]);
+        let auditor = audit.clone();
+        let note = move |request, error| auditor.clone().note_token_request(request, error);
+        tasks.spawn(grid.clone().serve_token_requests(note));
         let requires_tls = self.tls.is_required;
         let access = Access::start(&grid, requires_tls, audit.clone(), shutdown.clone(), &mut tasks);
         peers::serve(&grid, limits);
@@ -161,7 +168,8 @@ impl Server {
             let accepted = streams(accepted, tls.clone());
             // Each thread has its own, so that threads do not contend for reference counts.
             let routes = routes(grpc.clone(), &service, &access);
-            let entry = Entry::new(hosts.clone(), service.grid.receive_budget().clone(), routes);
+            let messages = MessageAdmission::new(limits.frame_bytes)?;
+            let entry = Entry::new(hosts.clone(), service.grid.receive_budget().clone(), messages, routes);
             let stopped = shutdown.clone().cancelled_owned();
             serving
                 .spawn_on(transport(limits).serve_with_incoming_shutdown(entry, accepted, stopped), runtime);

@@ -14,8 +14,10 @@ use embergrid_node::runtime::{Clock, ReceiveShare};
 const PAUSE_US: u64 = 10_000_000;
 /// The slowest body. One that comes a byte at a time would hold its memory for ever.
 const LEAST_BYTES_PER_S: u64 = 8 << 10;
+/// The longest time for which a finished body holds its share of the budget.
+const LONGEST_HOLD: Duration = Duration::from_secs(30);
 /// Bytes of each request that do not count: rows of the usual size get in, whoever uploads what.
-const FREE_BYTES: usize = 16 << 10;
+pub(super) const FREE_BYTES: usize = 16 << 10;
 
 /// The body of a request, while it arrives.
 pub(super) struct Receiving {
@@ -73,4 +75,24 @@ impl State {
         self.bytes += bytes;
         self.receiving.share.take(self.bytes.max(FREE_BYTES) - before)
     }
+}
+
+/// Bytes that hold a share of the budget until they are dropped, or for [`LONGEST_HOLD`]: a client that does not read its
+/// response must not keep all others out.
+pub(super) fn charged(bytes: Vec<u8>, share: impl Into<Arc<ReceiveShare>>) -> Bytes {
+    struct Charged {
+        bytes: Vec<u8>,
+        _dropped: oneshot::Sender<()>,
+    }
+    impl AsRef<[u8]> for Charged {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    if bytes.len() <= FREE_BYTES {
+        return bytes.into();
+    }
+    let (share, (dropped, is_dropped)) = (share.into(), oneshot::channel());
+    tokio::spawn(async move { drop((timeout(LONGEST_HOLD, is_dropped).await, share)) });
+    Bytes::from_owner(Charged { bytes, _dropped: dropped })
 }

@@ -96,12 +96,16 @@ These are fixed. [Settings] has those that can be changed. What exceeds one is r
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 16] {
+fn limits() -> [(&'static str, usize); 17] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
         ("columns of a map, scores included", MAX_COLUMNS),
         ("steps that expressions may take on one row, of about a nanosecond each", MAX_ROW_STEPS as usize),
+        (
+            "bytes that the rolling features of a map may keep of one entity",
+            embergrid_core::rolling::MAX_HISTORY_BYTES,
+        ),
         ("rows or keys of a batch over HTTP", MAX_BATCH_ROWS),
         ("maps", catalog::MAX_MAPS),
         ("models", catalog::MAX_MODELS),

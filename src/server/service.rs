@@ -27,10 +27,12 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// The map of this name, as the partitions have it.
+    /// The map of this name, as the partitions have it. None can be opened while a restore is open.
     pub(super) fn map(&self, name: &str) -> Result<Arc<MapView>> {
         let id = self.grid.catalog().map(name)?.id;
-        self.grid.view().maps.get(&id).cloned().ok_or_else(|| {
+        let view = self.grid.view();
+        view.check_not_restoring()?;
+        view.maps.get(&id).cloned().ok_or_else(|| {
             Error::unavailable(format!("the map `{name}` is being created")).hint("retry in a moment")
         })
     }

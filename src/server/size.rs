@@ -26,7 +26,7 @@ struct Count {
 
 impl Count {
     fn all(grid: &Grid, map: MapId) -> Self {
-        Count { map, without_score: None, condition: None, now: grid.time_of_day() }
+        Count { map, without_score: None, condition: None, now: grid.cluster_time() }
     }
 }
 

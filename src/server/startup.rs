@@ -19,6 +19,8 @@ use embergrid_base::types::Error;
 use embergrid_node::runtime::ReceiveBudget;
 
 const REASON: &str = "the node has not joined its cluster yet";
+const HINT: &str =
+    "retry in a moment; if most nodes are gone for good, see `embergrid cluster force-new --help`";
 
 impl Server {
     /// Answers health checks, and refuses everything else, until the node has started.
@@ -48,12 +50,13 @@ fn entry() -> Entry {
     let routes = Router::new()
         .route("/health/live", get(async || http::live()))
         .route("/health/ready", get(async || http::not_ready(REASON)))
+        .route("/health/started", get(async || http::not_started(REASON)))
         .route("/v2/health/live", get(async || http::live()))
         .fallback(refuse);
     // No body is read.
-    Entry::new(Hosts::any(), ReceiveBudget::new(0), routes)
+    Entry::new(Hosts::any(), ReceiveBudget::new(0), Default::default(), routes)
 }
 
 async fn refuse(headers: HeaderMap) -> Response {
-    http::refusal(Error::unavailable(REASON).hint("retry in a moment"), http::is_grpc(&headers))
+    http::refusal(Error::unavailable(REASON).hint(HINT), http::is_grpc(&headers))
 }

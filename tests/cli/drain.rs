@@ -42,7 +42,7 @@ fn end_third(cluster: &mut Vec<Node>) {
 }
 
 #[test]
-fn a_node_is_drained_and_then_stopped() {
+fn a_node_is_drained_stopped_and_forgotten() {
     let mut cluster = cluster();
     let refusal = cluster[0].run(&["cluster", "drain", "n4"]).refusal(1);
     assert_eq!(refusal["message"], "no node of this cluster has the id or the name `n4`");
@@ -51,7 +51,13 @@ fn a_node_is_drained_and_then_stopped() {
     let shown = nodes(&cluster[0]);
     assert_eq!(named(&shown, "n3")["primaries"], 0);
     assert_eq!(cluster[2].run(&["health", "safe-to-stop"]).json(), json!({ "safe_to_stop": true }));
+    let refusal = cluster[0].run(&["cluster", "forget", "n3"]).refusal(1);
+    assert!(refusal["message"].as_str().unwrap().ends_with("is up"), "{refusal}");
     end_third(&mut cluster);
+    // A control leader that has said goodbye counts as up until its successor misses it.
+    while cluster[0].run(&["cluster", "forget", "n3"]).code != Some(0) && nodes(&cluster[0])[2].is_object() {}
+    assert_eq!(nodes(&cluster[0]).as_array().unwrap().len(), 2);
+    assert_eq!(cluster[0].run(&["health", "started"]).json(), json!({ "started": true }));
 }
 
 #[test]

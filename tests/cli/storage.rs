@@ -138,6 +138,119 @@ fn a_missing_manifest_loses_no_row() {
     assert_eq!(size(&node), 2);
 }
 
+/// Returns once the node has recorded that its log is synced to the end.
+fn wait_for_watermark(folder: &Folder, segment: &str) {
+    eventually(|| {
+        let watermark = fs::read(folder.path("data/rows.watermark")).unwrap();
+        let length = fs::metadata(folder.path(segment)).unwrap().len() as u32;
+        watermark.get(18..22) == Some(&length.to_le_bytes())
+    });
+}
+
+#[test]
+fn a_log_that_is_cut_short_after_its_sync_is_damage() {
+    let folder = Folder::killed("sync");
+    let node = folder.node("sync");
+    put(&node, "third");
+    wait_for_watermark(&folder, "data/rows/0000000002.log");
+    drop(node);
+    fs::write(folder.path("data/rows/0000000002.log"), "").unwrap();
+    let node = folder.node("sync");
+    reset_lost(&node);
+    assert_eq!(size(&node), 2);
+}
+
+#[test]
+fn a_segment_of_another_node_is_not_replayed() {
+    let (folder, other) = (Folder::killed("async"), Folder::killed("async"));
+    fs::copy(other.log(), folder.log()).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 0);
+}
+
+#[test]
+fn metadata_that_is_older_than_the_rows_is_refused() {
+    let folder = Folder::killed("async");
+    folder.node("async").run(&["map", "create", "gone", "--plain"]).json();
+    fs::copy(folder.path("data/control.redb"), folder.path("older")).unwrap();
+    // The rows go on in another generation, and in another map of the same name.
+    fs::remove_file(folder.path("data/rows/manifest")).unwrap();
+    let node = folder.node("async");
+    reset_lost(&node);
+    node.run(&["map", "drop", "gone", "--yes"]).json();
+    node.run(&["map", "create", "gone", "--plain"]).json();
+    put(&node, "third");
+    drop(node);
+    fs::rename(folder.path("older"), folder.path("data/control.redb")).unwrap();
+    let refusal =
+        run(&["--json", "node", "--listen", "127.0.0.1:0", "--data-dir", &folder.path("data")]).refusal(1);
+    assert!(refusal.to_string().contains("control.redb"), "{refusal}");
+    let force = ["--json", "cluster", "force-new", "--data-dir", &folder.path("data")];
+    let hint = run(&force).refusal(2)["hint"].as_str().unwrap().to_owned();
+    let cluster = hint.trim_end_matches('`').rsplit(' ').next().unwrap();
+    run(&[&force[..], &["--give-up", cluster]].concat()).json();
+    let node = folder.node("async");
+    eventually(|| partitions(&node, "healthy") == 1);
+    assert_eq!(size(&node), 3);
+    node.run(&["map", "put", "gone", "a", "\"aGk=\""]).json();
+    node.run(&["map", "get", "gone", "a"]).json();
+}
+
+#[test]
+fn a_log_that_is_deleted_under_a_running_node_is_replaced() {
+    let folder = Folder::killed("sync");
+    let node = folder.node("sync");
+    ["2", "1"]
+        .iter()
+        .for_each(|last| fs::remove_file(folder.path(&format!("data/rows/000000000{last}.log"))).unwrap());
+    put(&node, "third");
+    eventually(|| fs::exists(folder.path("data/rows/0000.snapshot")).unwrap());
+    drop(node);
+    assert_eq!(size(&folder.node("sync")), 3);
+}
+
+#[test]
+fn an_old_copy_of_a_snapshot_is_damage() {
+    let folder = Folder::killed("sync");
+    let (node, snapshot) = (folder.node("sync"), folder.path("data/rows/0000.snapshot"));
+    fs::remove_file(folder.log()).unwrap();
+    eventually(|| fs::exists(&snapshot).unwrap());
+    put(&node, "third");
+    fs::rename(&snapshot, folder.path("older")).unwrap();
+    eventually(|| fs::exists(&snapshot).unwrap());
+    drop(node);
+    // This start records the new snapshot, if the kill came too early for that.
+    assert_eq!(size(&folder.node("sync")), 3);
+    fs::rename(folder.path("older"), &snapshot).unwrap();
+    assert_eq!(partitions(&folder.node("sync"), "lost"), 1);
+}
+
+#[test]
+fn a_lost_partition_does_not_keep_later_segments() {
+    let folder = Folder::new();
+    let settings = [("EMBERGRID_NODE__PARTITIONS", "2"), ("EMBERGRID_STORAGE__RETAIN", "0s")];
+    let start = || Node::start_with(&["--data-dir", &folder.path("data")], &settings);
+    let exists = |file: &str| fs::exists(folder.path(&format!("data/rows/{file}"))).unwrap();
+    let remove = |file: &str| fs::remove_file(folder.path(&format!("data/rows/{file}"))).unwrap();
+    let node = start();
+    node.run(&["map", "create", "notes", "--plain"]).json();
+    remove("0000000001.log");
+    eventually(|| exists("0000.snapshot") && exists("0001.snapshot"));
+    drop(node);
+    fs::write(folder.path("data/rows/0000.snapshot"), "damaged").unwrap();
+
+    // Each start begins a segment. This one gets an entry of the intact partition, which a snapshot then covers.
+    let node = start();
+    node.run(&["map", "create", "more", "--plain"]).json();
+    drop(node);
+    let node = start();
+    assert!(exists("0000000004.log"));
+    remove("0001.snapshot");
+    eventually(|| !exists("0000000003.log"));
+    assert_eq!(partitions(&node, "lost"), 1);
+}
+
 #[test]
 fn settings_that_would_lose_rows_are_refused() {
     let folder = Folder::killed("async");
@@ -186,4 +299,21 @@ fn a_backup_brings_its_models_and_scores() {
 
     fs::write(folder.path("backup/0007.rows"), "x").unwrap();
     assert!(restored.run(&["restore", &backup]).refusal(1).to_string().contains("0007.rows` is damaged"));
+}
+
+#[test]
+fn a_new_cluster_is_forced_once_and_only_on_a_stopped_node() {
+    let folder = Folder::killed("async");
+    let data = folder.path("data");
+    let force =
+        |more: &[&str]| run(&[&["--json", "cluster", "force-new", "--data-dir", &data], more].concat());
+    let asked = force(&[]).refusal(2);
+    let old = asked["hint"].as_str().unwrap().trim_end_matches('`').rsplit(' ').next().unwrap();
+    assert_ne!(force(&["--give-up", old]).json()["cluster"], old);
+    assert!(force(&["--give-up", old]).refusal(1).to_string().contains("nothing was done"));
+
+    let node = folder.node("async");
+    assert!(force(&[]).refusal(1).to_string().contains("in use"));
+    eventually(|| partitions(&node, "healthy") == 1);
+    assert_eq!(size(&node), 2);
 }

@@ -61,6 +61,31 @@ fn users_are_added_listed_rotated_and_removed() {
     assert_eq!(as_admin(&["user", "remove", "ops"]).refusal(1)["class"], "conflict");
 }
 
+#[test]
+fn a_lost_token_is_replaced_through_the_data_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let node = Node::start_with(&["--data-dir", data], &[("EMBERGRID_NODE__PARTITIONS", "1")]);
+    let lost = token(&node.run(&["user", "add", "ops", "--can", "all"]));
+    run_as(&lost, &node.address, &["user", "add", "reader", "--can", "read:*"]).json();
+    let recover = |name: &[&str]| run(&[&["--json", "user", "recover", "--data-dir", data], name].concat());
+
+    for name in [&["ops"][..], &[]] {
+        run_as(&token(&recover(name)), &node.address, &["user", "list"]).json();
+    }
+    assert_eq!(run_as(&lost, &node.address, &["user", "list"]).refusal(1)["class"], "unauthenticated");
+    assert_eq!(recover(&["reader"]).refusal(1)["class"], "conflict");
+    assert!(!folder.path().join("token.answer").exists());
+
+    let audit = fs::read_to_string(folder.path().join("audit.log")).unwrap();
+    let lines = audit.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let noted: Value = lines
+        .filter(|line| line["call"] == "user recover")
+        .map(|line| json!([line["on"], line["outcome"]]))
+        .collect();
+    assert_eq!(noted, json!([["ops", "done"], ["admin", "done"], ["reader", "conflict"]]));
+}
+
 /// A node that listens for clients everywhere.
 fn everywhere(data: &Path, arguments: &[&str]) -> std::process::Command {
     let data = data.to_str().unwrap();

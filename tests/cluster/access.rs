@@ -25,9 +25,10 @@ use tokio::{
 
 use crate::{
     http,
+    jobs_failover::over,
     node::{self, PAYMENTS, Running},
     nodes::{self, Cluster, soon},
-    scoring::{screening, text},
+    scoring::{model, patients, screening, text},
 };
 
 const MAP: &str = "screening";
@@ -129,6 +130,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
+        ("Grid/Forget", v1::ForgetRequest { map: map(), entities: None }.encode_to_vec(), "both"),
         ("Grid/Size", v1::SizeRequest { map: map() }.encode_to_vec(), "reader both"),
         (
             "Grid/Subscribe",
@@ -165,7 +167,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::RemoveModelRequest { name: model(), version: Some(9) }.encode_to_vec(),
             "deployer",
         ),
-        ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "definer"),
+        ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "binder"),
         ("Admin/ListBindings", v1::ListBindingsRequest {}.encode_to_vec(), "users"),
         (
             "Admin/StartJob",
@@ -180,9 +182,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/CancelJob", v1::CancelJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/Status", v1::StatusRequest::default().encode_to_vec(), "monitor operator"),
         ("Admin/ResetLost", v1::ResetLostRequest::default().encode_to_vec(), "operator"),
-        ("Admin/Backup", v1::BackupRequest {}.encode_to_vec(), "operator"),
+        ("Admin/ResetTime", v1::ResetTimeRequest {}.encode_to_vec(), "operator"),
+        ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
         ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
+        ("Admin/AbortRestore", v1::AbortRestoreRequest {}.encode_to_vec(), "operator"),
         ("Admin/DrainNode", v1::DrainNodeRequest { node: name() }.encode_to_vec(), "operator"),
+        ("Admin/ForgetNode", v1::ForgetNodeRequest { node: name() }.encode_to_vec(), "operator"),
         ("Admin/AddUser", v1::AddUserRequest { name: name(), grants: vec![] }.encode_to_vec(), "operator"),
         ("Admin/ListUsers", v1::ListUsersRequest {}.encode_to_vec(), "operator"),
         (
@@ -259,6 +264,7 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         ("writer", &["write:screen*"]),
         ("both", &["read:*", "write:*"]),
         ("definer", &["admin:screening"]),
+        ("binder", &["admin:screening", "predict:breast-cancer"]),
         ("predictor", &["predict:breast-cancer"]),
         ("deployer", &["deploy:breast-*"]),
         ("monitor", &["monitor"]),
@@ -273,6 +279,9 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
         let may = |role| match role {
             "administrator" => true,
             "nobody" => false,
+            "binder" => {
+                ["users", "binder", "definer", "predictor"].iter().any(|role| expected.contains(role))
+            }
             role => expected == "users" || expected.split(' ').any(|expected| expected == role),
         };
         // Those who may not come first: once a binding is deleted, nobody can say whose it was.
@@ -298,8 +307,8 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("read", "reader")
                         | ("write", "writer")
                         | ("read" | "write" | "read and write", "both")
-                        | ("admin", "definer")
-                        | ("predict", "predictor")
+                        | ("admin", "definer" | "binder")
+                        | ("predict", "predictor" | "binder")
                         | ("deploy", "deployer")
                         | ("monitor", "monitor" | "operator")
                 )
@@ -347,10 +356,64 @@ async fn lists_leave_out_what_a_user_may_not_see() {
 
     // Nor can they be had by way of a name.
     let other = text("cluster/screening.binding.toml").replace("map = \"screening\"", "map = \"notes\"");
-    let token = client.add_user("notes", ["admin:notes"]).await.unwrap();
+    let token = client.add_user("notes", ["admin:notes", "predict:*"]).await.unwrap();
     let refused = guarded.client(&token).await.apply_binding(&other).await.unwrap_err();
     assert_eq!(refused.class, Class::Denied, "{refused}");
     assert_eq!(client.bindings().await.unwrap()[0].map, "screening");
+    guarded.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_name_nothing_that_a_user_may_not_list() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    let job = client.start_job(MAP, BINDING, None).await.unwrap().job;
+    let grants = ["admin:x*", "read:x*", "deploy:x*"];
+    let guest = client.add_user("guest", grants).await.unwrap();
+    for (token, is_told) in [(&guest, false), (&admin(), true)] {
+        let user = guarded.client(token).await;
+        let mut errors = vec![
+            user.map("xscreening").await.unwrap_err().to_string(),
+            user.drop_map("xscreening").await.unwrap_err().to_string(),
+            user.model("xbreast-cancer").await.unwrap_err().to_string(),
+            user.delete_binding("xscreening-malignant").await.unwrap_err().to_string(),
+        ];
+        let header = format!("authorization: Bearer {}\r\n", token.reveal());
+        for path in ["/v1/maps/xscreening/rows/1", "/v1/models/xbreast-cancer", "/v2/models/xbreast-cancer"] {
+            errors.push(http::request_with(&guarded.node.address, "GET", path, &header, "").await.1);
+        }
+        for error in errors {
+            assert_eq!(error.contains("did you mean"), is_told, "{error}");
+        }
+    }
+
+    let owner = guarded.client(&client.add_user("owner", ["deploy:*"]).await.unwrap()).await;
+    let manifest = model()
+        .manifest
+        .map(|text| text.replace("version = 1", "version = 2").replace("mean_radius", "mean_radus"));
+    for error in [
+        owner.job(job).await.unwrap_err(),
+        owner.delete_binding(BINDING).await.unwrap_err(),
+        owner.remove_model(MODEL, None).await.unwrap_err(),
+        owner.deploy(embergrid_client::Deployment { manifest, ..model() }).await.unwrap_err(),
+    ] {
+        assert!([MAP, "mean_radius"].iter().all(|name| !error.to_string().contains(name)), "{error}");
+    }
+    guarded.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_counts_of_a_job_take_the_right_to_read() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await.put(1, &patients()[0].1).await.unwrap();
+    let definer = guarded.client(&client.add_user("definer", ["admin:*"]).await.unwrap()).await;
+    let job = definer.start_job(MAP, BINDING, None).await.unwrap().job;
+    assert_eq!(over(&client, job).await.done, 1);
+    for seen in [definer.job(job).await.unwrap(), definer.jobs().await.unwrap().remove(0)] {
+        assert_eq!((seen.counts_withheld, seen.total, seen.done), (true, 0, 0));
+    }
     guarded.stop().await;
 }
 
@@ -485,11 +548,43 @@ async fn an_act_whose_client_hangs_up_is_noted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_noted_at_its_end_and_a_lost_line_is_counted() {
+    let guarded = Guarded::start().await;
+    let (client, file) = (guarded.client(&admin()).await, audit_file(&guarded.folder));
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    client.create_map("blobs", None).await.unwrap();
+    let header = format!("authorization: Bearer {}\r\n", admin().reveal());
+    let metrics = http::request_with(&guarded.node.address, "GET", "/metrics", &header, "").await.1;
+    assert!(metrics.contains("embergrid_audit_lines_lost_total 1\n"), "{metrics}");
+    fs::remove_dir(&file).unwrap();
+
+    client.backup(tempfile::tempdir().unwrap().path(), drop).await.unwrap();
+    // More than a connection buffers, for a client that hangs up without reading.
+    let map = client.map("blobs").await.unwrap();
+    for key in 0..40 {
+        map.put_raw(key, vec![0; 500_000].into()).await.unwrap();
+    }
+    let request = ("POST /embergrid.v1.Admin/Backup", "content-type: application/grpc\r\nte: trailers\r\n");
+    head(&guarded.node.address, request, Some(&admin()), &[0; 5]).await;
+    soon(async {
+        while fs::read_to_string(&file).unwrap().lines().count() < 2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    let outcomes: Value = guarded.stop().await.iter().map(|line| line["outcome"].clone()).collect();
+    assert_eq!(outcomes, json!(["done", "unavailable"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn acts_and_refusals_are_noted_without_secrets() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
-    assert!(client.drop_map("paymnts").await.is_err());
+    for _ in 0..20 {
+        assert!(client.drop_map("paymnts").await.is_err());
+    }
     let token = client.add_user("checkout", ["write:payments"]).await.unwrap();
     let map = guarded.client(&token).await.map("payments").await.unwrap();
     for _ in 0..20 {
@@ -508,7 +603,7 @@ async fn acts_and_refusals_are_noted_without_secrets() {
     };
     let (admin_, checkout) = (json!("admin"), json!("checkout"));
     assert_eq!(noted(admin_.clone(), "Admin/CreateMap", json!("payments"), "done"), 1, "{lines:?}");
-    assert_eq!(noted(admin_.clone(), "Admin/DropMap", json!("paymnts"), "not_found"), 1, "{lines:?}");
+    assert_eq!(noted(admin_.clone(), "Admin/DropMap", json!("paymnts"), "not_found"), 20, "{lines:?}");
     assert_eq!(noted(admin_, "Admin/AddUser", json!("checkout: write:payments"), "done"), 1, "{lines:?}");
     assert_eq!(noted(checkout.clone(), "get", json!("payments"), "denied"), 20, "{lines:?}");
     assert_eq!(noted(checkout, "Grid/Query", json!("payments"), "denied"), 1, "{lines:?}");

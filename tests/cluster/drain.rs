@@ -25,18 +25,20 @@ use crate::{
 const KEYS: i64 = 400;
 
 /// Something that goes on until it is told to stop.
-struct Load<T> {
+pub(crate) struct Load<T> {
     enough: Arc<AtomicBool>,
     running: JoinHandle<T>,
 }
 
 impl<T: Send + 'static> Load<T> {
-    fn start<F: Future<Output = T> + Send + 'static>(run: impl FnOnce(Arc<AtomicBool>) -> F) -> Self {
+    pub(crate) fn start<F: Future<Output = T> + Send + 'static>(
+        run: impl FnOnce(Arc<AtomicBool>) -> F,
+    ) -> Self {
         let enough = Arc::new(AtomicBool::new(false));
         Load { running: tokio::spawn(run(Arc::clone(&enough))), enough }
     }
 
-    async fn end(self) -> T {
+    pub(crate) async fn end(self) -> T {
         self.enough.store(true, Ordering::Relaxed);
         soon(self.running).await.unwrap()
     }
@@ -68,8 +70,13 @@ fn read(map: Map) -> Load<()> {
     })
 }
 
+/// Nodes that the cluster does not wait for.
+fn draining() -> Options {
+    Options { backup_count: 1, restart_wait: Duration::ZERO, ..options() }
+}
+
 async fn cluster() -> (Cluster, Client, Map) {
-    let cluster = Cluster::found_with(3, Options { backup_count: 1, ..options() }).await;
+    let cluster = Cluster::found_with(3, draining()).await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let map = client.map("payments").await.unwrap();
@@ -122,6 +129,38 @@ async fn a_node_that_leaves_gives_away_what_it_holds_and_says_goodbye() {
     soon(read_all(&client, written)).await;
 }
 
+/// Raises a counter over HTTP, over and over; says how often. Nothing may be refused, and each answer has the next number.
+fn count_over_http(address: String, key: i64) -> Load<i64> {
+    Load::start(async move |enough| {
+        let row = format!("/v1/maps/payments/rows/{key}");
+        let (status, answer) =
+            json_of(&address, "PUT", &row, r#"{"amount": 0, "country": "DE", "attempts": 0}"#).await;
+        assert_eq!(status, 200, "{answer}");
+        let (path, mut count) = (format!("{row}/execute"), 0);
+        while !enough.load(Ordering::Relaxed) {
+            let (status, answer) =
+                json_of(&address, "POST", &path, r#"{"update": "SET attempts = attempts + 1"}"#).await;
+            count += 1;
+            assert_eq!((status, &answer["row"]["attempts"]), (200, &json!(count)), "{answer}");
+        }
+        count
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_over_http_wait_while_partitions_move_and_take_effect_once() {
+    let (mut cluster, _client, _map) = cluster().await;
+    let counters: Vec<_> = (0..8).map(|key| count_over_http(cluster.nodes[0].address.clone(), key)).collect();
+    let node = cluster.grid(1).me();
+    soon(cluster.grid(1).leave(Duration::from_secs(60), drop)).await;
+    cluster.kill(1);
+    cluster.restart(1).await;
+    cluster.wait_until("it leads its share", |grid| matches!(primaries(grid, node), 4 | 5)).await;
+    for counter in counters {
+        assert!(counter.end().await > 0);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_alone_leaves_at_once() {
     let cluster = Cluster::found(1).await;
@@ -153,7 +192,7 @@ fn leads(cluster: &Cluster, node: usize) -> bool {
 }
 
 /// Ends a node as a signal does: it leaves, then its process is gone.
-async fn leave(cluster: &mut Cluster, node: usize) {
+pub(crate) async fn leave(cluster: &mut Cluster, node: usize) {
     let leaving = cluster.grid(node).clone();
     soon(leaving.leave(Duration::from_secs(60), |_| {})).await;
     drop(leaving);
@@ -181,7 +220,7 @@ async fn works(cluster: &Cluster, node: usize, written: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_nodes_the_one_that_stays_goes_on_whoever_led() {
-    let mut cluster = Cluster::found_with(2, Options { backup_count: 1, ..options() }).await;
+    let mut cluster = Cluster::found_with(2, draining()).await;
     let client = cluster.client_of_all().await;
     client.create_map("payments", Some(PAYMENTS)).await.unwrap();
     let map = client.map("payments").await.unwrap();

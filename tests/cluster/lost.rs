@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use embergrid_base::types::{Class, Key};
-use embergrid_client::{Client, Options};
+use embergrid_client::{BackupSummary, Client, Options};
 use embergrid_node::runtime::Grid;
 use serde_json::{Value, json};
 
@@ -54,6 +54,15 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     assert!(map.get::<Value>(kept[0]).await.unwrap().is_some());
 
     let count = lost(cluster.grid(0));
+    let folder = tempfile::tempdir().unwrap();
+    let patient = cluster.client(0).await;
+    assert!(patient.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
+    patient.backup_skipping_lost(folder.path(), drop).await.unwrap();
+    assert_eq!(BackupSummary::read(folder.path()).await.unwrap().skipped_partitions.len(), count);
+    let other = crate::node::start().await;
+    assert_eq!(other.client().await.restore(folder.path(), drop).await.unwrap(), kept.len() as u64);
+    other.stop().await;
+
     assert_eq!(client.reset_lost(false).await.unwrap() as usize, count);
     cluster.wait_until_healthy().await;
     let map = cluster.client(1).await.map("payments").await.unwrap();

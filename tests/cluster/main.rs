@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod access;
+mod backup;
 mod bad_input;
 mod bounds;
 mod burn;
@@ -25,9 +26,12 @@ mod nodes;
 mod outage;
 mod proxy;
 mod raw;
+mod restart;
 mod rolling;
 mod rows;
 mod scoring;
 mod sessions;
+mod stale;
 mod subscription;
+mod time;
 mod tls;

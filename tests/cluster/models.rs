@@ -8,7 +8,9 @@ use embergrid_client::{Deployment, Scalar, Schema, Values};
 use serde_json::Value;
 
 use crate::{
+    http::request,
     node,
+    nodes::{Cluster, soon},
     scoring::{model, patients, screening},
 };
 
@@ -80,4 +82,35 @@ async fn a_version_inherits_or_says_what_changed_and_is_removed_when_nothing_nam
     assert!(client.models().await.unwrap().is_empty());
     assert_eq!(client.deploy(model()).await.unwrap().version, 1);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_model_file_makes_that_version_unavailable_until_it_is_deployed_again() {
+    let mut cluster = Cluster::found(1).await;
+    let patient = &patients()[0].1;
+    screening(&cluster.client(0).await).await.put(1, patient).await.unwrap();
+    cluster.kill(0);
+    let file = std::fs::read_dir(cluster.folder(0).join("models")).unwrap().next().unwrap().unwrap();
+    std::fs::write(file.path(), "damaged").unwrap();
+    cluster.restart(0).await;
+
+    let client = cluster.client(0).await;
+    assert_eq!(client.status(false).await.unwrap().unavailable_models, ["breast-cancer@1"]);
+    let map = client.map("screening").await.unwrap();
+    assert!(soon(map.get::<Value>(1)).await.unwrap().is_some());
+    let path = "/v1/maps/screening/rows/2?deadline_ms=500";
+    let (status, answer) = request(&cluster.nodes[0].address, "PUT", path, &patient.to_string()).await;
+    assert!(status == 503 && answer.contains("deploy the same file again"), "{status} {answer}");
+    // Definitions still change, and what is left can be saved and restored.
+    soon(client.create_map("notes", None)).await.unwrap();
+    let (folder, other) = (tempfile::tempdir().unwrap(), node::start().await);
+    assert!(client.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
+    client.backup_skipping_lost(folder.path(), drop).await.unwrap();
+    assert_eq!(soon(other.client().await.restore(folder.path(), drop)).await.unwrap(), 1);
+    other.stop().await;
+
+    assert_eq!(client.deploy(model()).await.unwrap().version, 1);
+    assert!(client.status(false).await.unwrap().unavailable_models.is_empty());
+    assert_eq!(soon(map.put(2, patient)).await.unwrap().scores.len(), 1);
+    assert_eq!(std::fs::read(file.path()).unwrap(), model().files[0].1);
 }

@@ -1,9 +1,12 @@
 //! Rolling features through the SDK, on three nodes.
 
+use std::time::Duration;
+
 use embergrid_client::{Class, Map, Row, Timestamp};
 use serde_json::{Value, json};
 
 use crate::{
+    http::json_of,
     jobs_failover::over,
     nodes::{Cluster, soon},
 };
@@ -50,6 +53,10 @@ async fn a_feature_is_added_while_writes_go_on_and_a_node_is_killed() {
     let map = client.map("payments").await.unwrap();
     pay(&map, 0..5, now).await;
 
+    let wrong = schema(r#"{ name = "spent", agg = "sum", of = "1 / (card - 7)", over = "1d" },"#);
+    let refusal = client.create_map("payments", Some(&wrong)).await.unwrap_err();
+    assert!(refusal.message.contains("a stored row fails: rolling feature `spent`"), "{refusal}");
+
     let added = schema(r#"{ name = "spent", agg = "sum", of = "amount", over = "1d" },"#);
     tokio::join!(pay(&map, 5..20, now), async {
         client.create_map("payments", Some(&added)).await.unwrap();
@@ -73,6 +80,12 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
     client.create_map("payments", Some(&schema(""))).await.unwrap();
     let map = client.map("payments").await.unwrap();
+    let set = |at| format!("{{ name = 'f{at}', agg = 'distinct', of = 'amount + {at}', over = '1s' }},");
+    let sets = schema(&(0..16).map(set).collect::<String>());
+    for name in ["payments", "other"] {
+        let refusal = client.create_map(name, Some(&sets.replace("payments", name))).await.unwrap_err();
+        assert!(refusal.message.contains("the history of one entity may take"), "{refusal}");
+    }
     pay(&map, 0..1, now).await;
 
     assert_eq!(number(&map.predict(1_000, &payment(7, now)).await.unwrap(), "n"), Some(5));
@@ -99,4 +112,32 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
         metrics.contains(r#"embergrid_rolling_untimely_events_total{map="payments",kind="future"} 1"#),
         "{metrics}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn entities_are_forgotten_on_every_replica() {
+    let mut cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    pay(&map, 0..1, Timestamp(now.0 - 7_200_000)).await;
+    for card in 0..3 {
+        map.put(1_000 + card, &payment(card, now)).await.unwrap();
+    }
+
+    assert_eq!(map.forget_idle(Duration::from_secs(3_600)).await.unwrap(), CARDS as u64 - 3);
+    assert_eq!((map.forget(0).await.unwrap(), map.forget(0).await.unwrap()), (true, false));
+    let address = cluster.grid(0).catalog().members().next().unwrap().node.address.clone();
+    let answer = json_of(&address, "DELETE", "/v1/maps/payments/features/1", "").await;
+    assert_eq!(answer, (200, json!({ "forgotten": 1 })));
+    let answer = json_of(&address, "POST", "/v1/maps/payments/forget", r#"{"idle_ms": 3600000}"#).await;
+    assert_eq!(answer, (200, json!({ "forgotten": 0 })));
+
+    cluster.kill(2);
+    for card in 0..CARDS {
+        let expected = if card == 2 { 6 } else { 0 };
+        assert_eq!(number(&map.get_features(card).await.unwrap(), "n"), Some(expected), "{card}");
+    }
+    assert_eq!(map.size().await.unwrap(), 5 * CARDS as u64 + 3);
 }

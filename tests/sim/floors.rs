@@ -56,14 +56,19 @@ pub(crate) const ROLLING: [(&str, u64); 13] = [
     ("backfilled", 15_000),
 ];
 
-/// The same where nodes have disks. The last two need a loss, which is not risked where clients write events.
-pub(crate) const DURABLE: [(&str, u64); 7] = [
+/// The same where nodes have disks. The last three need a loss, which is not risked where clients write events.
+pub(crate) const DURABLE: [(&str, u64); 12] = [
     ("blackouts", 100),
+    ("put_back", 15),
+    ("yielded", 15),
+    ("stale", 15),
+    ("waived", 5),
     ("snapshots", 1_000),
     ("caught_up", 500),
     ("disk_reads", 100),
     ("handed_over", 300),
     ("recoveries", 50),
+    ("set_back", 10),
     ("damaged", 10),
 ];
 
@@ -102,7 +107,7 @@ pub(crate) fn reached(plan: &Plan, seen: &Seen, seeds: u64) -> Vec<Floor> {
     let count = |name: &str| counts.iter().find(|(of, _)| *of == name).map_or(0, |(_, count)| **count);
     let floor = |(name, least)| Floor { name, least, reached: count(name) * 100 / seeds };
     let table = match (plan.durable, plan.rolling) {
-        (true, true) => &DURABLE[..5],
+        (true, true) => &DURABLE[..DURABLE.len() - 3],
         (true, false) => &DURABLE,
         (false, true) => &ROLLING,
         (false, false) => &TABLE,

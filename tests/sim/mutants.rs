@@ -108,8 +108,11 @@ fn told(mutant: Mutant, most: u64, caught: Option<&Caught>) -> serde_json::Value
 
 /// A fault of rolling features shows only where clients write events, one of durability only where nodes have disks.
 fn plans_for(mutant: Mutant) -> fn(u64) -> Plan {
+    if mutant == Mutant::ShipsNoOlderLog {
+        return |seed| Plan { only_moves: true, ..durable(seed) };
+    }
     let breaks = |rule| mutant.rule().starts_with(&format!("Rule {rule}:"));
-    match (27..=43).find(|rule| breaks(*rule)) {
+    match (27..=43).chain(45..=46).chain(48..=49).find(|rule| breaks(*rule)) {
         Some(..=36) => rolling,
         Some(_) => durable,
         None => plan,

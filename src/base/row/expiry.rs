@@ -22,10 +22,15 @@ pub struct Expiry {
 impl Expiry {
     /// Reads the value of either setting, such as `30m`, as milliseconds.
     pub fn parse_ms(text: &str) -> Result<u64> {
-        match duration::parse(text, MAX_DAYS)? {
+        match Expiry::parse_age_ms(text)? {
             0 => Err(Error::invalid("rows would expire at once").hint("leave the setting out to keep them")),
-            ms => Ok(ms.unsigned_abs()),
+            ms => Ok(ms),
         }
+    }
+
+    /// The same for an age, which may be 0.
+    pub fn parse_age_ms(text: &str) -> Result<u64> {
+        duration::parse(text, MAX_DAYS).map(i64::unsigned_abs)
     }
 
     /// The settings as lines of a schema file.

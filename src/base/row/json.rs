@@ -167,6 +167,9 @@ pub fn with_bare_nan<T>(
 
 /// The text with `null` for each `NaN` outside of strings; none if there is none.
 fn without_nan(text: &[u8]) -> Option<Vec<u8>> {
+    if !text.array_windows().any(|word| word == b"NaN") {
+        return None;
+    }
     let (mut replaced, mut rest, mut is_string) = (Vec::new(), text, false);
     while let [first, after @ ..] = rest {
         if !is_string && let Some(after) = rest.strip_prefix(b"NaN") {

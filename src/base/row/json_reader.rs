@@ -8,12 +8,13 @@ use serde::{
 };
 use serde_json::{Deserializer, Value};
 
-use super::{Builder, Schema, json};
+use super::{Builder, Kind, Schema, json, shallow::Depth};
 use crate::types::{Error, Result};
 
 /// Packs the text of a JSON object, by the rules of [`from_json`](super::from_json) and [`parse_json`](super::parse_json).
 ///
-/// A member that is no column is offered to `other`, and refused unless that returns true. It may be offered twice.
+/// A member that is no column is offered to `other` as a [`Shallow`](super::Shallow) value, and refused unless that returns
+/// true. It may be offered twice.
 pub fn read_json(
     schema: &Schema,
     text: &[u8],
@@ -31,7 +32,7 @@ fn read(
     // UTF-8 is validated once, not name by name.
     let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
     let mut reader = RowReader { builder: Builder::new(schema), other, next: 0, refusal: None };
-    let read = json.deserialize_map(&mut reader).and_then(|()| json.end());
+    let read = json.deserialize_any(&mut reader).and_then(|()| json.end());
     match reader.refusal {
         Some(refusal) => Ok(Err(refusal)),
         None => read.map(|()| reader.builder.finish()),
@@ -57,10 +58,15 @@ struct RowReader<'a> {
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl RowReader<'_> {
-    fn set(&mut self, name: &str, value: Value) -> Result<()> {
+    fn column(&self, name: &str) -> Option<usize> {
         let schema = self.builder.schema();
         let is_next = schema.columns().get(self.next).is_some_and(|column| column.name == name);
-        let Some(column) = is_next.then_some(self.next).or_else(|| schema.column(name)) else {
+        is_next.then_some(self.next).or_else(|| schema.column(name))
+    }
+
+    fn set(&mut self, name: &str, column: Option<usize>, value: Value) -> Result<()> {
+        let Some(column) = column else {
+            let schema = self.builder.schema();
             return if (self.other)(name, value) { Ok(()) } else { schema.require(name).map(drop) };
         };
         self.next = column + 1;
@@ -75,9 +81,19 @@ impl<'de> Visitor<'de> for &mut RowReader<'_> {
         f.write_str("an object")
     }
 
+    /// Serde's own error would quote all of the string.
+    fn visit_str<E: de::Error>(self, _: &str) -> std::result::Result<(), E> {
+        Err(E::invalid_type(de::Unexpected::Other("string"), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
-        while let Some((Name(name), value)) = members.next_entry()? {
-            if let Err(refusal) = self.set(&name, value) {
+        while let Some(Name(name)) = members.next_key()? {
+            let column = self.column(&name);
+            let depth = match column.map(|at| self.builder.schema().columns()[at].kind) {
+                Some(Kind::Vector(_)) => Depth::Vector,
+                _ => Depth::Scalar,
+            };
+            if let Err(refusal) = self.set(&name, column, members.next_value_seed(depth)?) {
                 self.refusal = Some(refusal);
                 return Err(de::Error::custom("refused"));
             }

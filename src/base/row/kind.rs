@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Error, nearest};
 
 /// The most elements of a vector column.
-const MAX_VECTOR: u32 = 65_536;
+pub(super) const MAX_VECTOR: u32 = 65_536;
 
 /// What a column holds. Written as in schema files: `f64`, `str`, `vector<f32,30>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -27,6 +27,7 @@ mod schema;
 pub mod schema_file;
 mod scores;
 mod ser;
+mod shallow;
 pub mod text;
 
 pub use admission::{Writer, check};
@@ -45,6 +46,7 @@ pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use scores::with_scores;
 pub use ser::to_row;
+pub use shallow::Shallow;
 
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";

@@ -9,7 +9,7 @@ use super::{
     Kind, Schema,
     duration::{self, DAY_MS},
 };
-use crate::types::{Error, Result, shown_name};
+use crate::types::{Error, Result, SchemaId, shown_name};
 
 /// The most rolling features of a map.
 pub const MAX_FEATURES: usize = 128;
@@ -25,7 +25,7 @@ pub struct Rolling {
     pub lateness_ms: i64,
     /// The treatment of events from the future.
     pub future: FutureEvents,
-    /// The features, one for each window, in the order in which they were added to the map.
+    /// The features, one for each window, in the order in which they were added to the map. Retired ones keep their places.
     pub features: Vec<Feature>,
 }
 
@@ -42,6 +42,12 @@ pub struct Feature {
     pub condition: Option<String>,
     /// The length of the window, in milliseconds.
     pub window_ms: i64,
+    /// Whether it is no longer computed. Its column stays.
+    #[serde(default)]
+    pub is_retired: bool,
+    /// If it takes up the column of a retired feature: when it was added, in the order of schemas.
+    #[serde(default)]
+    pub revived_at: Option<SchemaId>,
 }
 
 /// An aggregate function. Each skips nulls, as in SQL.
@@ -88,6 +94,16 @@ pub enum FutureEvents {
 }
 
 impl Rolling {
+    /// The features that are computed.
+    pub fn active(&self) -> impl Iterator<Item = &Feature> {
+        self.features.iter().filter(|feature| !feature.is_retired)
+    }
+
+    /// Whether a column is that of a feature which is no longer computed.
+    pub fn is_retired(&self, column: &str) -> bool {
+        self.features.iter().rfind(|feature| feature.name == column).is_some_and(|feature| feature.is_retired)
+    }
+
     /// The section as the schema file of a map with these columns has it.
     pub fn to_toml(&self, schema: &Schema) -> String {
         let entity = toml::Value::from(schema.affinity().map_or("", |at| &schema.columns()[at].name));
@@ -97,7 +113,7 @@ impl Rolling {
             FutureEvents::Refuse => "refuse",
             FutureEvents::Now => "now",
         };
-        let features: String = self.features.iter().map(Feature::to_toml).collect();
+        let features: String = self.active().map(Feature::to_toml).collect();
         format!(
             "[rolling]\nentity = {entity}\ntime = {time}\nlateness = \"{lateness}\"\nfuture = \"{future}\"\n\
              features = [\n{features}]\n"
@@ -106,6 +122,12 @@ impl Rolling {
 }
 
 impl Feature {
+    /// Whether a schema file would write both alike.
+    pub fn is_defined_as(&self, other: &Feature) -> bool {
+        (&self.name, self.aggregate, &self.of, &self.condition, self.window_ms)
+            == (&other.name, other.aggregate, &other.of, &other.condition, other.window_ms)
+    }
+
     /// Its line in the list of features.
     fn to_toml(&self) -> String {
         let entries = [
@@ -210,7 +232,15 @@ impl FeatureEntry {
                     .hint("a rolling feature is a column of its own: do not list it under `columns`"));
             }
             let (of, condition) = (self.of.clone(), self.condition.clone());
-            features.push(Feature { name, aggregate: self.agg, of, condition, window_ms });
+            features.push(Feature {
+                name,
+                aggregate: self.agg,
+                of,
+                condition,
+                window_ms,
+                is_retired: false,
+                revived_at: None,
+            });
         }
         Ok(())
     }

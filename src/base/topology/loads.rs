@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::Zones;
 use crate::types::NodeId;
 
 /// How much each of the nodes that may be given something holds.
@@ -11,6 +12,7 @@ pub struct Loads {
     /// How many partitions of a primary's node have a replica at another: what that one takes over, if they have no
     /// third, when the first fails.
     pairs: BTreeMap<(NodeId, NodeId), usize>,
+    zones: Zones,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,9 +23,9 @@ struct Load {
 
 impl Loads {
     /// These nodes, holding nothing yet. Others are never chosen.
-    pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn new(nodes: impl IntoIterator<Item = NodeId>, zones: Zones) -> Self {
         let nodes = nodes.into_iter().map(|node| (node, Load::default())).collect();
-        Loads { nodes, pairs: BTreeMap::new() }
+        Loads { nodes, pairs: BTreeMap::new(), zones }
     }
 
     /// Counts a partition's primary.
@@ -48,12 +50,14 @@ impl Loads {
         self.nodes.iter().min_by_key(least).map(|(node, _)| *node)
     }
 
-    /// Who gets one more replica of a partition: of the nodes that hold none of it the one with the fewest replicas,
-    /// and among these the one that has the least to take over from that primary.
-    pub fn next_replica(&self, primary: NodeId, is_holder: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    /// Who gets one more replica of a partition: of the nodes that hold none of it those whose zone holds the least of it,
+    /// among these the one with the fewest replicas, and then the one that has the least to take over from that primary.
+    pub fn next_replica(&self, primary: NodeId, holders: &[NodeId]) -> Option<NodeId> {
         let shared = |node| self.pairs.get(&(primary, node)).copied().unwrap_or_default();
-        let least = |(node, load): &(&NodeId, &Load)| (load.replicas, shared(**node), **node);
-        self.nodes.iter().filter(|(node, _)| !is_holder(**node)).min_by_key(least).map(|(node, _)| *node)
+        let least = |(node, load): &(&NodeId, &Load)| {
+            (self.zones.neighbours(**node, holders), load.replicas, shared(**node), **node)
+        };
+        self.nodes.iter().filter(|(node, _)| !holders.contains(node)).min_by_key(least).map(|(node, _)| *node)
     }
 }
 
@@ -64,16 +68,16 @@ mod tests {
     #[test]
     fn the_node_with_the_fewest_replicas_is_next() {
         let [a, b, c] = [1, 2, 3].map(NodeId);
-        let mut loads = Loads::new([a, b, c]);
+        let mut loads = Loads::new([a, b, c], Zones::default());
         assert_eq!(loads.next_primary(), Some(a));
         loads.add_primary(a);
         loads.add_replica(a, b);
         assert_eq!(loads.next_primary(), Some(c), "b holds more than c");
-        assert_eq!(loads.next_replica(a, |node| node == a), Some(c));
-        assert_eq!(loads.next_replica(a, |_| true), None);
+        assert_eq!(loads.next_replica(a, &[a]), Some(c));
+        assert_eq!(loads.next_replica(a, &[a, b, c]), None);
         loads.add_primary(c);
-        assert_eq!(loads.next_replica(a, |node| node == a), Some(c), "c has nothing of a's to take over yet");
+        assert_eq!(loads.next_replica(a, &[a]), Some(c), "c has nothing of a's to take over yet");
         loads.add_primary(NodeId(9));
-        assert_eq!(Loads::new([]).next_primary(), None);
+        assert_eq!(Loads::new([], Zones::default()).next_primary(), None);
     }
 }

@@ -1,15 +1,18 @@
 //! PURE: key to partition to replicas.
 //!
 //! [`partition_of`] is the way of every key. [`Loads`] says which node is to hold what is placed anew, [`share`] who
-//! becomes primary where several may, [`rebalance`] what moves when nodes come and go.
+//! becomes primary where several may, [`rebalance`] what moves when nodes come and go. Replicas of one partition are kept
+//! in different [`Zones`] first, and spread evenly second.
 
 mod loads;
 mod rebalance;
 mod share;
+mod zones;
 
 pub use loads::Loads;
 pub use rebalance::{Holders, Move, rebalance};
 pub use share::share;
+pub use zones::Zones;
 
 use crate::types::{Key, PartitionId, placement_hash};
 

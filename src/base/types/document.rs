@@ -1,23 +1,39 @@
 //! TOML documents: the files users write.
 
 use serde::de::DeserializeOwned;
+use toml_parser::{Source, lexer::TokenKind};
 
 use super::{Error, Result, nearest};
 
 /// The largest TOML document read, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
+/// The most tokens of a document: room for a list of 65,536 names, one on each line.
+const MAX_TOKENS: usize = 300_000;
+/// The most tables and arrays of a document. The parser takes over a kilobyte for each.
+const MAX_TABLES: usize = 8_192;
 
 /// Reads a TOML document into `T`, which denies unknown fields.
 ///
 /// `place` names the document in errors, which say `place:line` and suggest the nearest key.
 pub fn read_toml<T: DeserializeOwned>(place: &str, text: &str) -> Result<T> {
-    if text.len() > MAX_DOCUMENT_BYTES {
-        return Err(Error::invalid(format!(
-            "{place}: the file has {} bytes, more than the limit of {MAX_DOCUMENT_BYTES}",
-            text.len()
-        )));
-    }
+    check_size(text).map_err(|error| error.within(place))?;
     toml::from_str(text).map_err(|error| explain(&error, text).within(position(place, text, &error)))
+}
+
+/// Bounds the parser's tree before it is built: it may take several hundred times the memory of the text.
+fn check_size(text: &str) -> Result<()> {
+    let check = |what: &str, count: usize, most: usize| match count <= most {
+        true => Ok(()),
+        false => Err(Error::invalid(format!("the file has {count} {what}, more than the limit of {most}"))),
+    };
+    check("bytes", text.len(), MAX_DOCUMENT_BYTES)?;
+    let tokens = || Source::new(text).lex().map(|token| token.kind());
+    check("words and signs", tokens().count(), MAX_TOKENS)?;
+    // A dotted key makes a table too.
+    let opens_table = |kind: &TokenKind| {
+        matches!(kind, TokenKind::LeftCurlyBracket | TokenKind::LeftSquareBracket | TokenKind::Dot)
+    };
+    check("opening brackets and dots", tokens().filter(opens_table).count(), MAX_TABLES)
 }
 
 fn position(place: &str, text: &str, error: &toml::de::Error) -> String {
@@ -126,5 +142,16 @@ mod tests {
         );
         assert_eq!(refusal("name = \"x\"\nname = \"y\"\n"), "a.toml:2: `name`: duplicate key");
         assert!(refusal(&"#".repeat(MAX_DOCUMENT_BYTES + 1)).contains("more than the limit"));
+    }
+
+    #[test]
+    fn a_document_that_would_build_a_large_tree_is_refused_unparsed() {
+        let dotted: String = (0..200).map(|line| format!("k{line}{} = 1\n", ".a".repeat(50))).collect();
+        for text in [format!("a = [{}]", "{a=1},".repeat(10_000)), dotted] {
+            assert!(refusal(&text).ends_with("opening brackets and dots, more than the limit of 8192"));
+        }
+        assert!(refusal(&format!("a = [{}]", "0,".repeat(200_000))).contains("words and signs"));
+        let quoted = format!("name = \"{0}\" # {0}", "{[.".repeat(10_000));
+        assert!(read_toml::<Sample>("a.toml", &quoted).is_ok());
     }
 }

@@ -27,4 +27,4 @@ pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
 pub use name::{MAX_NAME_CHARS, check_name};
 pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
-pub use time::{Now, Timestamp};
+pub use time::{Now, Timestamp, rough_duration};

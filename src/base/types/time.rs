@@ -4,6 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use super::Error;
+
 /// What the clocks said when an input was handed over.
 ///
 /// `mono_us` measures durations (leases, deadlines) and never goes back within one incarnation; `wall` is the
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Now {
     /// Microseconds since the process started, on a clock that counts suspend.
     pub mono_us: u64,
-    /// Time of day.
+    /// Time of day. Partitions get cluster time here, which may be [`Timestamp::UNKNOWN`].
     pub wall: Timestamp,
 }
 
@@ -22,6 +24,18 @@ pub struct Now {
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
+    /// The time of a node whose clock no other has confirmed. It is before every other, so nothing expires by it.
+    pub const UNKNOWN: Timestamp = Timestamp(i64::MIN);
+
+    /// This time, or the refusal of whatever needs it.
+    pub fn known(self) -> Result<Self, Error> {
+        if self != Timestamp::UNKNOWN {
+            return Ok(self);
+        }
+        Err(Error::unavailable("the node does not know the time, because no other clock confirms its own")
+            .hint("retry in a moment; `embergrid cluster status` tells what to do if it lasts"))
+    }
+
     /// Reads RFC 3339, to the millisecond.
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         text.parse::<jiff::Timestamp>().ok().map(|at| Timestamp(at.as_millisecond()))
@@ -44,4 +58,11 @@ impl fmt::Display for Timestamp {
             Err(_) => self.0.fmt(f),
         }
     }
+}
+
+/// Milliseconds in the largest unit that fits, for messages: `2.5 h`.
+pub fn rough_duration(ms: u64) -> String {
+    let units = [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
+    let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms >= *unit_ms).unwrap_or(("s", 1_000));
+    format!("{:.1} {unit}", ms as f64 / unit_ms as f64)
 }

@@ -15,8 +15,9 @@ const EVERY: Duration = Duration::from_millis(200);
 /// Have other nodes take over what a node holds, and wait until it can be stopped.
 ///
 /// The node goes on serving meanwhile, and no write is refused. It is drained for as long as it runs: when it is started
-/// anew it takes its share again. The last node that could take over cannot be drained. A node that is told to end by SIGTERM or Ctrl-C drains itself first. Ctrl-C here ends the
-/// waiting; the node drains all the same.
+/// anew it takes its share again. The last node that could take over cannot be drained. Use it before a node is stopped
+/// for good: after SIGTERM alone the cluster waits for a node with rows on disk to restart. Ctrl-C here ends the waiting; the
+/// node drains all the same.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster drain embergrid-2")]
 pub(super) struct Drain {

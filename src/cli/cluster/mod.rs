@@ -5,8 +5,13 @@ use clap::{Args, Subcommand};
 use super::{context::Context, failure::Result};
 
 mod ca;
+mod clock;
 mod drain;
+mod force_new;
+mod forget;
 mod reset_lost;
+mod reset_time;
+mod resolve;
 mod status;
 
 /// See how the cluster is, and set right what only you can.
@@ -21,8 +26,12 @@ pub(super) struct Cluster {
 enum Command {
     Status(status::Status),
     Drain(drain::Drain),
+    Forget(forget::Forget),
     Ca(ca::Ca),
     ResetLost(reset_lost::ResetLost),
+    Resolve(resolve::Resolve),
+    ForceNew(force_new::ForceNew),
+    ResetTime(reset_time::ResetTime),
 }
 
 impl Cluster {
@@ -30,8 +39,12 @@ impl Cluster {
         match self.command {
             Command::Status(command) => command.run(context).await,
             Command::Drain(command) => command.run(context).await,
+            Command::Forget(command) => command.run(context).await,
             Command::Ca(command) => command.run(context).await,
             Command::ResetLost(command) => command.run(context).await,
+            Command::Resolve(command) => command.run(context).await,
+            Command::ForceNew(command) => command.run(context).await,
+            Command::ResetTime(command) => command.run(context).await,
         }
     }
 }

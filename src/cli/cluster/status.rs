@@ -4,6 +4,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
+use super::clock;
 use crate::cli::{
     context::Context,
     failure::Result,
@@ -30,7 +31,10 @@ impl Status {
         let mut object = json!({
             "cluster": status.cluster,
             "format": status.format,
+            "restoring": status.restoring,
+            "unavailable_models": status.unavailable_models,
             "leader": (!status.leader.is_empty()).then_some(&status.leader),
+            "leader_id": (!status.leader_id.is_empty()).then_some(&status.leader_id),
             "nodes": status.nodes.iter().map(node).collect::<Value>(),
             "partitions": {
                 "total": totals.total,
@@ -38,6 +42,7 @@ impl Status {
                 "under_replicated": totals.under_replicated,
                 "unavailable": totals.unavailable,
                 "lost": totals.lost,
+                "sharing_a_zone": totals.sharing_a_zone,
             },
             "maps": status.maps.iter().map(map).collect::<Value>(),
         });
@@ -55,14 +60,17 @@ fn node(node: &NodeStatus) -> Value {
         "incarnation": node.incarnation,
         "state": node.state,
         "addr": node.addr,
+        "zone": (!node.zone.is_empty()).then_some(&node.zone),
         "primaries": node.primaries,
         "backups": node.backups,
         "learners": node.learners,
         "memory": node.memory.as_ref().map(memory),
+        "clock": node.clock.as_ref().map(clock::json),
         "durability": node.durability,
         "disk": { "used": node.disk_bytes, "full": node.disk_full },
         "format": node.format,
         "awaited_by": node.awaited_by,
+        "diverged": node.diverged,
     })
 }
 
@@ -71,7 +79,7 @@ fn memory(memory: &MemoryStatus) -> Value {
 }
 
 fn map(map: &MapStatus) -> Value {
-    json!({ "map": map.name, "bytes": map.bytes })
+    json!({ "map": map.name, "bytes": map.bytes, "entities": map.entities, "history_bytes": map.history_bytes })
 }
 
 fn partition(partition: &PartitionStatus) -> Value {
@@ -83,6 +91,7 @@ fn partition(partition: &PartitionStatus) -> Value {
         "learners": partition.learners,
         "eligible": partition.eligible,
         "successor": (!partition.successor.is_empty()).then_some(&partition.successor),
+        "shared_zone": (!partition.shared_zone.is_empty()).then_some(&partition.shared_zone),
         "generation": partition.generation,
         "epoch": partition.epoch,
         "position": partition.progress.as_ref().map(|progress| &progress.position),
@@ -112,7 +121,7 @@ fn text(status: &StatusReply, totals: &PartitionTotals) -> String {
 
 /// The partitions in numbers, and what is to be done or waited for.
 fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
-    let PartitionTotals { total, healthy, under_replicated, unavailable, lost } = totals;
+    let PartitionTotals { total, healthy, under_replicated, unavailable, lost, sharing_a_zone } = totals;
     let mut text = format!(
         "partitions: {} of {} healthy, {} under-replicated, {} unavailable, {} lost",
         count(*healthy),
@@ -131,10 +140,20 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     if learners > 0 {
         text.push_str(&format!("\n{learners} learners are being filled; each is then a backup"));
     }
-    if *unavailable > 0 {
+    for model in &status.unavailable_models {
         text.push_str(&format!(
-            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, or too few are \
-             in sync"
+            "\nthe model {model} cannot be loaded by the node that was asked, and scores nothing: deploy the same file again"
+        ));
+    }
+    if status.restoring {
+        text.push_str(
+            "\na backup is being restored, and no row can be read or written; if `embergrid restore` was interrupted, run it \
+             again, or give it up with `embergrid restore --abort`",
+        );
+    } else if *unavailable > 0 {
+        text.push_str(&format!(
+            "\n{unavailable} partitions are unavailable: the nodes that have their rows are down or cut off, too few are in \
+             sync, or a disk is full"
         ));
     }
     if *lost > 0 {
@@ -143,18 +162,48 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
              reset-lost --yes` goes on with what is left"
         ));
     }
+    if *sharing_a_zone > 0 {
+        text.push_str(&format!(
+            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with room, or replicas \
+             are still moving; `--partitions` names them"
+        ));
+    }
+    text.extend(status.nodes.iter().map(clock::notices));
     text.push_str(&room(status, *under_replicated));
+    text.extend(status.nodes.iter().filter_map(restart_notice));
     text.extend(status.nodes.iter().filter_map(disk_notice));
     text
+}
+
+fn restart_notice(node: &NodeStatus) -> Option<String> {
+    let NodeStatus { id, name, state, .. } = node;
+    (state == "restarting").then(|| {
+        format!(
+            "\n{name} is restarting: its partitions have a copy fewer until it is back, for `node.restart_wait_s` at most; \
+             `embergrid cluster drain {id}` ends the wait"
+        )
+    })
 }
 
 /// What waits for a node's disk.
 fn disk_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { name, awaited_by, .. } = node;
+    if node.diverged > 0 {
+        return Some(format!(
+            "\n{} partitions have diverged: {name} has returned with acknowledged writes that they lack, and keeps its copies; \
+             see `embergrid cluster resolve --help`",
+            node.diverged
+        ));
+    }
     if *awaited_by > 0 {
         return Some(format!(
             "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \
              without it by `embergrid cluster reset-lost --unavailable --yes`"
+        ));
+    }
+    if node.state == "disk_fault" {
+        return Some(format!(
+            "\nthe disk of {name} was full or hung: the other nodes take over until it is well"
         ));
     }
     node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
@@ -173,8 +222,8 @@ fn room(status: &StatusReply, under_replicated: u32) -> String {
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(
-            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, add a node or raise \
-             `node.memory_limit`"
+            "\nno memory for more rows at {full}: writes that add bytes are refused; remove rows, drop the histories of \
+             idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
         ));
     }
     if under_replicated > 0 && !crowded.is_empty() {
@@ -200,10 +249,10 @@ fn nodes(status: &StatusReply) -> Table {
         "CONTROL",
     ]);
     for node in &status.nodes {
-        let control = if !status.leader.is_empty() && node.name == status.leader { "leader" } else { "" };
+        let control = if node.id == status.leader_id { "leader" } else { "" };
         nodes.row([
             node.id.clone(),
-            node.name.clone(),
+            if node.zone.is_empty() { node.name.clone() } else { format!("{} ({})", node.name, node.zone) },
             node.incarnation.to_string(),
             node.state.clone(),
             node.addr.clone(),
@@ -230,9 +279,9 @@ fn used(memory: &MemoryStatus) -> String {
 }
 
 fn maps(status: &StatusReply) -> Table {
-    let mut maps = Table::new(["MAP", "BYTES OF ROWS"]);
+    let mut maps = Table::new(["MAP", "BYTES OF ROWS", "ENTITIES", "BYTES OF HISTORIES"]);
     for map in &status.maps {
-        maps.row([map.name.clone(), bytes(map.bytes)]);
+        maps.row([map.name.clone(), bytes(map.bytes), count(map.entities), bytes(map.history_bytes)]);
     }
     maps
 }
@@ -284,10 +333,12 @@ fn each(names: &[String], partition: &PartitionStatus) -> String {
 fn notice(partition: &PartitionStatus) -> String {
     if partition.progress.as_ref().is_some_and(|progress| progress.differs) {
         "the replicas hold different rows".to_owned()
-    } else if partition.successor.is_empty() {
-        String::new()
-    } else {
+    } else if !partition.successor.is_empty() {
         format!("to be led by {}", partition.successor)
+    } else if !partition.shared_zone.is_empty() {
+        format!("several replicas in the zone {}", partition.shared_zone)
+    } else {
+        String::new()
     }
 }
 
@@ -354,13 +405,25 @@ mod tests {
     }
 
     #[test]
+    fn of_two_namesakes_one_is_the_leader() {
+        let node = |id: &str| NodeStatus { id: id.into(), name: "a".into(), ..Default::default() };
+        let namesakes = vec![node("1"), node("2")];
+        let status =
+            StatusReply { leader: "a".into(), leader_id: "2".into(), nodes: namesakes, ..Default::default() };
+        let table = nodes(&status).to_string();
+        let leaders = table.lines().filter(|line| line.contains("leader"));
+        assert_eq!(leaders.filter_map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), ["2"]);
+    }
+
+    #[test]
     fn who_has_no_memory_is_named_with_what_that_means() {
         let node = |name: &str, room: &str| {
             let memory = MemoryStatus { used: 300 << 20, limit: Some(400 << 20), room: room.into() };
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
         };
         let nodes = vec![node("a", "nothing"), node("b", "rows"), node("c", "replicas")];
-        let maps = vec![MapStatus { name: "payments".into(), bytes: 3 << 29 }];
+        let maps =
+            vec![MapStatus { name: "payments".into(), bytes: 3 << 29, entities: 7, history_bytes: 5 << 20 }];
         let status = StatusReply { leader: "a".into(), nodes, maps, ..Default::default() };
         let whole = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
         let short = PartitionTotals { healthy: 7, under_replicated: 2, ..whole };
@@ -369,7 +432,7 @@ mod tests {
         assert!(told(&whole)[0].starts_with("no memory for more rows at a: "), "{:?}", told(&whole));
         assert!(told(&short)[1].starts_with("no memory for more replicas at a, b: "), "{:?}", told(&short));
         let text = text(&status, &whole);
-        for shown in ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB"] {
+        for shown in ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB", "5.00 MiB"] {
             assert!(text.contains(shown), "{shown} is not in\n{text}");
         }
     }

@@ -24,15 +24,16 @@ impl List {
         let mut jobs: Vec<Value> = Vec::new();
         for job in context.connect().await?.jobs().await? {
             jobs.push(object(&job));
+            let shown = |rows: u64| if job.counts_withheld { String::new() } else { count(rows) };
             table.row([
                 job.job.to_string(),
                 job.map,
                 if job.features.is_empty() { job.binding } else { "(backfill)".to_owned() },
                 job.r#where.unwrap_or_default(),
                 job.state,
-                count(job.done),
-                count(job.total),
-                count(job.refused),
+                shown(job.done),
+                shown(job.total),
+                shown(job.refused),
                 duration(job.seconds),
             ]);
         }

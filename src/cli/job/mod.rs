@@ -54,15 +54,16 @@ impl Job {
 
 /// A job as JSON.
 fn object(job: &JobDescription) -> Value {
+    let known = |rows: u64| (!job.counts_withheld).then_some(rows);
     let mut object = json!({
         "job": job.job,
         "map": job.map,
         "binding": job.binding,
         "where": job.r#where,
         "state": job.state,
-        "total": job.total,
-        "done": job.done,
-        "refused": job.refused,
+        "total": known(job.total),
+        "done": known(job.done),
+        "refused": known(job.refused),
         "seconds": job.seconds,
         "reason": job.reason,
         "refusal": job.refusal,
@@ -81,15 +82,16 @@ fn text(job: &JobDescription) -> String {
         true => (format!("scores {} under {}{condition}", job.map, job.binding), "scored"),
         false => (format!("backfills {} of {}", job.features.join(", "), job.map), "done"),
     };
-    format!(
-        "job {} {task}: {}{reason}, {} of {} rows {done}, {} refused, in {}",
-        job.job,
-        job.state,
-        count(job.done),
-        count(job.total),
-        count(job.refused),
-        duration(job.seconds)
-    )
+    let counts = match job.counts_withheld {
+        true => String::new(),
+        false => format!(
+            ", {} of {} rows {done}, {} refused",
+            count(job.done),
+            count(job.total),
+            count(job.refused)
+        ),
+    };
+    format!("job {} {task}: {}{reason}{counts}, in {}", job.job, job.state, duration(job.seconds))
 }
 
 /// Prints a job; what a person should know beside it goes to stderr.

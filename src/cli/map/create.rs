@@ -11,11 +11,13 @@ use crate::cli::{
     failure::Result,
 };
 use embergrid_base::row::Expiry;
+use embergrid_client::Description;
 
 /// Create a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
 /// Creating it again with the same definition does nothing. New nullable columns, scores and rolling features are added, and a
-/// job computes the features for the stored rows; any other change is a conflict.
+/// job computes the features for the stored rows. Rolling features that the file lacks are retired. Any other change is a
+/// conflict.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true).args(["schema", "plain"]))]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]
@@ -43,7 +45,17 @@ impl Create {
     pub(super) async fn run(self, context: &Context) -> Result {
         let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
         let client = context.connect().await?;
+        let before = client.maps().await.unwrap_or_default().into_iter().find(|map| map.name == self.map);
         let map = client.create_map(&self.map, schema.as_deref()).await?;
+        let kept = feature_names(&map);
+        let retired: Vec<String> =
+            before.iter().flat_map(feature_names).filter(|name| !kept.contains(name)).collect();
+        if !retired.is_empty() {
+            context.output.note(format_args!(
+                "retired {}, which the file lacks: new rows have null there",
+                retired.join(", ")
+            ));
+        }
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) =
             jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
@@ -70,4 +82,17 @@ impl Create {
         let map = toml::Value::from(self.map.as_str());
         (!settings.is_empty()).then(|| format!("format = 1\nmap = {map}\nkind = \"plain\"\n{settings}"))
     }
+}
+
+/// The rolling features that a map computes.
+fn feature_names(map: &Description) -> Vec<String> {
+    let names = || {
+        let file: toml::Table = map.rolling.as_ref()?.parse().ok()?;
+        let features = file.get("rolling")?.get("features")?.as_array()?;
+        features
+            .iter()
+            .map(|feature| Some(feature.get("name")?.as_str()?.to_owned()))
+            .collect::<Option<Vec<_>>>()
+    };
+    names().unwrap_or_default()
 }

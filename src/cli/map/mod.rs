@@ -8,6 +8,7 @@ mod create;
 mod drop;
 mod export;
 mod features;
+mod forget;
 mod get;
 mod list;
 mod load;
@@ -33,6 +34,7 @@ enum Command {
     Put(put::Put),
     Get(get::Get),
     Features(features::Features),
+    Forget(forget::Forget),
     Remove(remove::Remove),
     Load(load::Load),
     Export(export::Export),
@@ -48,6 +50,7 @@ impl Map {
             Command::Size(command) => command.run(context).await,
             Command::Put(command) => command.run(context).await,
             Command::Features(command) => command.run(context).await,
+            Command::Forget(command) => command.run(context).await,
             Command::Get(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
             Command::Load(command) => command.run(context).await,

@@ -8,6 +8,7 @@ use embergrid_client::AccessToken;
 
 mod add;
 mod list;
+mod recover;
 mod remove;
 mod rotate;
 
@@ -25,6 +26,7 @@ enum Command {
     List(list::List),
     Rotate(rotate::Rotate),
     Remove(remove::Remove),
+    Recover(recover::Recover),
 }
 
 impl User {
@@ -34,6 +36,7 @@ impl User {
             Command::List(command) => command.run(context).await,
             Command::Rotate(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
+            Command::Recover(command) => command.run(context).await,
         }
     }
 }

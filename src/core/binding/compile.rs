@@ -27,7 +27,10 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
-    if map.rolling.is_some() && file.mode == Mode::Sync && file.on_deadline != OnDeadline::StoreUnscored {
+    if map.rolling.as_ref().is_some_and(|rolling| rolling.active().next().is_some())
+        && file.mode == Mode::Sync
+        && file.on_deadline != OnDeadline::StoreUnscored
+    {
         return Err(Error::invalid(format!(
             "the map `{}` has rolling features, so a late score cannot refuse a row that others have counted",
             map.name
@@ -35,11 +38,12 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         .hint("write `on_deadline = \"store_unscored\"` in the binding"));
     }
     check_features(file, model)?;
-    let inputs = model
+    let inputs: Vec<InputPlan> = model
         .inputs
         .iter()
         .map(|input| plan_input(input, &file.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
+    check_not_retired(&inputs, map, schema)?;
     Ok(Compiled {
         id: binding.id,
         name: file.name.as_str().into(),
@@ -53,6 +57,19 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         outputs: outputs::plan(file, schema, model)?,
         inputs,
     })
+}
+
+/// Refuses a rolling feature that is retired: the model would get null for ever.
+fn check_not_retired(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result<()> {
+    let Some(rolling) = &map.rolling else { return Ok(()) };
+    let read = inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns());
+    match read.map(|at| &schema.columns()[at].name).find(|name| rolling.is_retired(name)) {
+        Some(name) => {
+            Err(Error::conflict(format!("it reads the rolling feature `{name}`, which the schema lacks"))
+                .hint("keep the feature in the schema for as long as a binding reads it"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Checks that all names under `[features]` are features of the model.

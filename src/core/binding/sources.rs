@@ -112,6 +112,17 @@ fn check_written(column: usize, schema: &Schema) -> Result<()> {
         .hint("features are read from columns that clients write"))
 }
 
+impl Source {
+    /// The columns that it reads.
+    pub(super) fn columns(&self) -> Vec<usize> {
+        match self {
+            Source::Column(column) | Source::Vector { column, .. } => vec![*column],
+            Source::Expression(expression) => expression.columns().collect(),
+            Source::Category { of, .. } => of.columns(),
+        }
+    }
+}
+
 impl FeaturePlan {
     /// Elements per row.
     pub(super) fn width(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::Seq;
+use embergrid_base::types::{MapId, Seq};
 use serde::{Deserialize, Serialize};
 
 use super::{Binding, Catalog, Map, Model};
@@ -31,10 +31,21 @@ pub enum RestoreStep {
         backup: u64,
         /// Its metadata.
         metadata: Box<Metadata>,
+        /// For each map whose features await a backfill, the number of series that do not.
+        #[serde(default)]
+        ready_series: BTreeMap<MapId, usize>,
     },
     /// All rows are there.
     End,
+    /// The restore is given up: its maps, models and bindings are dropped.
+    Abort,
 }
+
+/// The reason why a request is refused while a restore is open.
+pub(crate) const RESTORING: &str = "a backup is being restored";
+/// The ways out of an open restore.
+pub(crate) const WHILE_RESTORING: &str = "wait for `embergrid restore`; if it was interrupted, run it again, or give it up \
+    with `embergrid restore --abort`";
 
 impl Catalog {
     /// What a backup has of it.

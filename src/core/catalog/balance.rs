@@ -4,31 +4,40 @@ use std::collections::BTreeSet;
 
 use super::{Catalog, Configuration, Member, Step};
 use embergrid_base::{
+    mutant::Mutant,
     topology::{Holders, Move, rebalance},
     types::{Error, NodeId, PartitionId, Result},
 };
 
 impl Catalog {
     /// The next steps towards an even spread of replicas and primaries over the nodes that are not draining. No replica
-    /// is added to a node that is `crowded`.
+    /// is added to a node that is `crowded`, or to any node during a planned restart.
     pub fn moves(&self, crowded: &BTreeSet<NodeId>) -> Vec<(PartitionId, Move)> {
         let held: Vec<Option<Holders>> = self.configurations.iter().map(|held| self.holders(held)).collect();
-        rebalance(&self.staying(), crowded, self.replicas_wanted(), &held)
+        let staying = self.staying();
+        let crowded = if self.restart.is_some() { &staying } else { crowded };
+        rebalance(&staying, crowded, &self.zones(), self.replicas_wanted(), &held)
     }
 
     /// Whether a draining node can be stopped without harm. It must be primary of no partition. And each
-    /// partition that it holds must have enough in-sync replicas on nodes that stay: as many as these nodes
-    /// allow, and as many as a commit needs.
+    /// partition that it holds must have enough in-sync replicas on nodes that stay: as many as a commit
+    /// needs and, unless the cluster waits for its restart, as many as these nodes allow.
     pub fn is_safe_to_stop(&self, node: NodeId) -> bool {
         if !self.member(node).is_some_and(|member| member.draining) {
             return false;
         }
         let staying = self.staying();
-        let enough = self.replicas_wanted().min(staying.len()).max(usize::from(self.min_in_sync));
+        let needed = usize::from(self.min_in_sync);
+        let enough = match self.is_restarting(node) {
+            true if Mutant::RestartsBelowMinInSync.is_on() => 1,
+            true => needed,
+            false => self.replicas_wanted().min(staying.len()).max(needed),
+        };
         let is_free = |held: &Configuration| {
             let is_held = held.in_sync.iter().chain(&held.eligible).any(|replica| replica.node == node);
             let left = held.in_sync.iter().filter(|replica| staying.contains(&replica.node)).count();
-            !is_held || (held.primary_node() != Some(node) && left >= enough)
+            let leads = [held.primary_node(), held.successor_node()].contains(&Some(node));
+            !is_held || (!leads && left >= enough)
         };
         self.configurations.iter().all(is_free)
     }
@@ -53,7 +62,8 @@ impl Catalog {
     /// Whether a node has been drained and stopped, and holds nothing.
     pub fn has_left(&self, member: &Member) -> bool {
         let is_held = |held: &Configuration| held.replica_at(member.node.id).is_some();
-        !member.is_up() && member.draining && !self.configurations.iter().any(is_held)
+        let is_drained = member.draining && !self.is_restarting(member.node.id);
+        !member.is_up() && is_drained && !self.configurations.iter().any(is_held)
     }
 
     /// The nodes that hold a partition. None if nothing can be moved now, because it takes no writes.

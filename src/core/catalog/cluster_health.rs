@@ -15,6 +15,8 @@ pub struct Observations {
     pub silent: BTreeSet<NodeId>,
     /// The partitions whose primary does not serve them, because it has no lease, each with the node that says so.
     pub unserved: BTreeSet<(NodeId, PartitionId)>,
+    /// The nodes whose disks are full or hang, as their last heartbeats told.
+    pub full_disks: BTreeSet<NodeId>,
     /// The voters without which the control group would have no majority.
     pub needed_voters: BTreeSet<NodeId>,
 }
@@ -28,6 +30,10 @@ pub enum NodeState {
     Draining,
     /// It can be stopped: neither a partition nor the control group needs it.
     Drained,
+    /// Its disk is full or hangs: others take over its partitions until the disk is well.
+    DiskFault,
+    /// It has stopped for a planned restart, and the cluster waits for it.
+    Restarting,
     /// It has failed.
     Down,
     /// It was drained and has stopped.
@@ -50,6 +56,8 @@ impl NodeState {
             NodeState::Up => "up",
             NodeState::Draining => "draining",
             NodeState::Drained => "drained",
+            NodeState::DiskFault => "disk_fault",
+            NodeState::Restarting => "restarting",
             NodeState::Down => "down",
             NodeState::Left => "left",
         }
@@ -57,7 +65,7 @@ impl NodeState {
 
     /// Whether the node runs.
     pub fn is_up(self) -> bool {
-        matches!(self, NodeState::Up | NodeState::Draining | NodeState::Drained)
+        matches!(self, NodeState::Up | NodeState::Draining | NodeState::Drained | NodeState::DiskFault)
     }
 }
 
@@ -66,10 +74,13 @@ impl ClusterHealth {
     pub fn new(catalog: &Catalog, observed: &Observations) -> Self {
         let nodes = catalog.members().map(|member| (member.node.id, observed.state(catalog, member)));
         let configurations = (0..).map(PartitionId).zip(catalog.configurations());
-        let served: Vec<bool> =
-            configurations.map(|(partition, held)| observed.is_served(partition, held)).collect();
+        let is_served =
+            |(partition, held)| catalog.restoring.is_none() && observed.is_served(partition, held);
+        let served: Vec<bool> = configurations.map(is_served).collect();
         let health = |(held, is_served): (&Configuration, &bool)| match catalog.health(held) {
-            Health::Healthy | Health::UnderReplicated if !is_served => Health::Unavailable,
+            Health::Healthy | Health::UnderReplicated if !is_served || observed.refuses_writes(held) => {
+                Health::Unavailable
+            }
             health => health,
         };
         ClusterHealth {
@@ -106,14 +117,23 @@ impl Observations {
             .is_some_and(|node| !self.silent.contains(&node) && !self.unserved.contains(&(node, partition)))
     }
 
+    fn refuses_writes(&self, held: &Configuration) -> bool {
+        held.in_sync.iter().any(|replica| self.full_disks.contains(&replica.node))
+    }
+
     fn state(&self, catalog: &Catalog, member: &Member) -> NodeState {
         let node = member.node.id;
+        let is_away = !member.is_up() || self.silent.contains(&node);
         if catalog.has_left(member) {
             NodeState::Left
-        } else if !member.is_up() || self.silent.contains(&node) {
+        } else if is_away && catalog.is_restarting(node) {
+            NodeState::Restarting
+        } else if is_away {
             NodeState::Down
-        } else if !member.draining {
+        } else if member.stays() {
             NodeState::Up
+        } else if !member.draining {
+            NodeState::DiskFault
         } else if catalog.is_safe_to_stop(node) && !self.needed_voters.contains(&node) {
             NodeState::Drained
         } else {

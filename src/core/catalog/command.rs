@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState,
-    MapFile, ModelVersion, Node, RestoreStep,
+    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState, Keep,
+    MapFile, ModelVersion, Node, Restart, RestoreStep,
 };
 use embergrid_base::types::{
     BindingId, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SchemaId, SessionId, SupervisorTerm,
@@ -54,6 +54,29 @@ pub enum Command {
         /// Its incarnation that will be stopped.
         incarnation: Incarnation,
     },
+    /// A node will be stopped and started again: it hands over its primaries, and the cluster waits for it.
+    BeginRestart(Restart),
+    /// The cluster waits for the node no more.
+    EndRestart(Restart),
+    /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and stays up.
+    FailDisk {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that says so.
+        incarnation: Incarnation,
+    },
+    /// A node's disk is well again.
+    RestoreDisk {
+        /// The node.
+        node: NodeId,
+        /// Its incarnation that says so.
+        incarnation: Incarnation,
+    },
+    /// Removes a member that is down and has no last copy. If it starts again, it joins as an empty node.
+    ForgetNode {
+        /// The node.
+        node: NodeId,
+    },
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
     /// are not applied yet.
     Lead,
@@ -73,6 +96,10 @@ pub enum Command {
         /// lease has run out.
         unavailable: bool,
     },
+    /// Ends every divergence: one side's writes since then are given up.
+    Resolve(Keep),
+    /// Sets partition time back to cluster time in every partition (protocol rule 56).
+    ResetTime,
     /// Creates a map, or adds nullable columns to one.
     CreateMap(MapFile),
     /// Drops a map and its rows.
@@ -217,6 +244,8 @@ pub enum Command {
 pub enum Response {
     /// The command has taken effect.
     Done,
+    /// The command was withdrawn before it took effect, and never will.
+    Withdrawn,
     /// The cluster is founded, or a node has started.
     Started {
         /// The node's incarnation.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{FormerHolder, GenerationStart, Offer};
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, Generation, JoinId, NodeId, PartitionId, SupervisorTerm},
+    types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, SupervisorTerm},
 };
 
 /// The replicas of a partition and their roles. Only the control group changes it (rule 1).
@@ -122,6 +122,28 @@ pub enum Step {
         /// The supervisor's term in which they have run out.
         term: SupervisorTerm,
     },
+    /// Promotes the copy on another node, which has more than the unverified primary. Proposed by that primary.
+    Yield {
+        /// A node with an in-sync or eligible replica, or a former holder.
+        node: NodeId,
+    },
+    /// Lets an unverified primary go on without the copies that are silent. Proposed by that primary.
+    Waive {
+        /// The end of its log.
+        end: Position,
+    },
+    /// Removes a replica that has restarted without entries that it had acknowledged. Proposed by the primary.
+    RemoveStale {
+        /// A backup or an eligible replica.
+        join: JoinId,
+    },
+    /// Tells the commit point of a copy that was waived. Proposed by its node.
+    Compare {
+        /// The node.
+        node: NodeId,
+        /// The last entry that it knows to be committed.
+        committed: Position,
+    },
     /// Tells what a former holder has of a partition without in-sync replicas. Proposed by that node.
     Offer {
         /// The node.
@@ -185,6 +207,12 @@ impl Configuration {
     /// All replicas, in any role.
     pub fn replicas(&self) -> impl Iterator<Item = Replica> {
         self.in_sync.iter().chain(&self.learners).chain(&self.eligible).copied()
+    }
+
+    /// The nodes that can get no further replica: they have one, or keep a copy that must not be overwritten.
+    pub(super) fn nodes(&self) -> Vec<NodeId> {
+        let protected = self.former.iter().map(|former| former.node).filter(|node| self.protects_copy(*node));
+        self.replicas().map(|replica| replica.node).chain(protected).collect()
     }
 
     /// The replica on `node`, in any role.

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use embergrid_base::types::{Generation, PartitionId};
+use embergrid_base::types::{CatalogVersion, Generation, PartitionId, Position};
 use serde::{Deserialize, Serialize};
+
+use super::Catalog;
 
 /// What an acknowledgement means for a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,9 @@ pub struct Inventory {
     pub replicas: BTreeMap<PartitionId, FoundReplica>,
     /// The integrity of all others. A replica that is complete and has left no trace is empty.
     pub others: Integrity,
+    /// The latest catalog version in their logs.
+    #[serde(default)]
+    pub catalog: CatalogVersion,
 }
 
 /// One replica on a disk.
@@ -55,16 +60,41 @@ pub struct Inventory {
 pub struct FoundReplica {
     /// The generation of its rows; none if they cannot be read.
     pub generation: Option<Generation>,
+    /// The end of its log. Earlier builds have not recorded it.
+    #[serde(default)]
+    pub end: Option<Position>,
     /// Whether something may be missing.
     pub integrity: Integrity,
 }
 
 impl Inventory {
+    /// A folder that is missing.
+    pub fn missing() -> Self {
+        Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged, catalog: CatalogVersion(0) }
+    }
+
+    /// The same replicas in a folder that is known to be an old copy.
+    pub fn outdated(mut self) -> Self {
+        self.replicas.values_mut().for_each(|replica| replica.integrity = Integrity::Damaged);
+        Inventory { others: Integrity::Damaged, ..self }
+    }
+
+    /// Whether the replicas were written under a later catalog than this one, which is an old copy then. A forced cluster accepts
+    /// that: its counters leap.
+    pub fn is_later_than(&self, catalog: &Catalog) -> bool {
+        let is_later = |(partition, found): (&PartitionId, &FoundReplica)| {
+            let known = catalog.configuration(*partition).map(|held| (held.generation, held.epoch));
+            found.end.map(|end| (end.generation, end.epoch)) > known
+        };
+        !catalog.is_forced && (self.catalog > catalog.version || self.replicas.iter().any(is_later))
+    }
+
     /// What the disk has of a partition.
     pub fn of(&self, partition: PartitionId) -> FoundReplica {
-        self.replicas
-            .get(&partition)
-            .copied()
-            .unwrap_or(FoundReplica { generation: None, integrity: self.others })
+        self.replicas.get(&partition).copied().unwrap_or(FoundReplica {
+            generation: None,
+            end: None,
+            integrity: self.others,
+        })
     }
 }

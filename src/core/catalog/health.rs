@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Configuration};
-use embergrid_base::{topology::Loads, types::NodeId};
+use super::{Catalog, Configuration, Member};
+use embergrid_base::{
+    topology::{Loads, Zones},
+    types::NodeId,
+};
 
 /// The health of a partition, as far as the control group knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -13,7 +16,8 @@ pub enum Health {
     /// It takes writes, but has fewer replicas than it should: than configured, or than the cluster has
     /// nodes, if these are fewer.
     UnderReplicated,
-    /// It takes no writes until nodes come back: those with the rows are down, or too few replicas are in sync.
+    /// It takes no writes until nodes come back: those with the rows are down, too few replicas are in sync, or the disk of
+    /// one of them is full.
     Unavailable,
     /// All nodes that had the rows have restarted without them.
     Lost,
@@ -66,10 +70,28 @@ impl Catalog {
         self.members.values().filter(|member| member.is_up()).map(|member| member.node.id).collect()
     }
 
-    /// The nodes that are up and not draining, which may get replicas.
+    /// Whether a node is a member that may get replicas.
+    pub fn stays(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(Member::stays)
+    }
+
+    /// The nodes that may get replicas.
     pub fn staying(&self) -> BTreeSet<NodeId> {
-        let staying = self.members.values().filter(|member| member.is_up() && !member.draining);
+        let staying = self.members.values().filter(|member| member.stays());
         staying.map(|member| member.node.id).collect()
+    }
+
+    /// The zone in which a partition has several in-sync replicas, if there is one. A move that is under way may add one
+    /// for a moment, which does not count.
+    pub fn shared_zone(&self, held: &Configuration) -> Option<&str> {
+        let zones = held.in_sync.iter().filter_map(|replica| self.member(replica.node)?.node.zone.as_deref());
+        let mut seen = BTreeSet::new();
+        let surplus = held.in_sync.len().saturating_sub(self.replicas_wanted());
+        zones.filter(|zone| !seen.insert(*zone)).nth(surplus)
+    }
+
+    pub(super) fn zones(&self) -> Zones {
+        Zones::new(self.members().filter_map(|member| Some((member.node.id, member.node.zone.as_deref()?))))
     }
 
     pub(super) fn has_primary_up(&self, configuration: &Configuration) -> bool {
@@ -79,7 +101,7 @@ impl Catalog {
     /// The load of these nodes. Eligible replicas do not count: they will either be removed or be admitted
     /// again.
     pub(super) fn loads(&self, nodes: impl IntoIterator<Item = NodeId>) -> Loads {
-        let mut loads = Loads::new(nodes);
+        let mut loads = Loads::new(nodes, self.zones());
         for configuration in self.configurations.iter() {
             let Some(primary) = configuration.primary_node() else { continue };
             loads.add_primary(primary);

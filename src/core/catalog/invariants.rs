@@ -41,7 +41,8 @@ fn check_one(catalog: &Catalog, held: &Configuration) {
 pub(super) fn check_step(before: &Catalog, after: &Catalog) {
     check(after);
     let next = before.next.join;
-    let mut moved = before.members != after.members || before.term != after.term;
+    let mut moved =
+        before.members != after.members || before.term != after.term || before.restart != after.restart;
     for (was, is) in before.configurations().iter().zip(after.configurations()) {
         if was == is {
             continue;

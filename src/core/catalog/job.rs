@@ -74,7 +74,7 @@ pub enum JobState {
     Done,
     /// It was cancelled. Scores that it has stored stay.
     Cancelled,
-    /// Its binding or its map was changed or deleted. Scores that it has stored stay.
+    /// Its binding or its map was changed or deleted, or it is a backfill that has refused every row. Scores that it has stored stay.
     Failed,
 }
 

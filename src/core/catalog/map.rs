@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
 use embergrid_base::{
-    row::{Expiry, Schema, rolling_file::Rolling},
-    types::{KeyKind, MapId, SchemaId},
+    row::{
+        Expiry, Schema,
+        rolling_file::{Feature, Rolling},
+    },
+    types::{KeyKind, MapId},
 };
 
 /// A map of the cluster.
@@ -48,19 +51,23 @@ pub enum MapKind {
 }
 
 impl Map {
-    /// The names of the rolling features that were added after a schema of the map; after its first one if none is given.
-    pub fn features_added(&self, after: Option<SchemaId>) -> Vec<String> {
+    /// The names of the rolling features that were added since an earlier state of the map, or since it was created. Retired
+    /// ones are left out.
+    pub fn features_added(&self, since: Option<&Map>) -> Vec<String> {
         let (MapKind::Feature { schemas }, Some(rolling)) = (&self.kind, &self.rolling) else {
             return Vec::new();
         };
-        let Some(before) = schemas.iter().find(|schema| after.is_none_or(|id| schema.id() == id)) else {
-            return Vec::new();
+        let earlier =
+            since.filter(|earlier| earlier.id == self.id).and_then(|earlier| earlier.rolling.as_ref());
+        let is_added = |feature: &&Feature| {
+            feature.revived_at.is_some()
+                || schemas.first().is_some_and(|first| first.column(&feature.name).is_none())
         };
-        rolling
-            .features
-            .iter()
+        let later = rolling.features.iter().skip(earlier.map_or(0, |earlier| earlier.features.len()));
+        later
+            .filter(|feature| !feature.is_retired)
+            .filter(is_added)
             .map(|feature| feature.name.clone())
-            .filter(|name| before.column(name).is_none())
             .collect()
     }
 

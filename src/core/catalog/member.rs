@@ -16,12 +16,18 @@ pub struct Node {
     pub address: String,
     /// Its address for other nodes.
     pub peer_address: String,
+    /// Its zone: a group of nodes that may fail together.
+    #[serde(default)]
+    pub zone: Option<String>,
     /// What its acknowledgements mean.
     #[serde(default)]
     pub durability: Durability,
     /// The latest format that its release knows.
     #[serde(default)]
     pub format: Format,
+    /// A random id of this start, which its data folder keeps: a folder without it is an older copy. 0 if it is not known.
+    #[serde(default)]
+    pub start_id: u64,
 }
 
 /// A member of the cluster.
@@ -34,9 +40,13 @@ pub struct Member {
     /// Whether it is up.
     #[serde(default)]
     pub state: MemberState,
-    /// Whether it will be stopped: its replicas move to other nodes, and it gets no new ones.
+    /// Whether it will be stopped: it hands over its primaries, and gets no new replicas. Those that it has move to other
+    /// nodes, unless the cluster waits for its [`Restart`](super::Restart).
     #[serde(default)]
     pub draining: bool,
+    /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
+    #[serde(default)]
+    pub has_disk_fault: bool,
 }
 
 /// The state of a member, as the control group has decided last.
@@ -53,7 +63,13 @@ pub enum MemberState {
 impl Member {
     /// A member that has just started.
     pub(super) fn started(node: &Node, incarnation: Incarnation) -> Self {
-        Member { node: node.clone(), incarnation, state: MemberState::Up, draining: false }
+        Member {
+            node: node.clone(),
+            incarnation,
+            state: MemberState::Up,
+            draining: false,
+            has_disk_fault: false,
+        }
     }
 
     /// Whether it keeps its rows on disk.
@@ -64,5 +80,10 @@ impl Member {
     /// Whether it is up.
     pub fn is_up(&self) -> bool {
         self.state == MemberState::Up
+    }
+
+    /// Whether it may get replicas: it is up, it is not draining, and its disk is well.
+    pub fn stays(&self) -> bool {
+        self.is_up() && !self.draining && !self.has_disk_fault
     }
 }

@@ -32,13 +32,17 @@ mod name;
 mod recovery;
 #[cfg(test)]
 mod reference;
+mod restart;
+mod startup;
 mod state;
+mod submission;
 pub mod supervisor;
 mod user;
 
 pub(crate) use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
 pub use backup::{Metadata, RestoreStep};
+pub(crate) use backup::{RESTORING, WHILE_RESTORING};
 pub use binding::{Binding, BindingFile, Mode, ModelReference, Nan, OnDeadline, Target};
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, Response};
@@ -55,8 +59,11 @@ pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
 pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy, OutputSignature};
-pub use recovery::{FormerHolder, GenerationStart, Offer};
+pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
+pub use restart::Restart;
+pub use startup::Holdup;
 pub use state::Catalog;
+pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User};
 
 pub use embergrid_base::row::schema_file::{MapFile, WhenFull};
@@ -67,6 +74,8 @@ pub const MAX_MAPS: usize = 4096;
 pub const MAX_MODELS: usize = 4096;
 /// The most versions of a model, with the removed ones.
 pub const MAX_MODEL_VERSIONS: usize = 4096;
+/// The most inputs or outputs of a model.
+pub const MAX_PORTS: usize = 256;
 /// The most aliases of a model.
 pub const MAX_ALIASES: usize = 64;
 /// The most bindings of one map, all of which run at every write.

@@ -1,12 +1,56 @@
-//! Errors for unknown names.
+//! Errors about names, and what they may tell a user.
+//!
+//! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
+//! passes each error through [`Catalog::disclose`], which knows the user.
 
-use embergrid_base::types::{Error, nearest, shown_name};
+use super::{Action, Catalog, User};
+use embergrid_base::types::{Class, Error, nearest, shown_name};
 
-/// The error that there is no `what` of this name, with the nearest known name.
+/// The error that there is no `what` of this name.
+pub(super) fn unknown(what: &str, name: &str) -> Error {
+    Error::not_found(format!("there is no {what} `{}`", shown_name(name)))
+}
+
+/// The same with the nearest known name, where all who get the error may know all the names.
 pub(super) fn missing<'a>(what: &str, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
-    let error = Error::not_found(format!("there is no {what} `{}`", shown_name(name)));
+    suggest(unknown(what, name), name, known)
+}
+
+fn suggest<'a>(error: Error, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
     match nearest(name, known.into_iter().map(String::as_str)) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error,
+    }
+}
+
+/// The arguments of the [`unknown`] that has made an error.
+fn parse_unknown(error: &Error) -> Option<(&str, &str)> {
+    let (_, rest) = error.message.rsplit_once("there is no ").filter(|_| error.class == Class::NotFound)?;
+    rest.strip_suffix('`')?.split_once(" `")
+}
+
+impl Catalog {
+    /// An error as a user gets it: with the nearest name that the user may list, and without the details of a binding that the
+    /// user may not. Without a user, everything may be listed.
+    pub fn disclose(&self, error: Error, user: Option<&User>) -> Error {
+        let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
+        // A new version of a model is tried with every binding that follows its alias.
+        let about = error.message.strip_prefix("binding `").and_then(|rest| rest.split_once("`: "));
+        let binding = about.and_then(|(name, _)| self.bindings.get(name));
+        if binding.is_some_and(|binding| !may(Action::Describe(&binding.file.map))) {
+            return Error::new(error.class, "this does not fit a binding of a map that the user may not see")
+                .hint("a user with a grant for that map is told why");
+        }
+        let Some((what, name)) = parse_unknown(&error) else { return error };
+        let visible: Vec<&String> = match what {
+            "map" => self.map_ids.keys().filter(|map| may(Action::Describe(map))).collect(),
+            "model" => self.models.keys().filter(|model| may(Action::DescribeModel(model))).collect(),
+            "binding" => {
+                let files = self.bindings().map(|binding| &binding.file);
+                files.filter(|file| may(Action::Describe(&file.map))).map(|file| &file.name).collect()
+            }
+            _ => return error,
+        };
+        suggest(error.clone(), name, visible)
     }
 }

@@ -1,9 +1,11 @@
 //! The part of a configuration that is about disks: former holders, and the recovery from their copies (protocol rules 40 to 42).
 
+use std::collections::BTreeMap;
+
 use embergrid_base::types::{Epoch, NodeId, Position, Seq};
 use serde::{Deserialize, Serialize};
 
-use super::Configuration;
+use super::{Catalog, Configuration};
 
 /// A node that was removed from the in-sync set and keeps its copy, to catch up from or to be recovered from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +16,48 @@ pub struct FormerHolder {
     pub is_awaited: bool,
     /// What it has, once no replica is in sync any more.
     pub offer: Option<Offer>,
+    /// While there is one, the node gets no replica of the partition, which would overwrite its copy.
+    #[serde(default)]
+    pub divergence: Option<Divergence>,
+}
+
+/// The state of a copy that an unverified primary has gone on without (protocol rule 46).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Divergence {
+    /// The primary's log ended here, and the copy is yet to be compared with that.
+    Possible(Position),
+    /// The copy has committed entries that the partition lacks. An operator has to decide.
+    Found,
+}
+
+/// The side of a divergence that an operator keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Keep {
+    /// The rows that are served.
+    Current,
+    /// The copy that has returned.
+    Returned,
+}
+
+impl FormerHolder {
+    /// Whether its copy has committed entries that the partition lacks.
+    pub fn has_diverged(&self) -> bool {
+        self.divergence == Some(Divergence::Found)
+    }
+}
+
+impl Catalog {
+    /// The nodes whose copies have committed entries that their partitions lack, with the number of those partitions.
+    pub fn diverged(&self) -> BTreeMap<NodeId, usize> {
+        let mut nodes = BTreeMap::new();
+        let former = self.configurations.iter().flat_map(|held| &held.former);
+        former
+            .filter(|former| former.has_diverged())
+            .for_each(|former| *nodes.entry(former.node).or_default() += 1);
+        nodes
+    }
 }
 
 /// The copy that a former holder offers for a recovery. Better ones are greater.
@@ -46,6 +90,11 @@ impl Configuration {
         self.former.iter().find(|former| former.node == node)
     }
 
+    /// Whether the node keeps a copy that must not be overwritten.
+    pub fn protects_copy(&self, node: NodeId) -> bool {
+        self.former_holder(node).is_some_and(|former| former.divergence.is_some())
+    }
+
     /// Whether the partition waits for the node to say what it has.
     pub fn awaits_offer(&self, node: NodeId) -> bool {
         self.is_lost() && self.former_holder(node).is_some_and(|former| former.offer.is_none())
@@ -54,7 +103,7 @@ impl Configuration {
     /// The node leaves the in-sync set and keeps its copy.
     pub(super) fn remember(&mut self, node: NodeId) {
         self.forget(node);
-        self.former.push(FormerHolder { node, is_awaited: true, offer: None });
+        self.former.push(FormerHolder { node, is_awaited: true, offer: None, divergence: None });
     }
 
     /// The node's copy is of no use any more.

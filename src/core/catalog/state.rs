@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
-    ModelVersion, Response, Target, User,
+    ModelVersion, Response, Restart, Target, User,
     founding::{default_backup_count, default_min_in_sync},
-    name::missing,
+    name::{missing, unknown},
 };
 use embergrid_base::types::{
     CatalogVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId, PlacementVersion, Result,
@@ -52,6 +52,21 @@ pub struct Catalog {
     /// The id of the backup that is being restored.
     #[serde(default)]
     pub restoring: Option<u64>,
+    /// For each map of that backup whose features await a backfill, the number of series that do not.
+    #[serde(default)]
+    pub restored_series: BTreeMap<MapId, usize>,
+    /// The next map id when a restore was aborted. No client has opened a map with a lower one.
+    #[serde(default)]
+    pub(super) aborted_below: Option<MapId>,
+    /// The cluster was forced from one node's log, and that node has not started since.
+    #[serde(default)]
+    pub(super) is_forced: bool,
+    /// The version at which partition time was last reset.
+    #[serde(default)]
+    pub time_reset: CatalogVersion,
+    /// The planned restart that the cluster waits for.
+    #[serde(default)]
+    pub restart: Option<Restart>,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,
@@ -133,10 +148,10 @@ impl Catalog {
         self.maps.values()
     }
 
-    /// The map of this name, or an error that suggests the nearest name.
+    /// The map of this name.
     pub fn map(&self, name: &str) -> Result<&Arc<Map>> {
         let found = self.map_ids.get(name).and_then(|id| self.maps.get(id));
-        found.ok_or_else(|| missing("map", name, self.map_ids.keys()))
+        found.ok_or_else(|| unknown("map", name))
     }
 
     /// The map of this id.
@@ -154,9 +169,9 @@ impl Catalog {
         &self.models
     }
 
-    /// The model of this name, or an error that suggests the nearest name.
+    /// The model of this name.
     pub fn model(&self, name: &str) -> Result<&Arc<Model>> {
-        self.models.get(name).ok_or_else(|| missing("model", name, self.models.keys()))
+        self.models.get(name).ok_or_else(|| unknown("model", name))
     }
 
     /// Every version of every model.
@@ -198,9 +213,9 @@ impl Catalog {
         self.bindings.values()
     }
 
-    /// The binding of this name, or an error that suggests the nearest name.
+    /// The binding of this name.
     pub fn binding(&self, name: &str) -> Result<&Arc<Binding>> {
-        self.bindings.get(name).ok_or_else(|| missing("binding", name, self.bindings.keys()))
+        self.bindings.get(name).ok_or_else(|| unknown("binding", name))
     }
 
     /// The jobs, oldest first.

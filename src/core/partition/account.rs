@@ -6,7 +6,7 @@ use super::{
     Core,
     replication::{PeerState, Role},
 };
-use embergrid_base::types::{NodeId, PartitionId, Position};
+use embergrid_base::types::{NodeId, PartitionId, Position, Timestamp};
 
 /// The status of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,8 @@ pub struct Account {
     pub partition: PartitionId,
     /// The position of the last committed entry.
     pub position: Position,
+    /// Partition time as of that entry.
+    pub time: Timestamp,
     /// The number of rows, in all maps.
     pub rows: u64,
     /// Whether its replicas hold different rows, and nobody can say which are right.
@@ -51,6 +53,7 @@ impl Core {
         Some(Account {
             partition: self.partition(),
             position: self.position(),
+            time: self.state.time,
             rows: store.maps().map(|map| store.len(map) as u64).sum(),
             differs: self.differs(),
             others: others.collect(),

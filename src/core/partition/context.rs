@@ -60,7 +60,7 @@ impl Context {
     }
 
     /// Whether a frame is valid here: addressed to this replica, of the present epoch, and between the
-    /// primary and another replica of the partition.
+    /// primary and another replica of the partition, or a former holder that answers a survey.
     pub(super) fn admits(&self, frame: &Frame) -> bool {
         let Configuration { generation, epoch, primary, in_sync, learners, eligible, .. } =
             &*self.configuration;
@@ -75,6 +75,8 @@ impl Context {
             && frame.generation == *generation
             && frame.epoch == *epoch
             && is_from_primary != is_for_primary
-            && (is_from_primary || [in_sync, learners, eligible].into_iter().any(|role| is_from(role)))
+            && (is_from_primary
+                || [in_sync, learners, eligible].into_iter().any(|role| is_from(role))
+                || matches!(frame.body, Body::Surveyed { .. }))
     }
 }

@@ -157,7 +157,7 @@ impl Core {
     pub fn next_deadline(&self) -> Option<u64> {
         match &self.role {
             _ if self.state.persistence.has_writes() => Some(0),
-            Role::Primary(primary) => primary.next_deadline(&self.context),
+            Role::Primary(primary) => primary.next_deadline(&self.context, &self.state),
             _ => None,
         }
     }
@@ -167,8 +167,10 @@ impl Core {
             self.context.fenced += 1;
             return;
         }
-        if let Body::Beacon { sent_us, .. } = &frame.body {
-            self.context.grant(*sent_us, effects);
+        match frame.body {
+            Body::Beacon { sent_us, .. } => self.context.grant(sent_us, effects),
+            Body::Survey { end } => return self.answer_survey(end, effects),
+            _ => {}
         }
         let Core { context, state, role } = self;
         match role {
@@ -279,6 +281,11 @@ impl Core {
             Role::Primary(primary) => primary.unscored(),
             _ => 0,
         }
+    }
+
+    /// Whether it is known to lack no committed entry. After a start from disk it is not, until others have shown it.
+    pub fn is_verified(&self) -> bool {
+        self.state.is_verified
     }
 
     /// A checksum over all committed rows: equal on replicas that have applied the same entries.

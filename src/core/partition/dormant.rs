@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, JoinId, Position, Seq},
+    types::{CatalogVersion, Epoch, JoinId, Position, Seq},
 };
 
 use super::{
     DiskWrite, Entry, Limits, Part, Receipt, Snapshot, Verdict,
     persistence::{Mode, Persistence},
-    replication::Receiver,
+    replication::{Receiver, Standing},
     state::ReplicaState,
 };
 use crate::store::Writer;
@@ -52,6 +52,11 @@ impl Dormant {
         true
     }
 
+    /// Replays a [`DiskWrite::Committed`].
+    pub fn commit(&mut self, committed: Seq) {
+        self.state.apply_tail(committed);
+    }
+
     /// Ends the replay. The log goes on where it ended, unless it is damaged.
     pub fn end_replay(&mut self, is_damaged: bool) {
         let mode = if is_damaged { Mode::Detached } else { Mode::Logging };
@@ -66,6 +71,16 @@ impl Dormant {
     /// The position of the last entry.
     pub fn end(&self) -> Position {
         self.state.end()
+    }
+
+    /// The catalog version as of the last committed entry.
+    pub fn catalog(&self) -> CatalogVersion {
+        self.state.log.catalog()
+    }
+
+    /// How it compares with a log that ends here.
+    pub fn standing(&self, end: Position) -> Standing {
+        Standing::of(&self.state, end)
     }
 
     /// The entries between the two.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Frame, LogRange, MapView, Origin, Proposal, Request};
+use super::{Entry, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
 use crate::{
     binding::Compiled,
     catalog::{Map, Replica},
@@ -70,6 +70,8 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
+    /// Count a fill of this replica that begins.
+    Fill(FillKind),
 }
 
 /// The checksums of replicas that hold different rows.

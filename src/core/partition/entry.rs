@@ -15,7 +15,7 @@ use embergrid_base::types::{CatalogVersion, Error, MapId, Position, RequestId, S
 pub struct Entry {
     /// Its position in the log.
     pub position: Position,
-    /// Partition time: never below that of the entry before.
+    /// Partition time: never below that of the entry before, except at a reset (rule 56).
     pub time: Timestamp,
     /// The catalog version in effect after it.
     pub view: CatalogVersion,
@@ -128,6 +128,18 @@ impl Change {
             | Change::EndSession(_)
             | Change::Define { .. }
             | Change::History { .. } => None,
+        }
+    }
+
+    /// The row before.
+    pub(super) fn old_mut(&mut self) -> Option<&mut Record> {
+        match self {
+            Change::Put { old, .. } => old.as_mut(),
+            Change::Scored { old, .. }
+            | Change::Ttl { old, .. }
+            | Change::Remove { old, .. }
+            | Change::Expire { old, .. } => Some(old),
+            _ => None,
         }
     }
 

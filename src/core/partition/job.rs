@@ -17,7 +17,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{Scalar, with_scores},
-    types::{BindingId, Error, JobId, Result},
+    types::{BindingId, Error, JobId, Key, Result, Timestamp},
 };
 
 /// The results of a job for one map.
@@ -51,6 +51,13 @@ pub enum JobWork {
     RestoreRows(Vec<Record>),
     /// Histories of a backup.
     RestoreHistories(Vec<Record>),
+    /// Drops the histories of entities (protocol rule 33). The reply says `applied` if there was any.
+    Forget {
+        /// The keys of their histories.
+        entities: Vec<Key>,
+        /// An entity that has an event after this time is kept.
+        idle_since: Option<Timestamp>,
+    },
 }
 
 /// A row as it was read, and with its scores.

@@ -44,6 +44,8 @@ pub struct LogRange {
     pub upto: Seq,
     /// Reading stops after about so many bytes.
     pub max_bytes: usize,
+    /// If the disk lacks the first of them, the read begins with the oldest that it has.
+    pub may_skip: bool,
 }
 
 impl Log {
@@ -77,7 +79,7 @@ impl Log {
     /// The entries between a committed position and the retained ones, if there are any.
     pub fn missing_after(&self, after: Position, max_bytes: usize) -> Option<LogRange> {
         let is_older = after.generation == self.floor.generation && after.seq < self.floor.seq;
-        is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes })
+        is_older.then_some(LogRange { after, upto: self.floor.seq, max_bytes, may_skip: false })
     }
 
     /// The position after which every committed entry is retained.
@@ -166,6 +168,11 @@ impl Log {
     pub(super) fn upto(&self, seq: Seq) -> impl DoubleEndedIterator<Item = &Arc<Entry>> {
         let count = usize::try_from(seq.0.saturating_sub(self.floor.seq.0)).unwrap_or(usize::MAX);
         self.entries.range(..count.min(self.entries.len()))
+    }
+
+    /// The retained entries, oldest first, to be replaced by equal ones.
+    pub(super) fn entries_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Arc<Entry>> {
+        self.entries.iter_mut()
     }
 
     /// Drops the oldest entries beyond the limits. A long log drops a batch at a time: its oldest entries have

@@ -20,15 +20,24 @@ pub enum DiskWrite {
         /// The commit point.
         committed: Seq,
     },
+    /// Record the commit point, which no entry has carried. Only with it can a copy prove that its last entries were committed.
+    Committed(Seq),
     /// Hand back the receipt once the log has everything before, as the node's durability asks.
     Confirm(Receipt),
     /// Hand back the receipt once everything before is synced.
     Sync(Receipt),
     /// Replace what the disk has of the partition, and hand back the receipt once that is synced.
     Replace {
-        /// The retained log, for subscriptions that resume.
-        history: Vec<Arc<Entry>>,
-        /// The state after it.
+        /// The state. The entries that directly follow this write are synced with it.
+        snapshot: Box<Snapshot>,
+        /// The receipt.
+        receipt: Receipt,
+    },
+    /// The log begins anew, and counts once it is followed by a [`DiskWrite::Save`].
+    Anchor,
+    /// Save the state at the end of the log, and hand back the receipt once that is synced.
+    Save {
+        /// The state.
         snapshot: Box<Snapshot>,
         /// The receipt.
         receipt: Receipt,
@@ -57,6 +66,10 @@ pub(super) enum Mode {
     Volatile,
     /// The state is an unfinished copy, of no use by itself. Nothing is logged.
     Partial,
+    /// The state is of no use, and the log gets the primary's older entries. A whole log begins with the generation's first entry.
+    Shipping { is_whole: bool },
+    /// The state is an unfinished copy. Every entry is logged, after those that were shipped.
+    Copying { is_whole: bool },
     /// The state is consistent, but comes from damaged files. Nothing is logged until they are replaced.
     Detached,
     /// Every entry is logged.
@@ -75,6 +88,8 @@ pub(super) struct Persistence {
     revision: u64,
     /// The log has the entries up to here.
     logged: Seq,
+    /// The last commit point that was logged.
+    committed: Seq,
     /// The numbers of the last save that was asked for, and of the last that is done.
     asked: u64,
     saved: u64,
@@ -92,6 +107,7 @@ impl Persistence {
             owner,
             revision: 0,
             logged,
+            committed: Seq(0),
             asked: 0,
             saved: 0,
             due: SmallVec::new(),
@@ -100,19 +116,34 @@ impl Persistence {
     }
 
     pub(super) fn is_logging(&self) -> bool {
-        matches!(self.mode, Mode::Logging | Mode::Inheriting)
+        matches!(self.mode, Mode::Logging | Mode::Inheriting | Mode::Copying { .. })
+    }
+
+    /// Has a snapshot saved at the end of the log.
+    pub(super) fn save(&mut self, snapshot: Snapshot) {
+        let receipt = self.next_save();
+        self.push(DiskWrite::Save { snapshot: Box::new(snapshot), receipt });
+    }
+
+    pub(super) fn has_disk(&self) -> bool {
+        self.mode != Mode::Volatile
+    }
+
+    /// Whether the log belongs to a fill that is under way, and the state does not match it yet.
+    pub(super) fn is_filling(&self) -> bool {
+        matches!(self.mode, Mode::Shipping { .. } | Mode::Copying { .. })
     }
 
     /// Whether the state is that of some log position, and outlives its replica.
     pub(super) fn is_consistent(&self) -> bool {
-        !matches!(self.mode, Mode::Volatile | Mode::Partial)
+        matches!(self.mode, Mode::Detached | Mode::Logging | Mode::Inheriting)
     }
 
     /// The last entry up to `end` that may be acknowledged.
     pub(super) fn logged(&self, end: Seq) -> Seq {
         match self.mode {
-            Mode::Volatile | Mode::Partial | Mode::Detached => end,
-            Mode::Logging => self.logged.min(end),
+            Mode::Volatile | Mode::Partial | Mode::Shipping { .. } | Mode::Detached => end,
+            Mode::Logging | Mode::Copying { .. } => self.logged.min(end),
             Mode::Inheriting => Seq(0),
         }
     }
@@ -123,8 +154,17 @@ impl Persistence {
 
     pub(super) fn append(&mut self, entry: &Arc<Entry>, committed: Seq) {
         if self.is_logging() {
-            self.unconfirmed = Some(entry.position.seq);
+            (self.unconfirmed, self.committed) =
+                (Some(entry.position.seq), committed.min(entry.position.seq));
             self.push(DiskWrite::Entry { entry: entry.clone(), committed });
+        }
+    }
+
+    /// Logs the commit point, unless an entry has. Called once a heartbeat.
+    pub(super) fn note_committed(&mut self, committed: Seq) {
+        if self.is_logging() && self.committed < committed {
+            self.committed = committed;
+            self.push(DiskWrite::Committed(committed));
         }
     }
 
@@ -136,9 +176,41 @@ impl Persistence {
 
     /// The state is given up.
     pub(super) fn discard(&mut self) {
-        if self.is_consistent() {
+        if self.is_consistent() || self.is_filling() {
             self.mode = Mode::Partial;
             self.push(DiskWrite::Discard);
+        }
+    }
+
+    /// Gives up the state, and begins a log for the shipped entries after `after`. `start` is the position before a whole log.
+    pub(super) fn begin_shipment(&mut self, start: Option<Position>, after: Seq) {
+        self.discard();
+        self.revision += 1;
+        (self.mode, self.logged, self.unconfirmed) =
+            (Mode::Shipping { is_whole: start.is_some() }, after, None);
+        self.push(start.map_or(DiskWrite::Anchor, DiskWrite::Begin));
+    }
+
+    /// The last entry that was shipped, until the copy begins.
+    pub(super) fn shipped(&self) -> Option<Seq> {
+        matches!(self.mode, Mode::Shipping { .. }).then_some(self.logged)
+    }
+
+    /// Logs committed entries that follow those that were shipped. It counts as a save.
+    pub(super) fn append_shipped(&mut self, entries: Vec<Arc<Entry>>) {
+        for entry in entries {
+            self.logged = entry.position.seq;
+            self.push(DiskWrite::Entry { entry, committed: self.logged });
+        }
+        let receipt = self.next_save();
+        self.push(DiskWrite::Confirm(receipt));
+    }
+
+    /// A copy begins after the entry `at`. The log goes on if it was shipped up to there.
+    pub(super) fn begin_copy(&mut self, at: Seq) {
+        match self.mode {
+            Mode::Shipping { is_whole } if self.logged == at => self.mode = Mode::Copying { is_whole },
+            _ => self.discard(),
         }
     }
 
@@ -148,12 +220,22 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Has the disk begin anew with a snapshot whose log ends at `end`.
-    pub(super) fn replace(&mut self, history: Vec<Arc<Entry>>, snapshot: Snapshot, end: Seq, mode: Mode) {
+    /// Has the disk begin anew with a snapshot and the entries after it.
+    pub(super) fn replace<'a>(
+        &mut self,
+        snapshot: Snapshot,
+        entries: impl Iterator<Item = &'a Arc<Entry>>,
+        committed: Seq,
+        mode: Mode,
+    ) {
         self.revision += 1;
-        (self.mode, self.logged, self.unconfirmed) = (mode, end, None);
+        (self.mode, self.logged, self.unconfirmed) = (mode, committed, None);
         let receipt = self.next_save();
-        self.push(DiskWrite::Replace { history, snapshot: Box::new(snapshot), receipt });
+        self.push(DiskWrite::Replace { snapshot: Box::new(snapshot), receipt });
+        for entry in entries {
+            self.logged = entry.position.seq;
+            self.push(DiskWrite::Entry { entry: entry.clone(), committed: committed.min(self.logged) });
+        }
     }
 
     fn next_save(&mut self) -> Receipt {

@@ -6,6 +6,7 @@ use super::{
     Change, Cutover, Definitions, Entry, Limits, Log, Snapshot,
     histories::Histories,
     persistence::{Mode, Persistence},
+    replication::{share_rows, snapshot_at_floor},
     sessions::Sessions,
     tail::Tail,
 };
@@ -24,6 +25,8 @@ pub(super) struct ReplicaState {
     /// Partition time as of the last committed entry.
     pub(super) time: Timestamp,
     pub(super) persistence: Persistence,
+    /// False from a start from disk until other copies have shown that it lacks no committed entry (rule 46).
+    pub(super) is_verified: bool,
 }
 
 impl ReplicaState {
@@ -35,8 +38,9 @@ impl ReplicaState {
             tail: Tail::default(),
             sessions: Sessions::new(limits),
             histories: Histories::default(),
-            time: Timestamp(i64::MIN),
+            time: Timestamp::UNKNOWN,
             persistence: Persistence::new(Mode::Volatile, JoinId::NOBODY, start.seq),
+            is_verified: true,
         }
     }
 
@@ -50,7 +54,7 @@ impl ReplicaState {
         definitions: Definitions,
         limits: &Limits,
     ) {
-        self.persistence.discard();
+        self.persistence.begin_copy(at.seq);
         self.store.clear();
         self.store.change_maps(&catalog.created, &catalog.dropped);
         self.histories = Histories::awaiting_copy(definitions, &mut self.store);
@@ -98,15 +102,21 @@ impl ReplicaState {
     /// Has the disk get the state of a learner that is complete.
     pub(super) fn save(&mut self) {
         match self.persistence.mode {
-            Mode::Volatile => {}
-            Mode::Partial | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Volatile => share_rows(self),
+            Mode::Partial | Mode::Shipping { .. } | Mode::Detached => self.replace_on_disk(Mode::Logging),
+            Mode::Copying { is_whole } => {
+                self.persistence.mode = Mode::Logging;
+                // A whole log gives the state by itself, as on the primary. A snapshot would take the same space again.
+                if is_whole { self.persistence.sync() } else { self.persistence.save(Snapshot::of(self)) }
+            }
             Mode::Logging | Mode::Inheriting => self.persistence.sync(),
         }
     }
 
     pub(super) fn replace_on_disk(&mut self, mode: Mode) {
-        let history = self.log.upto(self.committed().seq).chain(self.tail.iter()).cloned().collect();
-        self.persistence.replace(history, Snapshot::of(self), self.end().seq, mode);
+        let (snapshot, committed) = (snapshot_at_floor(self), self.committed().seq);
+        let entries = self.log.upto(committed).chain(self.tail.iter());
+        self.persistence.replace(snapshot, entries, committed, mode);
     }
 
     /// Applies the entries up to the commit point without publishing them.

@@ -1,7 +1,7 @@
 //! The part of the catalog that partitions work with.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Bound::{Excluded, Unbounded},
     sync::Arc,
 };
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     binding::{Compiled, compile},
-    catalog::{Catalog, Map},
+    catalog::{Catalog, Map, RESTORING, WHILE_RESTORING},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{CatalogVersion, MapId, Result};
+use embergrid_base::types::{CatalogVersion, Error, MapId, Result};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,10 @@ pub struct View {
     pub max_idle_ms: BTreeMap<MapId, u64>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
+    /// For each map of that backup whose features await a backfill, the number of series that do not.
+    pub restored_series: BTreeMap<MapId, usize>,
+    /// The cut-over to this version, or past it, resets partition time (rule 56).
+    pub time_reset: CatalogVersion,
 }
 
 /// The part of a catalog version that is replicated in the log: as much as replicas need to apply the
@@ -83,7 +87,15 @@ impl View {
             layouts,
             max_idle_ms,
             is_restoring: catalog.restoring.is_some(),
+            restored_series: catalog.restored_series.clone(),
+            time_reset: catalog.time_reset,
         })
+    }
+
+    /// Refuses access to rows while a restore is open: those that are yet to come would seem absent (protocol rule 53).
+    #[inline]
+    pub fn check_not_restoring(&self) -> Result<()> {
+        if self.is_restoring { Err(Error::unavailable(RESTORING).hint(WHILE_RESTORING)) } else { Ok(()) }
     }
 
     /// The cut-over of a partition that has these maps, by id.
@@ -100,6 +112,14 @@ impl View {
             true => known.filter(|map| !self.maps.contains_key(map)).collect(),
             false => Vec::new(),
         };
+        Cutover { version: self.version, created, dropped }
+    }
+
+    /// The same for maps that need not be those of an earlier version: the catalog of a forced cluster may be older than the rows.
+    pub fn first_cutover(&self, stored: impl Iterator<Item = MapId>) -> Cutover {
+        let stored: BTreeSet<MapId> = stored.collect();
+        let created = self.maps.keys().copied().filter(|map| !stored.contains(map)).collect();
+        let dropped = stored.into_iter().filter(|map| !self.maps.contains_key(map)).collect();
         Cutover { version: self.version, created, dropped }
     }
 }

@@ -103,7 +103,7 @@ impl Located<'_> {
 fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a>>>> {
     let locate = |feature: &'a Feature| {
         let column = schema.require(&feature.name)?;
-        Ok(Located { feature, column, since: schema.columns()[column].since() })
+        Ok(Located { feature, column, since: feature.revived_at.unwrap_or(schema.columns()[column].since()) })
     };
     let mut features = rolling.features.iter().map(locate).collect::<Result<Vec<_>>>()?;
     features.sort_by_key(|located| (located.since, located.feature.of.is_none()));
@@ -127,6 +127,12 @@ impl Plan {
             group.sort_by_key(|located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
             windows_ms.dedup();
+            // The windows decide how the series is packed, so they stay while any of its features does.
+            group.retain(|located| !located.feature.is_retired);
+            if group.is_empty() {
+                windows_ms.clear();
+            }
+            let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
             layout.push(Series { kind, windows_ms, lateness_ms: rolling.lateness_ms });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
@@ -136,7 +142,12 @@ impl Plan {
             });
             series.push(SeriesPlan { kind, of, condition, features: features.collect() });
         }
+        let columns = schema.columns().iter().enumerate();
         Ok(Plan {
+            retired: columns
+                .filter(|(_, column)| rolling.is_retired(&column.name))
+                .map(|(at, _)| at)
+                .collect(),
             schema: schema.clone(),
             layout: Arc::new(Layout { series: layout }),
             series,

@@ -19,7 +19,7 @@ pub struct History<'a>(pub &'a [u8]);
 
 impl<'a> History<'a> {
     /// The time of the entity's newest event.
-    pub(super) fn newest(self) -> Option<i64> {
+    pub fn newest(self) -> Option<i64> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
     }
 

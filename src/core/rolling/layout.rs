@@ -9,7 +9,7 @@ const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 /// How far an event may be ahead of partition time, in milliseconds.
 pub(super) const MAX_AHEAD_MS: i64 = 60_000;
 
-/// The series of a map's histories. A later layout of the map only appends series.
+/// The series of a map's histories. A later layout of the map only appends series, or retires them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) series: Vec<Series>,
@@ -19,7 +19,7 @@ pub struct Layout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Series {
     pub(super) kind: SeriesKind,
-    /// The windows of its features, shortest first.
+    /// The windows of its features, shortest first; none once all are retired, so that it keeps nothing.
     pub(super) windows_ms: Vec<i64>,
     pub(super) lateness_ms: i64,
 }
@@ -43,6 +43,11 @@ impl Layout {
     /// The number of series.
     pub fn series(&self) -> usize {
         self.series.len()
+    }
+
+    /// The first series from `from` on that is not retired; the number of series if there is none.
+    pub fn next_active(&self, from: usize) -> usize {
+        from + self.series.iter().skip(from).take_while(|series| series.windows_ms.is_empty()).count()
     }
 
     /// For how many milliseconds a history is kept after its last change: until no event on time can read anything of it.

@@ -15,6 +15,7 @@
 //!
 //! Events and histories are packed bytes, read in place. Bytes that are cut short read as if they ended earlier.
 
+mod bound;
 mod compile;
 mod event;
 mod history;
@@ -27,6 +28,7 @@ mod tests;
 mod timeline;
 mod values;
 
+pub use bound::MAX_HISTORY_BYTES;
 pub use compile::with_features;
 pub use event::Event;
 pub use history::History;

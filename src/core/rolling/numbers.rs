@@ -18,7 +18,7 @@ use super::{
 };
 
 /// Events are moved into tiles so many at a time.
-const TILED_TOGETHER: usize = 32;
+pub(super) const TILED_TOGETHER: usize = 32;
 
 /// Partial aggregates of some events. Counts are exact up to 2^53.
 #[derive(Clone, Copy, Debug)]

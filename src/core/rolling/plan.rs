@@ -40,6 +40,8 @@ pub struct Plan {
     /// The column that holds the seq of the row's first write.
     pub created: usize,
     pub(super) series: Vec<SeriesPlan>,
+    /// The columns of features that are no longer computed.
+    pub(super) retired: Vec<usize>,
     pub(super) lateness_ms: i64,
     pub(super) future: FutureEvents,
 }
@@ -49,7 +51,7 @@ pub(super) struct SeriesPlan {
     pub(super) kind: SeriesKind,
     pub(super) of: Option<Expr>,
     pub(super) condition: Option<Predicate>,
-    /// Shortest window first; never empty.
+    /// Shortest window first; empty if all are retired.
     pub(super) features: Vec<FeaturePlan>,
 }
 
@@ -157,18 +159,30 @@ impl Plan {
         features
     }
 
-    /// The columns of all features.
+    /// The columns of all features, retired ones included.
     pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
-        self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column)
+        let active = self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column);
+        active.chain(self.retired.iter().copied())
+    }
+
+    /// Whether all features are retired: then a write is no event.
+    pub fn is_retired(&self) -> bool {
+        self.series.iter().all(|series| series.features.is_empty())
     }
 }
 
 impl SeriesPlan {
     /// Appends what this series takes from a row.
     fn sample(&self, row: &Source<'_>, event: &mut Vec<u8>) -> Result<()> {
-        let is_selected = self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row))?;
+        let is_selected = !self.features.is_empty()
+            && self.condition.as_ref().map_or(Ok(true), |condition| condition.matches(row))?;
         let Some(of) = self.of.as_ref().filter(|_| is_selected) else {
-            push_sample(event, is_selected.then_some(&[]));
+            // A series of numbers may go on counting events after the features of its values are retired.
+            let null = f64::NAN.to_le_bytes();
+            push_sample(
+                event,
+                is_selected.then_some(if self.kind == SeriesKind::Numbers { &null } else { &[] }),
+            );
             return Ok(());
         };
         let value = of.eval(row)?;

@@ -15,13 +15,13 @@ use super::{
 };
 
 /// Windows with fewer values are exact. For larger ones the standard error is 1 / sqrt of this, 4.4 %.
-const EXACT_VALUES: usize = 512;
+pub(super) const EXACT_VALUES: usize = 512;
 /// A large set is sampled whenever its length reaches a multiple of this.
 const SAMPLE_EVERY: usize = 128;
 /// The most occurrences. Sampling stays below it, unless the values were chosen for their hashes, or many of them recur
 /// during a lateness of many windows.
-const MAX_OCCURRENCES: usize = 16_384;
-const HASH_BYTES: usize = 5;
+pub(super) const MAX_OCCURRENCES: usize = 16_384;
+pub(super) const HASH_BYTES: usize = 5;
 /// In place of a hash: the series was cut off here, and a window that reaches this far is unknown.
 const CUT_OFF: u64 = 0;
 

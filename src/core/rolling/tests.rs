@@ -193,3 +193,32 @@ fn definitions_that_cannot_work_are_refused() {
         assert!(error.contains(message), "{to}: {error}");
     }
 }
+
+#[test]
+fn no_history_is_longer_than_its_definition_allows() {
+    for aggregate in ["sum", "first", "last", "distinct"] {
+        let mut entity = Entity::new(&[aggregate], &[1, 24]);
+        let (allowed, mut longest) = (entity.plan.max_history_bytes(), 0);
+        // Sparse events over the long window, then dense ones within the lateness.
+        let times = (0..500).map(|at| at * HOUR / 20).chain((0..500).map(|at| 25 * HOUR + at * 7_000));
+        for time in times {
+            entity.add(time, Some(time as f64));
+            longest = longest.max(entity.history.len());
+        }
+        assert!((allowed / 20..allowed).contains(&longest), "{aggregate}: {longest} of {allowed}");
+    }
+}
+
+#[test]
+fn a_definition_whose_history_may_be_too_long_is_refused() {
+    let check = |count: usize, aggregate: &str, over: &str| {
+        let feature = |at| {
+            format!("{{ name = 'f{at}', agg = '{aggregate}', of = \"card || '{at}'\", over = '{over}' }},")
+        };
+        let features: String = (0..count).map(feature).collect();
+        compile(&format!("{HEAD}features = [{features}]")).unwrap().check_history_bytes()
+    };
+    assert!(check(16, "first", "30d").is_ok() && check(128, "first", "30d").is_err());
+    assert!(check(16, "distinct", "1d").is_ok() && check(16, "distinct", "1s").is_err());
+    assert!(check(128, "count", "1h").is_ok());
+}

@@ -1,6 +1,6 @@
 //! The records of one partition in the log, and a sparse index of them.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use embergrid_base::types::{Position, Seq};
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,8 @@ pub(super) enum Logged {
     Anchor,
     /// The replica is given up.
     Discard,
+    /// The commit point has moved on without another entry. It names the last record of the chain, and is no part of it.
+    Committed(Seq),
 }
 
 /// A chain of records.
@@ -74,4 +76,14 @@ pub(super) struct Slot {
     pub(super) pin: Option<Lsn>,
     /// Its snapshots that are yet to be written.
     pub(super) saving: u32,
+    /// A file that its replay needs is gone, so a snapshot is due.
+    pub(super) is_due: bool,
+    /// The segments that are kept while it is damaged: they may yet be repaired.
+    pub(super) held: Option<Range<u32>>,
+}
+
+/// The segments that are kept for any damaged partition.
+pub(super) fn held_by(slots: &[Slot]) -> Range<u32> {
+    let held = slots.iter().filter_map(|slot| slot.held.clone());
+    held.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or(0..0)
 }

@@ -17,6 +17,8 @@ pub enum File {
     NextManifest,
     /// The snapshot that is being written.
     NextSnapshot,
+    /// The synced end of the log. It lies beside the folder, so that it also exposes an old copy of the whole folder.
+    Watermark,
 }
 
 /// The size of a file system, in bytes.
@@ -63,13 +65,18 @@ impl File {
         }
     }
 
+    /// Its number, if it is a segment.
+    pub(super) fn segment(self) -> Option<u32> {
+        if let File::Segment(number) = self { Some(number) } else { None }
+    }
+
     /// Its path, as messages show it.
     pub(super) fn on(self, disk: &dyn Disk) -> String {
         format!("the file `{}/{self}`", disk.path())
     }
 }
 
-/// Its name.
+/// Its path from the folder.
 impl fmt::Display for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -78,6 +85,7 @@ impl fmt::Display for File {
             File::Snapshot(partition) => write!(f, "{:04}.snapshot", partition.0),
             File::NextManifest => f.write_str("manifest.part"),
             File::NextSnapshot => f.write_str("snapshot.part"),
+            File::Watermark => f.write_str("../rows.watermark"),
         }
     }
 }

@@ -11,11 +11,13 @@ impl Storage {
     /// The first entries of a range, without gaps: as many as the disk has and the range's bytes allow.
     pub fn read(&self, partition: PartitionId, range: LogRange) -> Vec<Arc<Entry>> {
         let (mut entries, mut bytes, mut after) = (Vec::new(), 0, range.after.seq);
-        while after < range.upto
-            && bytes < range.max_bytes
-            && let Some(span) = self.read_span(partition, after)
-        {
-            after = Seq(after.0 + span.len() as u64);
+        while after < range.upto && bytes < range.max_bytes {
+            let span = self.read_span(partition, after);
+            let (Some(last), Some(first)) = (span.first(), span.last()) else { break };
+            if first.position.seq.0 != after.0 + 1 && !(range.may_skip && entries.is_empty()) {
+                break;
+            }
+            after = last.position.seq;
             bytes += span.iter().map(|entry| entry.payload()).sum::<usize>();
             entries.extend(span.into_iter().rev());
         }
@@ -25,22 +27,26 @@ impl Storage {
         entries
     }
 
-    /// The entries from the next point of the index back to the one that follows `after`.
-    fn read_span(&self, partition: PartitionId, after: Seq) -> Option<Vec<Arc<Entry>>> {
-        let mut at = self.log.lock().slot(partition).chain.as_ref()?.after(after);
+    /// The entries from the next point of the index back to the one that follows `after`, or as far as the disk has them.
+    fn read_span(&self, partition: PartitionId, after: Seq) -> Vec<Arc<Entry>> {
         let mut span: Vec<Arc<Entry>> = Vec::new();
-        loop {
-            let read = record::read(&*self.disk, File::Segment(at.segment()), at.offset()).ok()??;
-            let (header, Logged::Entry(entry, _)) = read else { return None };
+        let Some(mut at) = self.log.lock().slot(partition).chain.as_ref().map(|chain| chain.after(after))
+        else {
+            return span;
+        };
+        while let Ok(Some((header, Logged::Entry(entry, _)))) =
+            record::read(&*self.disk, File::Segment(at.segment()), at.offset())
+        {
             let seq = entry.position.seq;
             // Otherwise a later record has replaced it.
-            if span.last().is_none_or(|later| seq < later.position.seq) {
+            if seq > after && span.last().is_none_or(|later| seq < later.position.seq) {
                 span.push(entry);
             }
             if seq.0 <= after.0 + 1 {
-                return (seq > after).then_some(span);
+                break;
             }
             at = header.link.previous;
         }
+        span
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io, sync::Arc};
 
-use embergrid_base::types::{Now, PartitionId, Seq};
+use embergrid_base::types::{Now, PartitionId};
 
 use super::{Storage, Task, chain::Logged, log::Log, record::Lsn};
 use crate::{
@@ -90,9 +90,14 @@ impl OpenWrites {
             DiskWrite::Entry { entry, committed } => {
                 log.append(partition, &Logged::Entry(entry, committed))?
             }
+            DiskWrite::Committed(seq) => log.append(partition, &Logged::Committed(seq))?,
             DiskWrite::Begin(start) => {
                 log.append(partition, &Logged::Begin(start))?;
                 tasks.push(Task::remove(partition));
+            }
+            DiskWrite::Anchor => log.append(partition, &Logged::Anchor)?,
+            DiskWrite::Save { snapshot, receipt } => {
+                tasks.extend(Task::save(log, partition, *snapshot, Some(receipt)));
             }
             DiskWrite::Discard => {
                 log.append(partition, &Logged::Discard)?;
@@ -100,11 +105,8 @@ impl OpenWrites {
             }
             DiskWrite::Confirm(receipt) => waiting.push_back((log.end(), partition, receipt)),
             DiskWrite::Sync(receipt) => tasks.push(Task::sync(partition, receipt)),
-            DiskWrite::Replace { history, snapshot, receipt } => {
+            DiskWrite::Replace { snapshot, receipt } => {
                 log.append(partition, &Logged::Anchor)?;
-                history
-                    .into_iter()
-                    .try_for_each(|entry| log.append(partition, &Logged::Entry(entry, Seq(0))))?;
                 tasks.extend(Task::save(log, partition, *snapshot, Some(receipt)));
             }
         }

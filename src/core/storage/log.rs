@@ -61,14 +61,15 @@ impl Log {
             return Err(io::Error::other("no new segment could be begun while 4 GiB were written"));
         }
         let (bytes, slot) = (self.buffer.len() - before, self.slot(partition));
-        slot.pin.get_or_insert(at);
         match logged {
             Logged::Entry(entry, _) => {
+                slot.pin.get_or_insert(at);
                 slot.chain.iter_mut().for_each(|chain| chain.push(entry.position.seq, at, bytes))
             }
-            Logged::Begin(_) => (slot.chain, slot.pin) = (Some(Chain::new(at)), Some(at)),
-            Logged::Anchor => slot.chain = Some(Chain::new(at)),
-            Logged::Discard => (slot.chain, slot.pin) = (None, None),
+            Logged::Begin(_) => (slot.chain, slot.pin, slot.held) = (Some(Chain::new(at)), Some(at), None),
+            Logged::Anchor => (slot.chain, slot.pin) = (Some(Chain::new(at)), slot.pin.or(Some(at))),
+            Logged::Committed(_) => {}
+            Logged::Discard => (slot.chain, slot.pin, slot.held) = (None, None, None),
         }
         Ok(())
     }

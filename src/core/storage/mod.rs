@@ -1,4 +1,4 @@
-//! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39), over a [`Disk`] that the caller provides.
+//! PURE: a node's write-ahead log and snapshots (protocol rules 37 to 39 and 45), over a [`Disk`] that the caller provides.
 //!
 //! A node has one log, in segments. The records of one partition form a *chain*: each names the one before. A chain begins with
 //! an empty replica or continues a snapshot, so a replay takes a prefix of it and ignores every other record. Subscribers and
@@ -9,8 +9,10 @@
 //! - the other methods of [`Storage`] wait for the disk, and belong on threads of their own.
 //!
 //! Architecture invariants:
-//! - Nothing is overwritten. Every start begins a new segment; snapshots and the manifest are replaced by renaming.
-//! - The manifest names every file that a replay needs, so a missing one is noticed.
+//! - Nothing but the watermark is overwritten. Every start begins a new segment; snapshots and the manifest are replaced by
+//!   renaming.
+//! - The manifest names every file that a replay needs, and the watermark the end of the log, so a file is noticed that is missing,
+//!   short or old.
 //! - A failed sync is never retried: the system may have dropped the pages. Nothing is acknowledged after it.
 
 mod chain;
@@ -22,10 +24,13 @@ mod manifest;
 mod options;
 mod record;
 mod recovery;
+mod repair;
 mod replay;
+mod segment;
 mod snapshots;
 mod state;
 mod upkeep;
+mod watermark;
 
 pub use disk::{Disk, File, Space};
 pub use journal::Journal;

@@ -15,7 +15,7 @@
 use std::io;
 
 use bincode::config::standard;
-use embergrid_base::types::PartitionId;
+use embergrid_base::types::{NodeId, PartitionId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -50,6 +50,17 @@ impl Lsn {
 pub(super) struct Link {
     pub(super) partition: PartitionId,
     pub(super) previous: Lsn,
+}
+
+impl Link {
+    /// For the first record of a file, which names the node in place of a predecessor.
+    pub(super) fn owner(node: NodeId) -> Self {
+        Link { previous: Lsn(node.0), ..Link::default() }
+    }
+
+    pub(super) fn is_owned_by(self, node: NodeId) -> bool {
+        self.previous.0 == node.0
+    }
 }
 
 /// A valid header.

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    ops::Range,
 };
 
 use embergrid_base::{
@@ -14,7 +15,7 @@ use super::{
     File, Recovery,
     chain::{Chain, Logged, Slot},
     disk::unusable,
-    manifest::{FIRST_OFFSET, Sealed},
+    manifest::{FIRST_OFFSET, Saved, Sealed},
     record::{Header, Lsn},
     snapshots,
 };
@@ -38,7 +39,11 @@ pub(super) struct Replica {
     pub(super) slot: Slot,
     /// The state lacks nothing that was logged before this.
     pub(super) complete_before: Lsn,
+    /// The cut of its snapshot.
+    pub(super) cut: Lsn,
     pub(super) damage: Option<Damage>,
+    /// Its last record, of whatever chain.
+    last: Lsn,
 }
 
 /// Something that cannot be read. It does not matter to a replica whose chain goes on after it.
@@ -61,16 +66,19 @@ impl Replayed {
         of_replicas.chain(&self.damage).map(|damage| damage.what.as_str()).collect()
     }
 
-    /// Keeps the log for damaged replicas until they are replaced: somebody may yet repair it. A partition without a trace may
-    /// have been in the damaged part.
-    pub(super) fn pin_damaged(&mut self, partitions: u16, from: Lsn) {
+    /// Holds the segments that a damaged replica may have records in, until it is replaced: somebody may yet repair them. A
+    /// partition without a trace may have been in the damaged part.
+    pub(super) fn hold_damaged(&mut self, partitions: u16, replayed: Range<u32>) {
         for partition in (0..partitions).map(PartitionId).filter(|_| self.damage.is_some()) {
             self.replicas
                 .entry(partition)
                 .or_insert_with(|| Replica { damage: self.damage.clone(), ..Replica::default() });
         }
+        let unreadable = self.damage.as_ref().map_or(Lsn::default(), |damage| damage.end);
         for replica in self.replicas.values_mut().filter(|replica| replica.damage.is_some()) {
-            replica.slot = Slot { pin: Some(from), ..Slot::default() };
+            let end = replica.last.max(unreadable).segment().saturating_add(1);
+            let held = replayed.start..end.clamp(replayed.start, replayed.end);
+            replica.slot = Slot { held: Some(held), ..Slot::default() };
         }
     }
 
@@ -97,21 +105,25 @@ impl Recovery {
             progress(done as f64 / total as f64);
             read.map_err(|error| unusable(&*self.disk, &error))
         };
-        for (partition, bytes) in &self.manifest.snapshots {
-            advance(replay.load(*partition), *bytes)?;
+        for (partition, saved) in &self.manifest.snapshots {
+            advance(replay.load(*partition, *saved), saved.bytes)?;
         }
-        for (number, sealed) in self.manifest.segments.range(self.manifest.replay_from..) {
-            advance(replay.scan(*number, *sealed), sealed.map_or(0, |sealed| sealed.bytes))?;
+        for (number, sealed) in self.manifest.segments_needed(true) {
+            advance(replay.scan(number, sealed), sealed.map_or(0, |sealed| sealed.bytes))?;
         }
         Ok(replay.finish())
     }
 
     /// A file cannot be read from some byte up to `end`.
     fn damage(&self, file: File, from: Option<u64>, end: Lsn) -> Option<Damage> {
-        let what = match from {
-            _ if !self.files.contains_key(&file) => "is missing".to_owned(),
-            Some(offset) => format!("is damaged at byte {offset}"),
-            None => "is damaged".to_owned(),
+        let what = match (self.files.get(&file), from) {
+            (None, _) => "is missing".to_owned(),
+            _ if self.foreign.contains(&file) => "belongs to another node".to_owned(),
+            (Some(length), Some(_)) if end.offset() == Lsn::MAX_OFFSET => {
+                format!("is cut short at byte {length}")
+            }
+            (_, Some(offset)) => format!("is damaged at byte {offset}"),
+            (_, None) => "is damaged, or an old copy".to_owned(),
         };
         (!Mutant::IgnoresDamage.is_on())
             .then(|| Damage { end, what: format!("{} {what}", file.on(&*self.disk)) })
@@ -134,45 +146,50 @@ impl Replay<'_> {
         self.seed ^ u64::from(partition.0)
     }
 
-    fn load(&mut self, partition: PartitionId) -> io::Result<()> {
+    fn load(&mut self, partition: PartitionId, saved: Saved) -> io::Result<()> {
         if !(self.is_mine)(partition) {
             return Ok(());
         }
-        let replica =
-            match snapshots::load(&*self.recovery.disk, partition, self.limits, self.seed(partition))? {
-                Some((head, state)) => {
-                    let slot = Slot { chain: Some(head.chain), ..Slot::default() };
-                    Replica { state: Some(state), slot, complete_before: head.cut, damage: None }
-                }
-                None => Replica {
-                    damage: self.recovery.damage(File::Snapshot(partition), None, FOR_GOOD),
-                    ..Replica::default()
-                },
-            };
+        let (recovery, file) = (self.recovery, File::Snapshot(partition));
+        let loaded = match recovery.foreign.contains(&file) {
+            true => None,
+            false => snapshots::load(&*recovery.disk, partition, self.limits, self.seed(partition))?,
+        };
+        let mut replica = loaded.map_or_else(Replica::default, |(head, state)| {
+            let slot = Slot { chain: Some(head.chain), ..Slot::default() };
+            Replica {
+                state: Some(state),
+                slot,
+                complete_before: head.cut,
+                cut: head.cut,
+                ..Replica::default()
+            }
+        });
+        if replica.state.is_none() || (replica.cut < saved.cut && !Mutant::TrustsOldSnapshot.is_on()) {
+            replica.damage = recovery.damage(file, None, FOR_GOOD);
+        }
         self.found.replicas.insert(partition, replica);
         Ok(())
     }
 
     fn scan(&mut self, number: u32, sealed: Option<Sealed>) -> io::Result<()> {
         let (file, expected) = (File::Segment(number), sealed.map_or(Lsn::MAX_OFFSET, |sealed| sealed.bytes));
-        let bytes = match self.recovery.files.get(&file) {
-            Some(length) => self.recovery.disk.read(file, 0, expected.min(*length) as usize)?,
-            None => Vec::new(),
-        };
-        let record_at = |offset: u64| {
-            let rest = bytes.get(offset as usize..)?;
-            let header = Header::parse(Lsn::new(number, offset).0, rest)?;
-            Some((header, rest.get(..header.length)?))
-        };
-        let mut offset = FIRST_OFFSET;
+        let recovery = self.recovery;
+        if recovery.foreign.contains(&file) {
+            self.found.damage = recovery.damage(file, None, Lsn::new(number, Lsn::MAX_OFFSET));
+            return Ok(());
+        }
+        let length = recovery.files.get(&file).map_or(0, |length| expected.min(*length));
+        let (mut reader, mut offset) = (recovery.reader(number, length), FIRST_OFFSET.min(length));
+        // The watermark is a lower bound, so nobody knows how much of a short segment is missing.
+        let end = if length < expected { Lsn::MAX_OFFSET } else { expected };
         while offset < expected {
-            if let Some((header, record)) = record_at(offset) {
+            if let Some((header, record)) = reader.record(offset)? {
                 self.take(Lsn::new(number, offset), header, record);
                 offset += header.length as u64;
             } else {
-                let next =
-                    (offset..bytes.len() as u64).find(|next| record_at(*next).is_some()).unwrap_or(expected);
-                self.found.damage = self.recovery.damage(file, Some(offset), Lsn::new(number, next));
+                let next = reader.next_record(offset)?.unwrap_or(end);
+                self.found.damage = recovery.damage(file, Some(offset), Lsn::new(number, next));
                 offset = next;
             }
         }
@@ -188,8 +205,12 @@ impl Replay<'_> {
         if at < replica.complete_before {
             return;
         }
-        let is_taken =
-            header.decode(record).is_some_and(|logged| replica.take(at, header, logged, self.limits, seed));
+        let logged = header.decode(record);
+        let is_chained = !matches!(logged, Some(Logged::Committed(_)));
+        let is_taken = logged.is_some_and(|logged| replica.take(at, header, logged, self.limits, seed));
+        if is_chained {
+            replica.last = at;
+        }
         if !is_taken {
             let damage = self.recovery.damage(File::Segment(at.segment()), Some(at.offset()), Lsn(at.0 + 1));
             replica.damage = replica.damage.take().max(damage);
@@ -211,7 +232,7 @@ impl Replay<'_> {
 }
 
 impl Replica {
-    /// Takes a record, unless it is of another chain. False if it is of this one, and makes no sense there.
+    /// Takes a record, unless it is of a chain that no snapshot has named. False if it makes no sense here.
     fn take(&mut self, at: Lsn, header: Header, logged: Logged, limits: &Limits, seed: u64) -> bool {
         match (logged, &mut self.state, &mut self.slot.chain) {
             (Logged::Entry(entry, committed), Some(state), Some(chain))
@@ -224,10 +245,25 @@ impl Replica {
                 chain.push(seq, at, header.length);
                 self.slot.pin.get_or_insert(at);
             }
-            (Logged::Entry(..) | Logged::Anchor, ..) => return true,
+            // Its predecessor is unknown unless it is the record before, which was passed over too.
+            (Logged::Entry(..), ..) => {
+                return header.link.previous == self.last
+                    || self.state.is_none()
+                    || Mutant::TrustsOldSnapshot.is_on();
+            }
+            (Logged::Committed(seq), Some(state), Some(chain)) if chain.last == header.link.previous => {
+                state.commit(seq);
+                return true;
+            }
+            (Logged::Committed(_), ..) => return true,
+            (Logged::Anchor, state, _) => {
+                // The entries after it must not outlive it.
+                self.slot.pin = self.slot.pin.or(state.is_some().then_some(at));
+                return true;
+            }
             (Logged::Begin(start), ..) => {
                 self.state = Some(Dormant::empty(start, limits, seed));
-                self.slot = Slot { chain: Some(Chain::new(at)), pin: Some(at), saving: 0 };
+                self.slot = Slot { chain: Some(Chain::new(at)), pin: Some(at), ..Slot::default() };
             }
             (Logged::Discard, ..) => (self.state, self.slot) = (None, Slot::default()),
         }

@@ -2,14 +2,17 @@
 
 use std::{io, sync::Arc};
 
-use embergrid_base::{mutant::Mutant, types::PartitionId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{NodeId, PartitionId},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
     Disk, File, Storage,
     chain::Chain,
     log::Log,
-    manifest::{self, FIRST_OFFSET},
+    manifest::{self, FIRST_OFFSET, Saved},
     record::{self, Link, Lsn},
 };
 use crate::partition::{Dormant, Entry, Limits, Part, Receipt, Snapshot};
@@ -57,6 +60,7 @@ impl Task {
         let (cut, slot) = (log.end(), log.slot(partition));
         let head = Head { cut, chain: slot.chain.clone()?, tail: snapshot.tail };
         slot.saving += 1;
+        slot.is_due = false;
         if Mutant::DeletesLogEarly.is_on() {
             slot.pin = None;
         }
@@ -98,8 +102,8 @@ impl Storage {
         }
     }
 
-    /// The partition whose snapshot is to be renewed next: the one that keeps the oldest segment, once the log after that is too
-    /// long. One that was not written since its snapshot keeps none.
+    /// The partition whose snapshot is to be renewed next: one that has lost a file, or the one that keeps the oldest segment, once
+    /// the log after that is too long. One that was not written since its snapshot keeps none.
     pub fn due_snapshot(&self) -> Option<PartitionId> {
         let log = self.log.lock();
         if log.is_closed {
@@ -109,6 +113,9 @@ impl Storage {
             .map(PartitionId)
             .zip(&log.slots)
             .filter(|(_, slot)| slot.chain.is_some() && slot.saving == 0);
+        if let Some((partition, _)) = logging.clone().find(|(_, slot)| slot.is_due) {
+            return Some(partition);
+        }
         let (pin, partition) = logging.filter_map(|(partition, slot)| Some((slot.pin?, partition))).min()?;
         drop(log);
         let (free, manifest) = (self.disk.space().ok()?.free, self.manifest.lock());
@@ -125,6 +132,7 @@ impl Storage {
             let mut log = self.log.lock();
             let slot = log.slot(partition);
             slot.pin = slot.chain.as_ref().filter(|chain| chain.last >= head.cut).map(|_| head.cut);
+            slot.held = None;
         } else {
             self.check(self.disk.remove(File::NextSnapshot));
         }
@@ -138,16 +146,14 @@ impl Storage {
     }
 
     fn install(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> io::Result<()> {
-        let length = write(&*self.disk, partition, head, parts)?;
+        let bytes = write(&*self.disk, self.options.node, partition, head, parts)?;
         if !Mutant::CountsUnsyncedSnapshot.is_on() {
             self.disk.sync(File::NextSnapshot)?;
         }
         self.disk.rename(File::NextSnapshot, File::Snapshot(partition))?;
         self.disk.sync_folder()?;
-        // Another length alone is not worth a write.
-        self.manifest.lock().snapshots.entry(partition).and_modify(|known| *known = length);
         self.amend(|manifest| {
-            manifest.snapshots.insert(partition, length);
+            manifest.snapshots.insert(partition, Saved { bytes, cut: head.cut });
         })
     }
 
@@ -160,9 +166,15 @@ impl Storage {
 }
 
 /// Writes the next snapshot, and returns its length.
-fn write(disk: &dyn Disk, partition: PartitionId, head: &Head, parts: &[Part]) -> io::Result<u64> {
+fn write(
+    disk: &dyn Disk,
+    node: NodeId,
+    partition: PartitionId,
+    head: &Head,
+    parts: &[Part],
+) -> io::Result<u64> {
     let link = Link { partition, ..Link::default() };
-    let (mut offset, mut bytes) = (manifest::create(disk, File::NextSnapshot)?, Vec::new());
+    let (mut offset, mut bytes) = (manifest::create(disk, File::NextSnapshot, node)?, Vec::new());
     record::encode(offset, link, head, &mut bytes)?;
     for part in parts {
         record::encode(offset + bytes.len() as u64, link, part, &mut bytes)?;

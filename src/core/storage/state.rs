@@ -17,6 +17,7 @@ use super::{
     log::Log,
     manifest::{Manifest, Sealed},
     record::Lsn,
+    watermark,
 };
 use crate::catalog::Durability;
 
@@ -29,6 +30,10 @@ pub struct Storage {
     pub(super) manifest: Mutex<Manifest>,
     /// The device has the log before this. One sync at a time, because the system reports a failure only once.
     synced: Mutex<Lsn>,
+    /// The same, for threads that must not wait for a sync.
+    watermark: AtomicU64,
+    /// The last watermark that was written.
+    recorded: AtomicU64,
     /// The records before this may be acknowledged.
     durable: AtomicU64,
     failure: OnceLock<Error>,
@@ -43,6 +48,8 @@ impl Storage {
             log: Mutex::new(log),
             manifest: Mutex::new(manifest),
             synced,
+            watermark: AtomicU64::new(0),
+            recorded: AtomicU64::new(0),
             durable,
             failure: OnceLock::new(),
         }
@@ -86,8 +93,19 @@ impl Storage {
                 Err(error) => self.fail(&error),
             }
             self.durable.fetch_max(synced.0, Ordering::Release);
+            self.watermark.store(synced.0, Ordering::Release);
         }
         *synced == end && self.failure().is_none()
+    }
+
+    /// Writes the watermark, if the log was synced since the last time.
+    pub(super) fn record_watermark(&self) -> io::Result<()> {
+        let synced = self.watermark.load(Ordering::Acquire);
+        if self.recorded.load(Ordering::Relaxed) < synced {
+            watermark::write(&*self.disk, self.options.node, Lsn(synced))?;
+            self.recorded.store(synced, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Takes the result of a write. Any error but a full disk is final.
@@ -134,5 +152,6 @@ impl Storage {
             manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
             manifest.is_synced = true;
         }));
+        self.check(self.record_watermark());
     }
 }

@@ -6,6 +6,7 @@ use embergrid_base::types::Timestamp;
 
 use super::{
     File, Storage,
+    chain::held_by,
     manifest::{FIRST_OFFSET, Sealed, create_segment},
     record::Lsn,
 };
@@ -20,7 +21,10 @@ impl Storage {
         if self.failure().is_some() {
             self.record_failure();
         } else {
-            self.check(self.rotate(now));
+            if self.log.lock().written.offset() >= self.options.segment_bytes {
+                self.check(self.rotate(now));
+            }
+            self.check(self.record_watermark());
             self.check(self.release());
             self.check(self.delete(now));
         }
@@ -33,15 +37,11 @@ impl Storage {
         DiskUse { used, is_full: is_low || is_stuck || self.failure().is_some() }
     }
 
-    /// Begins the next segment if it is due. Workers go on writing meanwhile.
-    fn rotate(&self, now: Timestamp) -> io::Result<()> {
-        let written = self.log.lock().written;
-        if written.offset() < self.options.segment_bytes {
-            return Ok(());
-        }
-        let next = written.segment() + 1;
+    /// Begins the next segment. Workers go on writing meanwhile.
+    pub(super) fn rotate(&self, now: Timestamp) -> io::Result<()> {
+        let next = self.log.lock().written.segment() + 1;
         if !self.manifest.lock().segments.contains_key(&next) {
-            create_segment(&*self.disk, next)?;
+            create_segment(&*self.disk, next, self.options.node)?;
             self.amend(|manifest| {
                 manifest.segments.insert(next, None);
             })?;
@@ -53,28 +53,33 @@ impl Storage {
         let end = std::mem::replace(&mut log.written, Lsn::new(next, FIRST_OFFSET));
         drop(log);
         self.sync();
-        if self.failure().is_none() {
-            // Saved with the next change.
-            self.manifest
-                .lock()
-                .segments
-                .insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
+        if self.failure().is_some() {
+            return Ok(());
         }
-        Ok(())
+        // On a full disk it is saved with the next change.
+        let mut manifest = self.manifest.lock();
+        manifest.segments.insert(end.segment(), Some(Sealed { bytes: end.offset(), at: now }));
+        manifest.save(&*self.disk)
     }
 
     /// Records that no replay needs the segments any more which snapshots have covered.
     fn release(&self) -> io::Result<()> {
         let log = self.log.lock();
         let oldest = log.slots.iter().filter_map(|slot| slot.pin).fold(log.written, Lsn::min);
+        let held = held_by(&log.slots);
         drop(log);
-        self.amend(|manifest| manifest.replay_from = manifest.replay_from.max(oldest.segment()))
+        self.amend(|manifest| {
+            (manifest.replay_from, manifest.held) = (manifest.replay_from.max(oldest.segment()), held);
+        })
     }
 
     /// Deletes the released segments that are past their retention. It writes nothing, so it works on a full disk.
     fn delete(&self, now: Timestamp) -> io::Result<()> {
         let mut manifest = self.manifest.lock();
-        while let Some((&oldest, &sealed)) = manifest.segments.range(..manifest.replay_from).next() {
+        // The retention of a segment that was sealed without cluster time, as at the start, counts from when that is known.
+        let sealed = manifest.segments.values_mut().flatten();
+        sealed.filter(|sealed| sealed.at == Timestamp::UNKNOWN).for_each(|sealed| sealed.at = now);
+        for (oldest, sealed) in manifest.segments_needed(false).collect::<Vec<_>>() {
             let is_retained = sealed
                 .is_some_and(|sealed| now.0.saturating_sub(sealed.at.0) < self.options.retain_ms)
                 && manifest.log_bytes(oldest) <= self.options.retain_bytes

@@ -114,11 +114,10 @@ impl Reader {
         tables.get(&map).map(|table| table.len()).ok_or(NotServing::NoMap)
     }
 
-    /// The bytes of a map's rows and histories in this partition.
+    /// The bytes of a map's rows in this partition.
     pub fn bytes(&self, map: MapId) -> Result<u64, NotServing> {
         let tables = self.shared.tables.read();
-        let histories = tables.get(&map.histories()).map_or(0, |table| table.bytes());
-        tables.get(&map).map(|table| table.bytes() + histories).ok_or(NotServing::NoMap)
+        tables.get(&map).map(|table| table.bytes()).ok_or(NotServing::NoMap)
     }
 
     /// Checks that this tenure has had a lease. Call it before a read: a new primary gets its first lease

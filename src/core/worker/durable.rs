@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{JoinId, Now, PartitionId, Position};
+use embergrid_base::types::{JoinId, NodeId, Now, PartitionId, Position};
 
 use super::{Effect, Proposed, Setup, Worker};
 use crate::{
-    catalog::{Configuration, Offer},
+    catalog::{Configuration, Divergence, Offer},
     feed::{self, SubscriberId},
-    partition::{self, Core, DiskWrite, Dormant, Entry, LogRange, Place, Proposal, Receipt, Snapshot},
+    partition::{
+        self, Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Place, Proposal, Receipt, Snapshot,
+        Standing,
+    },
 };
 
 /// A read of older entries from disk.
@@ -59,7 +62,8 @@ impl Worker {
 
     /// A snapshot of whatever this worker has of a partition.
     pub fn snapshot(&self, partition: PartitionId) -> Option<Snapshot> {
-        self.core(partition).map(Core::snapshot).or_else(|| self.dormant(partition).map(Dormant::snapshot))
+        let core = self.core(partition).filter(|core| !core.is_filling());
+        core.map(Core::snapshot).or_else(|| self.dormant(partition).map(Dormant::snapshot))
     }
 
     pub(super) fn confirm(
@@ -126,7 +130,7 @@ impl Worker {
         }
     }
 
-    /// For a unit without a replica: discards its copy unless this node is a former holder, and offers it if that is awaited.
+    /// For a unit without a replica: discards its copy unless this node is a former holder, and tells what it has if that is awaited.
     pub(super) fn tend_dormant(
         &mut self,
         now: Now,
@@ -137,19 +141,38 @@ impl Worker {
         let (unit, node) = (&mut self.units[at], self.setup.me);
         let partition = unit.partition;
         self.due_us[at] = u64::MAX;
-        if held.awaits_offer(node) {
-            let offer = unit.dormant.as_ref().map_or(Offer::Nothing, |dormant| Offer::UpTo(dormant.end()));
-            let (Configuration { generation, epoch, .. }, change) = (held, Proposal::Offer { node, offer });
-            effects.push(Effect::Propose(Proposed {
-                partition,
-                generation: *generation,
-                epoch: *epoch,
-                change,
-            }));
+        if let Some(change) = report(held, node, unit.dormant.as_deref()) {
+            let Configuration { generation, epoch, .. } = *held;
+            effects.push(Effect::Propose(Proposed { partition, generation, epoch, change }));
             self.due_us[at] = now.mono_us + self.setup.timing.proposal_us;
         } else if held.former_holder(node).is_none() && std::mem::take(&mut unit.is_on_disk) {
             effects.extend(unit.dormant.take().map(Effect::Free));
             self.writes.push((partition, DiskWrite::Discard));
         }
     }
+
+    /// Answers an unverified primary for the copy that this node keeps as a former holder (rule 46).
+    pub(super) fn answer_survey(&mut self, frame: &Frame) {
+        let Frame { partition, generation, epoch, from, body: Body::Survey { end }, .. } = *frame else {
+            return;
+        };
+        let held = self
+            .placement
+            .configuration(partition)
+            .filter(|held| (held.generation, held.epoch) == (generation, epoch));
+        let Some(primary) = held.and_then(Configuration::primary_node) else { return };
+        let standing = self.dormant(partition).map_or(Standing::NotAhead, |copy| copy.standing(end));
+        let body = Body::Surveyed { node: self.setup.me, standing };
+        self.frames
+            .push(primary, Frame { partition, generation, epoch, from: JoinId::NOBODY, to: from, body });
+    }
+}
+
+/// The report that a partition awaits from a former holder.
+fn report(held: &Configuration, node: NodeId, copy: Option<&Dormant>) -> Option<Proposal> {
+    if let Some(Divergence::Possible(_)) = held.former_holder(node)?.divergence {
+        return Some(Proposal::Compare { node, committed: copy.map(Dormant::committed).unwrap_or_default() });
+    }
+    let offer = copy.map_or(Offer::Nothing, |copy| Offer::UpTo(copy.end()));
+    held.awaits_offer(node).then_some(Proposal::Offer { node, offer })
 }

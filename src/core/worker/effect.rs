@@ -6,7 +6,7 @@ use super::{LogRead, Proposed};
 use crate::{
     catalog::Map,
     feed,
-    partition::{Difference, Dormant, Entry, Origin, Outcome, Request, ScoreTask},
+    partition::{Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask},
     rolling::Untimely,
     store::Reader,
 };
@@ -43,6 +43,8 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
+    /// Count a fill of a replica on this node that begins.
+    Fill(FillKind),
 }
 
 /// A request that waited while its primary handed over its role (protocol rule 18). Nothing was decided on it, and it keeps its

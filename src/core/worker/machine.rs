@@ -20,7 +20,7 @@ use crate::{
     partition::{self, Account, Core, DiskWrite, Frame, Limits, Origin, Request, Timing, View},
     store::PrefetchGuard,
 };
-use embergrid_base::types::{Error, NodeId, Now, PartitionId};
+use embergrid_base::types::{Error, JoinId, NodeId, Now, PartitionId};
 
 /// What a worker is made with.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ pub struct Worker {
     pub(super) is_durable: bool,
     /// The writes of units that have lost their replica.
     pub(super) writes: Vec<(PartitionId, DiskWrite)>,
-    frames: Frames,
+    pub(super) frames: Frames,
     /// Units whose cores took an input in this tick.
     pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
@@ -115,6 +115,7 @@ impl Worker {
             Input::Scored(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Scored { ticket, result }, effects);
             }
+            Input::Frame(frame) if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
             Input::Frame(frame) => {
                 self.tell(now, frame.partition, partition::Input::Frame(frame), effects);
             }
@@ -344,6 +345,7 @@ impl Worker {
                     Effect::ReadLog(LogRead { partition, range, reader: LogReader::Learner(learner) })
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
+                partition::Effect::Fill(kind) => Effect::Fill(kind),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
             });
         }

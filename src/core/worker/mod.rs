@@ -36,6 +36,7 @@ mod room;
 pub mod supervision;
 #[cfg(test)]
 mod tests;
+mod timekeeper;
 mod unit;
 
 pub use durable::LogRead;
@@ -46,3 +47,4 @@ pub use machine::{Setup, Worker};
 pub use memory::{MemoryGauge, Sample};
 pub use primaries::Primaries;
 pub use proposals::{BatchId, Outcome, Proposals, Proposed, Refused, Settled};
+pub use timekeeper::{ClockStatus, Offset, Reading};

@@ -63,6 +63,8 @@ pub struct Settled {
     pub refused: Vec<Refused>,
     /// Replicas that were removed because they did not keep up.
     pub removed: usize,
+    /// Replicas that were removed because their disks were behind.
+    pub stale: usize,
 }
 
 /// The proposals of a node's primaries.
@@ -142,6 +144,7 @@ impl Batch {
             let Proposed { partition, epoch, change, .. } = *proposed;
             match change {
                 Proposal::Remove { .. } => settled.removed += usize::from(!is_refused(at)),
+                Proposal::RemoveStale { .. } => settled.stale += usize::from(!is_refused(at)),
                 Proposal::Admit { join } | Proposal::HandOver { join } if is_refused(at) => {
                     let copies = self.copies.get(proposed).copied().unwrap_or_default();
                     settled.refused.extend(std::iter::repeat_n(Refused { partition, epoch, join }, copies));

@@ -10,11 +10,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::timekeeper::{ClockStatus, Offset, Reading, Timekeeper};
 use crate::catalog::{
     Catalog, Command, Observations,
     supervisor::{self, Beacon, Grant, Input, MemoryUse, ProposalId, Settings, Supervisor},
 };
-use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId};
+use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
 
 /// How often a node sends heartbeats, in microseconds: see [`Supervision::beacon`].
 pub const BEACON_EVERY_US: u64 = 50_000;
@@ -24,8 +25,8 @@ const REPORT_US: u64 = 10 * BEACON_EVERY_US;
 /// A one-way message between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// A heartbeat.
-    Beacon(Beacon),
+    /// A heartbeat, with the sender's time of day.
+    Beacon(Beacon, Reading),
     /// The control leader's lease for what the receiver holds alone.
     Grant(Grant),
     /// The partitions that a primary does not serve at the moment.
@@ -41,7 +42,7 @@ impl Message {
     /// Whether that node may send it: none speaks for another.
     pub fn may_come_from(&self, node: NodeId) -> bool {
         match self {
-            Message::Beacon(beacon) => beacon.from == node,
+            Message::Beacon(beacon, _) => beacon.from == node,
             Message::Unserved { from, .. } => *from == node,
             Message::Grant(_) => true,
         }
@@ -62,6 +63,11 @@ pub enum Effect {
     Full(Arc<BTreeSet<NodeId>>),
     /// Tell every worker whose disks are full.
     FullDisks(Arc<BTreeSet<NodeId>>),
+    /// Report that the wall clock has stepped against the monotonic one.
+    ClockStepped {
+        /// By how much; negative if back.
+        ms: i64,
+    },
     /// Send a message to another node. It may be lost.
     Send {
         /// The node.
@@ -95,6 +101,7 @@ pub struct Supervision {
     incarnation: Incarnation,
     lease_us: u64,
     supervisor: Supervisor,
+    timekeeper: Timekeeper,
     catalog: Arc<Catalog>,
     /// The memory of each member, as its last heartbeat told.
     memory: BTreeMap<NodeId, MemoryUse>,
@@ -116,6 +123,7 @@ impl Supervision {
             incarnation,
             lease_us: settings.lease_us,
             supervisor: Supervisor::new(me, settings),
+            timekeeper: Timekeeper::new(),
             catalog: Arc::default(),
             memory: BTreeMap::new(),
             early: None,
@@ -136,7 +144,12 @@ impl Supervision {
     /// Takes a message of another node.
     pub fn handle_message(&mut self, now: Now, message: Message, effects: &mut Vec<Effect>) {
         match message {
-            Message::Beacon(beacon) => self.take_beacon(now, beacon, effects),
+            Message::Beacon(beacon, reading) => {
+                if self.catalog.member(beacon.from).is_some() {
+                    self.timekeeper.hear(now.mono_us, beacon.from, beacon.sent_us, reading);
+                }
+                self.take_beacon(now, beacon, effects);
+            }
             Message::Grant(grant) => self.take_grant(grant, effects),
             Message::Unserved { from, partitions } => {
                 self.reports.retain(|_, report| now.mono_us < report.until_us);
@@ -145,16 +158,40 @@ impl Supervision {
         }
     }
 
-    /// Sends heartbeats to all members, this node included. To be called every [`BEACON_EVERY_US`].
+    /// Sends heartbeats to all members, this node included. To be called every [`BEACON_EVERY_US`], with
+    /// the wall clock of the machine. It renews the [`offset`](Self::offset).
     pub fn beacon(&mut self, now: Now, memory: MemoryUse, effects: &mut Vec<Effect>) {
+        let stepped = self.timekeeper.tick(now, self.clocks_expected());
+        effects.extend(stepped.map(|ms| Effect::ClockStepped { ms }));
         let (from, incarnation, sent_us) = (self.me, self.incarnation, now.mono_us);
         let beacon = Beacon { from, incarnation, sent_us, hears_you: true, memory };
         let others = self.catalog.members().map(|member| member.node.id).filter(|node| *node != from);
         effects.extend(others.map(|to| {
             let hears_you = self.supervisor.hears(now, to);
-            Effect::Send { to, message: Message::Beacon(Beacon { hears_you, ..beacon }) }
+            let reading = self.timekeeper.reading(now, to);
+            Effect::Send { to, message: Message::Beacon(Beacon { hears_you, ..beacon }, reading) }
         }));
         self.take_beacon(now, beacon, effects);
+    }
+
+    /// The offset that gives cluster time (protocol rule 55).
+    pub fn offset(&self) -> Offset {
+        self.timekeeper.offset()
+    }
+
+    /// Takes the wall clock as cluster time, on an operator's word. A majority of clocks overrules it at the next heartbeat.
+    pub fn trust_clock(&mut self, now: Now) {
+        self.timekeeper.trust(now);
+    }
+
+    /// Takes the latest partition time of this node's primaries, to report it if it is ahead.
+    pub fn note_partition_time(&mut self, latest: Timestamp) {
+        self.timekeeper.note_partition_time(latest);
+    }
+
+    /// The state of each member's time, as its last heartbeat told.
+    pub fn clocks(&self, now: Now) -> BTreeMap<NodeId, ClockStatus> {
+        self.timekeeper.others().chain([(self.me, self.timekeeper.status(now.mono_us))]).collect()
     }
 
     /// The memory of each member, as its last heartbeat told.
@@ -185,6 +222,7 @@ impl Supervision {
         Observations {
             silent: self.supervisor.silent(now),
             unserved: unserved.collect(),
+            full_disks: self.nodes_where(|memory| memory.disk.is_full),
             ..Observations::default()
         }
     }
@@ -199,6 +237,15 @@ impl Supervision {
         &self.catalog
     }
 
+    /// The number of members, also those that are down: the last node of three must not believe its clock when it restarts first.
+    /// Of two, the one that stays has nobody else to wait for.
+    fn clocks_expected(&self) -> usize {
+        match self.catalog.members().len() {
+            2 if self.catalog.up().len() < 2 => 1,
+            members => members,
+        }
+    }
+
     fn take_beacon(&mut self, now: Now, beacon: Beacon, effects: &mut Vec<Effect>) {
         self.decide(now, Input::Beacon(beacon), effects);
         if self.catalog.member(beacon.from).is_none() {
@@ -206,20 +253,21 @@ impl Supervision {
         }
         let before = self.memory.insert(beacon.from, beacon.memory).unwrap_or_default();
         if beacon.memory.is_full() != before.is_full() {
-            effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full)));
+            effects.push(Effect::Full(self.nodes_where(MemoryUse::is_full).into()));
         }
         if beacon.memory.disk.is_full != before.disk.is_full {
-            effects.push(Effect::FullDisks(self.nodes_where(|memory| memory.disk.is_full)));
+            effects.push(Effect::FullDisks(self.nodes_where(|memory| memory.disk.is_full).into()));
         }
     }
 
-    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> Arc<BTreeSet<NodeId>> {
-        Arc::new(self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect())
+    fn nodes_where(&self, is: impl Fn(&MemoryUse) -> bool) -> BTreeSet<NodeId> {
+        self.memory.iter().filter(|(_, memory)| is(memory)).map(|(node, _)| *node).collect()
     }
 
     /// The placement first: what follows from the catalog may be decided by it.
     fn follow(&mut self, now: Now, catalog: Arc<Catalog>, effects: &mut Vec<Effect>) {
         self.memory.retain(|node, _| catalog.member(*node).is_some());
+        self.timekeeper.keep_nodes(|node| catalog.member(node).is_some());
         let before = std::mem::replace(&mut self.catalog, catalog.clone());
         if catalog.placement > before.placement {
             effects.push(Effect::Placement(catalog.clone()));

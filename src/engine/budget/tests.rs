@@ -40,6 +40,29 @@ fn what_a_failed_attempt_has_taken_is_free_again() {
 }
 
 #[test]
+fn large_runs_take_turns_and_small_ones_do_not_wait() {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+    let limits = Limits { small_memory: 100, large_runs: 1, ..limits(1_000, 1_000) };
+    let is_running = AtomicBool::new(true);
+    let run = |bytes| {
+        let _budget = Budget::new(&limits);
+        room(bytes).map(|()| is_running.load(SeqCst))
+    };
+    std::thread::scope(|threads| {
+        let budget = Budget::new(&limits);
+        assert_eq!(hold(500), Ok(()));
+        assert_eq!(run(500), Ok(true), "a thread does not wait for itself");
+        let large = threads.spawn(|| run(101));
+        assert_eq!(threads.spawn(|| run(100)).join().unwrap(), Ok(true));
+        assert!(threads.spawn(|| run(1_001)).join().unwrap().is_err());
+        is_running.store(false, SeqCst);
+        drop(budget);
+        assert_eq!(large.join().unwrap(), Ok(false));
+    });
+}
+
+#[test]
 fn strings_count_by_their_length() {
     let _budget = Budget::new(&limits(10_000, 1000));
     assert_eq!(ask(100), Ok(()));

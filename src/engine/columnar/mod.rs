@@ -24,7 +24,11 @@ pub(crate) use kernels::{Binary, Lines, Metric, Order, Reduction};
 pub(crate) use lower::{Call, Lowered, Rule, compile};
 pub(crate) use symbol::{Precision, Term, constants, repeat_each};
 
-use crate::{Limits, Tensor, TensorView, scratch};
+use crate::{
+    Limits, Tensor, TensorView,
+    budget::{self, Budget},
+    scratch,
+};
 use instruction::{Instruction, Text, Tile};
 use output::Output;
 
@@ -74,8 +78,13 @@ impl Program {
         let rows = *inputs.first()?.shape().first()?;
         let is_batch =
             rows >= self.min_rows && inputs.iter().all(|input| input.shape().first() == Some(&rows));
-        if !is_batch || self.pads_too_much(rows) || !self.is_within_limits(rows, inputs) {
+        if !is_batch || self.pads_too_much(rows) {
             return None;
+        }
+        let bytes = self.bytes_within_limits(rows, inputs)?;
+        let large = (bytes > self.limits.small_memory).then(|| Budget::new(&self.limits));
+        if large.is_some() {
+            budget::room(bytes).ok()?;
         }
         let mut results: Vec<Tensor> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
         scratch::with(self.columns * self.lanes_for(rows), |memory| {
@@ -113,13 +122,16 @@ impl Program {
         wasted * self.cost.products > self.instructions.len().saturating_mul(OVERHEAD.0 + rows * OVERHEAD.1)
     }
 
-    fn is_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> bool {
+    /// The memory of a run; none if the run is over a limit.
+    fn bytes_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> Option<usize> {
         let RowCost { widest, work, output_bytes, texts, longest_text, .. } = self.cost;
         let text_bytes =
             texts * inputs.iter().filter_map(TensorView::longest_text).fold(longest_text, usize::max);
         let working = self.columns * self.lanes_for(rows) * size_of::<f64>();
-        rows.saturating_mul(widest) <= self.limits.elements
+        let bytes = rows.saturating_mul(output_bytes + text_bytes).saturating_add(working);
+        let fits = rows.saturating_mul(widest) <= self.limits.elements
             && rows.saturating_mul(work + text_bytes) <= self.limits.work
-            && rows.saturating_mul(output_bytes + text_bytes).saturating_add(working) <= self.limits.memory
+            && bytes <= self.limits.memory;
+        fits.then_some(bytes)
     }
 }

@@ -131,8 +131,8 @@ fn fold<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         {
             return Ok(result);
         }
-        let tensor = args.take(0)?;
-        Ok(in_loop(tensor, op, &folded, axes.keep)?.into())
+        args.bring_home()?;
+        Ok(in_loop(args.view(0)?, op, &folded, axes.keep)?.into())
     }))
 }
 
@@ -167,24 +167,29 @@ fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
     shape.iter().zip(folded).filter_map(size).collect()
 }
 
-fn in_loop(tensor: Tensor, op: Fold, folded: &[bool], keep: bool) -> Result<Tensor, Reason> {
-    let shape = left(&tensor.shape, folded, keep);
-    let layout = Layout::new(&tensor.shape, folded);
-    let data = match &tensor.data {
-        Data::F32(data) => Data::F32(layout.floats(data, op)),
-        Data::F64(data) => Data::F64(layout.floats(data, op)),
-        Data::I64(data) => Data::I64(layout.integers(data, op)?),
-        Data::I32(data) => Data::I32(layout.integers(data, op)?),
-        Data::I16(data) => Data::I16(layout.integers(data, op)?),
-        Data::I8(data) => Data::I8(layout.integers(data, op)?),
-        Data::U64(data) => Data::U64(layout.integers(data, op)?),
-        Data::U32(data) => Data::U32(layout.integers(data, op)?),
-        Data::U16(data) => Data::U16(layout.integers(data, op)?),
-        Data::U8(data) => Data::U8(layout.integers(data, op)?),
-        Data::Bool(data) if op == Fold::Max => Data::Bool(layout.groups(data, |group| group.contains(&true))),
-        Data::Bool(data) => Data::Bool(layout.groups(data, |group| !group.contains(&false))),
-        Data::F16(_) | Data::Str(_) => {
-            return Err(format!("it does not compute with {}", tensor.data.dtype()));
+fn in_loop(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Result<Tensor, Reason> {
+    let shape = left(tensor.shape(), folded, keep);
+    let layout = Layout::new(tensor.shape(), folded);
+    let copied = if layout.is_contiguous() { 0 } else { tensor.len() };
+    let elements = copied.saturating_add(shape.iter().product());
+    budget::room(elements.saturating_mul(tensor.dtype().size()))?;
+    let data = match tensor {
+        TensorView::F32 { data, .. } => Data::F32(layout.floats(data, op)),
+        TensorView::F64 { data, .. } => Data::F64(layout.floats(data, op)),
+        TensorView::I64 { data, .. } => Data::I64(layout.integers(data, op)?),
+        TensorView::I32 { data, .. } => Data::I32(layout.integers(data, op)?),
+        TensorView::I16 { data, .. } => Data::I16(layout.integers(data, op)?),
+        TensorView::I8 { data, .. } => Data::I8(layout.integers(data, op)?),
+        TensorView::U64 { data, .. } => Data::U64(layout.integers(data, op)?),
+        TensorView::U32 { data, .. } => Data::U32(layout.integers(data, op)?),
+        TensorView::U16 { data, .. } => Data::U16(layout.integers(data, op)?),
+        TensorView::U8 { data, .. } => Data::U8(layout.integers(data, op)?),
+        TensorView::Bool { data, .. } if op == Fold::Max => {
+            Data::Bool(layout.groups(data, |group| group.contains(&true)))
+        }
+        TensorView::Bool { data, .. } => Data::Bool(layout.groups(data, |group| !group.contains(&false))),
+        TensorView::F16 { .. } | TensorView::Str { .. } => {
+            return Err(format!("it does not compute with {}", tensor.dtype()));
         }
     };
     Ok(Tensor { shape, data })
@@ -219,12 +224,15 @@ impl Layout {
         layout
     }
 
+    /// Whether the elements of each group lie side by side. If not, they are copied into that order.
+    fn is_contiguous(&self) -> bool {
+        self.kept_steps.last().zip(self.folded_steps.first()).is_none_or(|(kept, folded)| kept > folded)
+    }
+
     /// Gives each group of elements that become one.
     fn groups<T: Copy, U>(&self, data: &[T], of: impl Fn(&[T]) -> U) -> Vec<U> {
         let size: usize = self.folded.iter().product();
-        let is_last =
-            self.kept_steps.last().zip(self.folded_steps.first()).is_none_or(|(kept, folded)| kept > folded);
-        let data = match is_last {
+        let data = match self.is_contiguous() {
             true => Cow::Borrowed(data),
             false => Cow::Owned(walked(
                 data,
@@ -457,21 +465,21 @@ mod tests {
     #[test]
     fn folds_over_any_dimensions() {
         let tensor = Tensor::f32([2, 3], vec![1.0, 2.0, 3.0, 4.0, 5.0, 6.0]);
-        let rows = in_loop(tensor.clone(), Fold::Sum, &[false, true], false).unwrap();
+        let rows = in_loop(tensor.view(), Fold::Sum, &[false, true], false).unwrap();
         assert_eq!(rows, Tensor::f32([2], vec![6.0, 15.0]));
-        let columns = in_loop(tensor.clone(), Fold::Max, &[true, false], true).unwrap();
+        let columns = in_loop(tensor.view(), Fold::Max, &[true, false], true).unwrap();
         assert_eq!(columns, Tensor::f32([1, 3], vec![4.0, 5.0, 6.0]));
-        let all = in_loop(tensor, Fold::Mean, &[true, true], false).unwrap();
+        let all = in_loop(tensor.view(), Fold::Mean, &[true, true], false).unwrap();
         assert_eq!(all, Tensor::f32([], vec![3.5]));
     }
 
     #[test]
     fn the_greatest_of_nothing_is_less_than_anything() {
         let none = Tensor::new([0], Data::I32(Vec::new()));
-        let extreme = |op| in_loop(none.clone(), op, &[true], false).unwrap().data;
+        let extreme = |op| in_loop(none.view(), op, &[true], false).unwrap().data;
         assert_eq!(extreme(Fold::Max), Data::I32(vec![i32::MIN]));
         assert_eq!(extreme(Fold::Min), Data::I32(vec![i32::MAX]));
-        assert!(in_loop(none, Fold::Mean, &[true], false).is_err());
+        assert!(in_loop(none.view(), Fold::Mean, &[true], false).is_err());
     }
 
     #[test]
@@ -488,5 +496,13 @@ mod tests {
             assert_eq!(best(&data, &[60], 0, k, true).1[..5], [1, 21, 41, 6, 13]);
             assert_eq!(best(&data, &[60], 0, k, false).1[..5], [0, 7, 14, 28, 35]);
         }
+    }
+
+    #[test]
+    fn the_copy_for_an_inner_axis_is_asked_for() {
+        let tensor = Tensor::f32([100, 100], vec![0.0; 10_000]);
+        let _budget = budget::Budget::new(&crate::Limits { memory: 1_000, ..Default::default() });
+        let fold = |folded| in_loop(tensor.view(), Fold::Max, folded, false);
+        assert!(fold(&[false, true]).is_ok() && fold(&[true, false]).is_err());
     }
 }

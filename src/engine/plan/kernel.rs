@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    ops::Range,
     sync::{Arc, OnceLock},
 };
 
@@ -207,11 +208,23 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// The argument as one of a run's results, of which each is a tensor of its own.
     pub(super) fn give(&mut self, index: usize) -> Result<Tensor, Reason> {
-        if !matches!(self.sources.get(index), Some(Source::Slot(_, true))) {
-            self.bring_home()?;
-            budget::hold(self.view(index)?.bytes())?;
-        }
+        budget::hold(self.copied_bytes(index)?)?;
         self.take(index)
+    }
+
+    /// Takes several arguments, which may be the same tensor many times.
+    pub(crate) fn take_all(&mut self, indices: Range<usize>) -> Result<Vec<Tensor>, Reason> {
+        budget::room(indices.clone().map(|index| self.copied_bytes(index)).sum::<Result<_, _>>()?)?;
+        indices.map(|index| self.take(index)).collect()
+    }
+
+    /// The bytes that taking an argument copies: none at its last use.
+    fn copied_bytes(&mut self, index: usize) -> Result<usize, Reason> {
+        if matches!(self.sources.get(index), Some(Source::Slot(_, true))) {
+            return Ok(0);
+        }
+        self.bring_home()?;
+        Ok(self.view(index)?.bytes())
     }
 
     /// Number of arguments, absent ones included.

@@ -68,6 +68,7 @@ pub(super) enum Fact {
     SnapshotMeta,
     Snapshot,
     Named,
+    Starts,
 }
 
 impl Fact {
@@ -79,6 +80,7 @@ impl Fact {
             Fact::SnapshotMeta => "snapshot meta",
             Fact::Snapshot => "snapshot",
             Fact::Named => "named",
+            Fact::Starts => "starts",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Elections, held when a leader is missed.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
@@ -33,7 +33,39 @@ struct Would {
 
 impl Call for Would {
     const NAME: &'static str = "control.would";
-    type Answer = bool;
+    type Answer = Ballot;
+}
+
+/// A voter's answer.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Ballot {
+    is_promised: bool,
+    /// Its log is longer than the candidate's.
+    has_more: bool,
+    /// Its log lacks nothing that it has acknowledged. That of a restarted node may be an old copy.
+    is_verified: bool,
+}
+
+/// The answers so far, by voter.
+struct Ballots(BTreeMap<NodeId, Ballot>);
+
+impl Ballots {
+    fn is_majority(&self, voters: &[BTreeSet<NodeId>], counts: impl Fn(&Ballot) -> bool) -> bool {
+        is_majority(
+            voters,
+            &self.0.iter().filter(|(_, ballot)| counts(ballot)).map(|(node, _)| *node).collect(),
+        )
+    }
+
+    /// Whether the candidate has every committed entry, by Raft's own argument.
+    fn is_won_by_verified(&self, voters: &[BTreeSet<NodeId>]) -> bool {
+        self.is_majority(voters, |ballot| ballot.is_promised && ballot.is_verified)
+    }
+
+    /// Whether all of these have answered, and no voter has a longer log.
+    fn is_longest_of(&self, mut awaited: impl Iterator<Item = NodeId>) -> bool {
+        awaited.all(|node| self.0.contains_key(&node)) && self.0.values().all(|ballot| !ballot.has_more)
+    }
 }
 
 /// Answers who asks for a promise from now on.
@@ -41,7 +73,9 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Would { last }| {
         group.belongs(from)?;
         let has_as_much = last >= group.log.last();
-        Ok(!group.leads() && group.election_timer.lock().would_vote(from.node, has_as_much, random()))
+        let mut timer = group.election_timer.lock();
+        let is_promised = !group.leads() && timer.would_vote(from.node, has_as_much, random());
+        Ok(Ballot { is_promised, has_more: !has_as_much, is_verified: timer.is_verified() })
     });
 }
 
@@ -59,7 +93,9 @@ pub(super) async fn watch(group: Weak<Group>, speaks: Arc<AtomicBool>) {
         let has_audience = audience.step(!leads || group.is_answered());
         speaks.store(has_audience && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
         if leads {
-            group.election_timer.lock().heard(random());
+            let mut timer = group.election_timer.lock();
+            timer.heard(random());
+            timer.verified();
             continue;
         }
         if group.election_timer.lock().step() {
@@ -93,17 +129,33 @@ impl Group {
     async fn stand(&self) {
         let (voters, _) = self.voters_and_nodes().await;
         let votes = voters.iter().any(|config| config.contains(&self.me.id));
-        let would_win = votes && is_majority(&voters, &self.promised(&voters).await);
+        let would_win = votes && self.may_stand(&voters, &self.canvass(&voters).await);
         let stands = self.election_timer.lock().asked(would_win, random());
         if stands && let Err(fatal) = self.raft.trigger().elect().await {
             tracing::warn!("this node cannot stand for election: {fatal}");
         }
     }
 
-    /// Those that would vote for this node, itself included.
-    async fn promised(&self, voters: &[BTreeSet<NodeId>]) -> BTreeSet<NodeId> {
-        let mut promised = BTreeSet::from([self.me.id]);
-        let Some(net) = &self.net else { return promised };
+    /// Whether the election can be won, and must not wait for a voter that may have a longer log (protocol rule 47).
+    fn may_stand(&self, voters: &[BTreeSet<NodeId>], ballots: &Ballots) -> bool {
+        let catalog = self.catalog();
+        let is_down = |voter: &NodeId| catalog.member(*voter).is_some_and(|member| !member.is_up());
+        let awaited = voters.iter().flatten().copied().filter(|voter| !is_down(voter));
+        ballots.is_majority(voters, |ballot| ballot.is_promised)
+            && (ballots.is_won_by_verified(voters)
+                || ballots.is_longest_of(awaited)
+                || self.election_timer.lock().has_waited())
+    }
+
+    /// The answers of the voters, this node included.
+    async fn canvass(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
+        let own = Ballot {
+            is_promised: true,
+            has_more: false,
+            is_verified: self.election_timer.lock().is_verified(),
+        };
+        let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));
+        let Some(net) = &self.net else { return ballots };
         let would = Would { last: self.log.last() };
         let others: BTreeSet<NodeId> =
             voters.iter().flatten().copied().filter(|node| *node != self.me.id).collect();
@@ -113,14 +165,14 @@ impl Group {
             asked.spawn(async move { (other, net.call(other, &would, ASKING).await) });
         }
         while let Some(answered) = asked.join_next().await {
-            if let Ok((other, Ok(true))) = answered {
-                promised.insert(other);
+            if let Ok((other, Ok(ballot))) = answered {
+                ballots.0.insert(other, ballot);
             }
-            if is_majority(voters, &promised) {
+            if ballots.is_won_by_verified(voters) {
                 break;
             }
         }
-        promised
+        ballots
     }
 }
 

@@ -5,6 +5,8 @@
 //! its own timer is off. A node that has not heard of a leader for a while first asks whether others would vote for it,
 //! and stands if a majority would; each time it waits anew for a while drawn at random. Time is counted in steps.
 
+use std::time::Duration;
+
 use embergrid_base::types::NodeId;
 
 /// How long a step is.
@@ -28,12 +30,42 @@ pub(super) struct ElectionTimer {
     /// Until this node may stand, once the leader is silent.
     wait: u32,
     is_asking: bool,
+    /// Its log is from disk, and no leader has shown yet that it is complete (protocol rule 47).
+    is_unverified: bool,
+    /// The steps that an election waits for silent voters, when it depends on unverified logs.
+    patience: u32,
+    /// The steps since it could have been won without them.
+    waited: Option<u32>,
 }
 
 impl ElectionTimer {
     /// As if the leader had been heard just now. `dice` is any number.
-    pub(super) fn new(me: NodeId, dice: u64) -> Self {
-        ElectionTimer { me, silent: 0, wait: drawn(dice), is_asking: false }
+    pub(super) fn new(me: NodeId, has_restarted: bool, patience: Duration, dice: u64) -> Self {
+        let patience = u32::try_from(patience.as_millis() / u128::from(STEP_MS)).unwrap_or(u32::MAX);
+        ElectionTimer {
+            me,
+            silent: 0,
+            wait: drawn(dice),
+            is_asking: false,
+            is_unverified: has_restarted,
+            patience,
+            waited: None,
+        }
+    }
+
+    /// This node has all that a leader has committed.
+    pub(super) fn verified(&mut self) {
+        self.is_unverified = false;
+    }
+
+    /// Whether its log is known to lack nothing that it has acknowledged.
+    pub(super) fn is_verified(&self) -> bool {
+        !self.is_unverified
+    }
+
+    /// An election could be won only with unverified logs, while a voter is silent or has more. Whether the wait for it is over.
+    pub(super) fn has_waited(&mut self) -> bool {
+        *self.waited.get_or_insert(0) >= self.patience
     }
 
     /// A sign of the leader.
@@ -41,11 +73,13 @@ impl ElectionTimer {
         self.silent = 0;
         self.wait = drawn(dice);
         self.is_asking = false;
+        self.waited = None;
     }
 
     /// A step has passed; whether it is time to ask for votes. Then [`asked`](Self::asked) follows.
     pub(super) fn step(&mut self) -> bool {
         self.silent = self.silent.saturating_add(1);
+        self.waited = self.waited.map(|waited| waited.saturating_add(1));
         if !self.has_lost_leader() {
             return false;
         }
@@ -92,7 +126,7 @@ mod tests {
     use super::*;
 
     fn node(me: u64) -> ElectionTimer {
-        ElectionTimer::new(NodeId(me), 2)
+        ElectionTimer::new(NodeId(me), true, Duration::from_millis(5 * STEP_MS), 2)
     }
 
     fn steps(timer: &mut ElectionTimer, most: u32) -> Option<u32> {
@@ -122,6 +156,21 @@ mod tests {
         assert!(timer.would_vote(NodeId(2), true, 0));
         // Lets it go first.
         assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 1));
+    }
+
+    #[test]
+    fn the_wait_for_silent_voters_begins_when_it_first_matters() {
+        let mut timer = node(1);
+        steps(&mut timer, 40);
+        assert!(!timer.has_waited());
+        for _ in 0..4 {
+            timer.step();
+        }
+        assert!(!timer.has_waited());
+        timer.step();
+        assert!(timer.has_waited());
+        timer.heard(0);
+        assert!(!timer.has_waited());
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Group {
                 Err(error) => why = error,
             }
         }
-        Err(why.within(format_args!("the model file {digest} is not on this node")))
+        Err(why.within(format_args!("the model file {digest} is missing or damaged on this node")))
     }
 
     fn fellows(&self) -> Vec<NodeId> {

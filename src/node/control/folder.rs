@@ -23,7 +23,8 @@ const FORMAT: u32 = 1;
 
 /// What to do about a folder that cannot be used.
 pub(super) const RESTORE: &str = "free some room if the disk is full; if the folder is damaged, \
-     restore it from a copy, or remove it where other nodes have what it holds: the node joins them as a new one";
+     empty it: the node joins the others as a new one, or is filled by `embergrid restore` if it is alone. In a cluster, \
+     never put back a copy of a data folder";
 
 /// A data folder, locked for this process.
 #[derive(Debug)]
@@ -205,7 +206,7 @@ fn sync(folder: &Path) -> io::Result<()> {
 }
 
 /// Writes a file that only this process's user may read, so that it is there whole or not at all, whenever the process ends.
-pub(super) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = folder.join(format!("{name}{TEMPORARY}"));
     let written = write_synced(&temporary, bytes).and_then(|()| fs::rename(&temporary, folder.join(name)));
     if written.is_err() {

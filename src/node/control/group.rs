@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::{
     birth::Birth, blobs::Blobs, disk::Disk, election_timer::ElectionTimer, leadership::Leadership, log::Log,
-    raft::Raft,
+    raft::Raft, starts::Starts,
 };
 use crate::net::{Call, Net, Peer};
 use embergrid_base::types::{Error, NodeId, Result};
@@ -57,6 +57,7 @@ pub(super) struct Group {
     pub(super) found: Option<Inventory>,
     /// Tells this start of the node from others, before the control group has numbered it.
     pub(super) start: u64,
+    pub(super) starts: Starts,
     pub(super) raft: Raft,
     pub(super) catalog: watch::Receiver<Arc<Catalog>>,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -77,6 +78,8 @@ pub(super) struct Group {
     pub(super) membership: tokio::sync::Mutex<()>,
     /// This node ends soon, whatever it still holds.
     pub(super) has_resigned: AtomicBool,
+    /// A leader lacks entries that are committed here.
+    pub(super) has_diverged: watch::Sender<bool>,
 }
 
 impl Group {

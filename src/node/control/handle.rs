@@ -21,6 +21,7 @@ use super::{
     administrator::FirstAdministrator,
     birth::Birth,
     blobs::Blobs,
+    disk::blocking,
     disk_space::wait_while_alone,
     election,
     election_timer::ElectionTimer,
@@ -30,11 +31,12 @@ use super::{
     group::{Admission, Group, failed},
     join,
     leadership::{self, Leadership},
-    log::Log,
+    log::{self, Log},
     opened::{Opened, broken},
     peers::{self, Peers},
     proposal,
     raft::{self, Raft},
+    starts::Starts,
     tending, voters,
 };
 use crate::net::Net;
@@ -58,6 +60,8 @@ pub struct Options {
     pub has_seeds: bool,
     /// What the node is called; derived from its id if none is given.
     pub name: Option<String>,
+    /// Its zone, if it has one.
+    pub zone: Option<String>,
     /// Where clients reach the node.
     pub address: String,
     /// Where peers reach the node.
@@ -66,6 +70,8 @@ pub struct Options {
     pub durability: Durability,
     /// What it has found on its disk.
     pub found: Option<Inventory>,
+    /// How long an election after a restart waits for silent voters, whose logs may be longer.
+    pub wait_for_copies: Duration,
     /// A voter that is silent for so long is replaced by another node.
     pub dead_after: Duration,
     /// What the catalog cannot judge by itself.
@@ -106,7 +112,11 @@ impl Control {
         let is_founded = opened.cluster != 0;
         let (group, mut tasks) = assemble(opened, &options, net).await?;
         tasks.spawn(tending::tend(Arc::downgrade(&group), options.dead_after));
-        let started = match group.enter(&options, is_founded).await {
+        let entered = tokio::select! {
+            entered = group.enter(&options, is_founded) => entered,
+            error = group.excluded(None) => Err(error),
+        };
+        let started = match entered {
             Ok(started) => started,
             Err(error) => {
                 stop(&group.raft).await;
@@ -120,7 +130,10 @@ impl Control {
 
     /// What is left to do once the start is recorded.
     async fn settle_in(&self) -> Result<()> {
-        let catalog = self.catalog();
+        let (catalog, starts, disk) = (self.catalog(), self.group.starts, &self.group.disk);
+        blocking(disk, move |disk| starts.finish(disk))
+            .await
+            .map_err(|fault| broken(fault, disk.file().as_deref()))?;
         if let Some(net) = &self.group.net {
             net.introduce(self.started.incarnation, catalog.cluster);
         }
@@ -178,7 +191,9 @@ impl Control {
     /// The voters that the group cannot go on without while these nodes are silent. A node that has just ended may not be
     /// silent yet, but the catalog knows that it is down.
     pub fn needed_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let staying = self.catalog().staying().difference(silent).copied().collect();
+        let catalog = self.catalog();
+        let staying = catalog.members().filter(|member| member.is_up() && !member.draining);
+        let staying = staying.map(|member| member.node.id).filter(|node| !silent.contains(node)).collect();
         let configs = self.group.voter_sets();
         let mut needed = voters::needed(&configs, &staying);
         // One that has handed over its vote leads until a voter takes its place.
@@ -209,8 +224,8 @@ impl Control {
 
     /// Proposes a command, from any node; on return it is applied, durably and on this node, or refused.
     ///
-    /// It is proposed again for as long as it is certain that no leader has taken it, for some seconds. `unavailable` or
-    /// `deadline` mean that nobody knows what became of it, or that there was no leader.
+    /// It is retried for some seconds, also across changes of the leader, and takes effect once. `unavailable` or
+    /// `deadline` mean that no leader with a quorum was found in that time: the command may still be applied.
     pub async fn propose(&self, command: Command) -> Result<Response> {
         self.group.propose(command).await
     }
@@ -225,12 +240,13 @@ impl Control {
         self.group.confirmed().await.map(drop)
     }
 
-    /// Returns when this node can be part of the group no more, with the reason: its log is full or damaged, or there is a
-    /// fault in the node. It must end; the others go on.
+    /// Returns when this node can be part of the group no more, with the reason: its log is full or damaged, another
+    /// process has taken its place, or there is a fault in the node. It must end; the others go on.
     pub async fn failed(&self) -> Error {
         tokio::select! {
             error = self.consensus_failed() => error,
             error = self.task_failed() => error,
+            error = self.group.excluded(Some(self.started.incarnation)) => error,
         }
     }
 
@@ -276,7 +292,9 @@ impl Control {
 
 /// Starts consensus, and answers the peers; the node has no place in the group yet.
 async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result<(Arc<Group>, JoinSet<()>)> {
-    let Opened { node, cluster, disk, machine, blobs, named } = opened;
+    let Opened { node, cluster, disk, machine, blobs, named, .. } = opened;
+    let starts = blocking(&disk, move |disk| log::step_down(disk, node).and_then(|()| Starts::begin(disk)));
+    let starts = starts.await.map_err(|fault| broken(fault, disk.file().as_deref()))?;
     let catalog = machine.watch();
     let log = Log::new(Arc::clone(&disk));
     let peers = Peers::new(net.clone());
@@ -287,23 +305,26 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let me = Node {
         id: node,
         name: options.name.clone().unwrap_or_else(|| format!("node-{:04x}", node.0 >> 48)),
+        zone: options.zone.clone(),
         address: options.address.clone(),
         peer_address: options.peer_address.clone(),
         durability: options.durability,
         format: Format::LATEST,
+        start_id: starts.id(),
     };
     let start = random();
     let group = Arc::new(Group {
         me,
         found: options.found.clone(),
         start,
+        starts,
         raft,
         catalog,
         leadership,
         blobs,
         disk,
         log,
-        election_timer: Mutex::new(ElectionTimer::new(node, start)),
+        election_timer: Mutex::new(ElectionTimer::new(node, cluster != 0, options.wait_for_copies, start)),
         net,
         admission: options.admission.clone(),
         cluster: Mutex::new(cluster),
@@ -312,6 +333,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         admitting: tokio::sync::Mutex::default(),
         membership: tokio::sync::Mutex::default(),
         has_resigned: AtomicBool::new(false),
+        has_diverged: watch::Sender::new(false),
     });
     let mut tasks = JoinSet::new();
     tasks.spawn(leadership::follow(group.raft.metrics(), shown));

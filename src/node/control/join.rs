@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     group::{Group, failed},
     proposal::Outcome,
+    starts::Starts,
 };
 use crate::net::{Call, Net};
 use embergrid_base::types::{Class, Error, Incarnation, NodeId, Result};
@@ -27,13 +28,16 @@ pub(super) struct Join {
     /// request that comes late does no harm.
     pub(super) after: Incarnation,
     pub(super) found: Option<Inventory>,
+    pub(super) starts: Starts,
 }
 
 /// What became of the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Joined {
-    /// It is recorded, by the entry at `index`.
-    Recorded { incarnation: Incarnation, new_generation: bool, index: u64 },
+    /// It is recorded, by the entry at `index`. An outdated folder is from before the node's last start, and counts as damaged.
+    Recorded { incarnation: Incarnation, new_generation: bool, index: u64, is_outdated: bool },
+    /// The node must not start.
+    Refused(Error),
     /// The node is at a later start than it knows of.
     At(Incarnation),
     /// The node that was asked does not lead. Here are those that it knows.
@@ -72,20 +76,30 @@ impl Group {
             return Err(Error::unavailable("the cluster is being founded"));
         }
         catalog.check_release(&join.node.name, join.node.format)?;
+        if join.found.as_ref().is_some_and(|found| found.is_later_than(&catalog)) {
+            return Ok(Joined::Refused(metadata_behind(&join.node)));
+        }
         self.add_learner(&join.node).await?;
         let last = catalog.member(join.node.id).map_or(Incarnation(0), |member| member.incarnation);
         if last == Incarnation(1) && self.named.lock().get(&join.node.id) == Some(&join.start) {
             let index = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
-            return Ok(Joined::Recorded { incarnation: last, new_generation: false, index });
+            return Ok(Joined::Recorded {
+                incarnation: last,
+                new_generation: false,
+                index,
+                is_outdated: false,
+            });
         }
         if last != join.after {
             return Ok(Joined::At(last));
         }
         let id = join.node.id;
-        let command = Command::StartNode { node: join.node, after: Some(join.after), found: join.found };
+        let is_outdated = catalog.member(id).is_some_and(|member| !join.starts.knows(member.node.start_id));
+        let found = join.found.map(|found| if is_outdated { found.outdated() } else { found });
+        let command = Command::StartNode { node: join.node, after: Some(join.after), found };
         match self.decide(command).await {
             Outcome::Applied { index, response: Ok(Response::Started { incarnation, new_generation }) } => {
-                Ok(Joined::Recorded { incarnation, new_generation, index })
+                Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated })
             }
             Outcome::Applied { response: Err(error), .. } if error.class == Class::Conflict => {
                 // Another request of the node was faster, or the cluster is full.
@@ -118,4 +132,9 @@ impl Group {
             Err(_) => Err(Error::deadline("a quorum of the control group has not answered in time")),
         }
     }
+}
+
+fn metadata_behind(node: &Node) -> Error {
+    Error::conflict(format!("the rows of the node `{}` are newer than the cluster's metadata: `control.redb` was put back from an earlier copy", node.name))
+        .hint("nothing was changed. Put back the `control.redb` that belongs to these rows, or go on with this one by `embergrid cluster force-new`, which gives up the maps that it does not know")
 }

@@ -12,6 +12,7 @@ use super::{
     disk::{Batch, Disk, Fact, Fault, blocking},
     raft::{Entry, LogId, StorageError, Types, Vote},
 };
+use embergrid_base::types::NodeId;
 
 /// Entries are sent so many bytes at a time, or one by one where they are longer.
 const SENT_BYTES: usize = 256 << 10;
@@ -44,6 +45,16 @@ impl Log {
             Err(fault) => Err(fault),
         };
         written.map_err(|fault| storage_error(subject, ErrorVerb::Write, &fault))
+    }
+}
+
+/// Makes a former leader a candidate of its term. It would go on without an election, whatever its log lacks (protocol rule 47).
+pub(super) fn step_down(disk: &Disk, node: NodeId) -> Result<(), Fault> {
+    match disk.fact::<Vote>(Fact::Vote)? {
+        Some(vote) if vote.committed && vote.leader_id.node_id == node.0 => {
+            disk.write(&Batch::default().fact(Fact::Vote, &Vote { committed: false, ..vote })?)
+        }
+        _ => Ok(()),
     }
 }
 

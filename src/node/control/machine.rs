@@ -13,14 +13,16 @@ use super::{
     log::storage_error,
     raft::{Answer, Entry, LogId, Snapshot, SnapshotMeta, StorageError, StoredMembership, Types},
 };
-use embergrid_core::catalog::Catalog;
+use embergrid_core::catalog::{Catalog, ResponseCache};
 
 /// The catalog and what openraft wants to be kept beside it.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct State {
-    applied: Option<LogId>,
-    membership: StoredMembership,
-    catalog: Catalog,
+pub(super) struct State {
+    pub(super) applied: Option<LogId>,
+    pub(super) membership: StoredMembership,
+    pub(super) catalog: Catalog,
+    #[serde(default)]
+    pub(super) responses: ResponseCache,
 }
 
 /// Applies commands, publishes the catalog.
@@ -54,11 +56,22 @@ impl Machine {
         self.published.subscribe()
     }
 
+    /// The state after those of these entries that it has not applied yet.
+    pub(super) fn replay(mut self, entries: Vec<Entry>) -> State {
+        let applied = self.state.applied;
+        for entry in entries.into_iter().filter(|entry| Some(entry.log_id) > applied) {
+            self.apply_one(entry);
+        }
+        self.state
+    }
+
     fn apply_one(&mut self, entry: Entry) -> Answer {
         self.state.applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => None,
-            EntryPayload::Normal(command) => Some(self.state.catalog.apply(&command)),
+            EntryPayload::Normal(submission) => {
+                Some(self.state.responses.apply(&mut self.state.catalog, entry.log_id.index, submission))
+            }
             EntryPayload::Membership(membership) => {
                 self.state.membership = StoredMembership::new(Some(entry.log_id), membership);
                 None

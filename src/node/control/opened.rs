@@ -17,7 +17,7 @@ use super::{
     raft::Entry,
 };
 use embergrid_base::types::{Error, NodeId, Result};
-use embergrid_core::catalog::Command;
+use embergrid_core::catalog::{Command, Submission};
 
 /// A node's own part of the control group, as its last start left it.
 pub struct Opened {
@@ -28,6 +28,8 @@ pub struct Opened {
     /// The starts of others that it recorded as it founded the cluster.
     pub(super) named: BTreeMap<NodeId, u64>,
     pub(super) blobs: Blobs,
+    /// The partitions of its cluster; zero for none yet.
+    partition_count: u16,
 }
 
 impl Opened {
@@ -39,6 +41,11 @@ impl Opened {
     /// The cluster it belongs to; zero for none yet.
     pub fn cluster(&self) -> u64 {
         self.cluster
+    }
+
+    /// The number of partitions of that cluster; zero for none yet.
+    pub fn partition_count(&self) -> u16 {
+        self.partition_count
     }
 
     /// Opens the data folder, off the runtime's threads: locks and databases wait for the disk.
@@ -61,8 +68,9 @@ impl Opened {
         let mut machine = Machine::open(Arc::clone(&disk))?;
         // All of them, as damage is better found now than when one is needed.
         let entries: Vec<Entry> = disk.entries(..)?;
-        let known = Some(machine.cluster()).filter(|cluster| *cluster != 0);
-        let cluster = known.or_else(|| founded(&entries)).unwrap_or_default();
+        let known = (machine.cluster(), machine.watch().borrow().partition_count);
+        let known = Some(known).filter(|(cluster, _)| *cluster != 0);
+        let (cluster, partition_count) = known.or_else(|| founded(&entries)).unwrap_or_default();
         if cluster == 0 && alone(&entries) == Some(node) {
             // It crashed between preparing to found a cluster and founding it. Nobody else has ever heard of it, and it
             // may join another one.
@@ -70,14 +78,16 @@ impl Opened {
             machine = Machine::open(Arc::clone(&disk))?;
         }
         let named = disk.fact(Fact::Named)?.unwrap_or_default();
-        Ok(Opened { named, node, cluster, disk, machine, blobs })
+        Ok(Opened { named, node, cluster, disk, machine, blobs, partition_count })
     }
 }
 
-/// The cluster that the log tells of.
-fn founded(entries: &[Entry]) -> Option<u64> {
+/// The cluster that the log tells of, and the number of its partitions.
+fn founded(entries: &[Entry]) -> Option<(u64, u16)> {
     entries.iter().find_map(|entry| match &entry.payload {
-        EntryPayload::Normal(Command::Found(founding)) => Some(founding.cluster),
+        EntryPayload::Normal(Submission::Plain(Command::Found(founding))) => {
+            Some((founding.cluster, founding.partition_count))
+        }
         _ => None,
     })
 }

@@ -74,7 +74,12 @@ impl Call for Install {
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Append(Json(request))| {
         group.belongs(from)?;
+        group.check_history(&request)?;
+        let committed = request.leader_commit;
         let answer = group.raft.append_entries(request).await;
+        if matches!(answer, Ok(AppendEntriesResponse::Success)) && group.log.last() >= committed {
+            group.election_timer.lock().verified();
+        }
         if !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
             group.election_timer.lock().heard(random());
         }

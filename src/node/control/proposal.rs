@@ -18,9 +18,9 @@ use super::{
 };
 use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
-use embergrid_core::catalog::{Catalog, Command, Response};
+use embergrid_core::catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
 
-/// How long a proposal waits for a leader that takes it.
+/// How long a proposal is retried.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a leader may take to have a command decided: one that a quorum does not answer would wait for ever.
 const DECIDING: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub(super) enum Outcome {
 
 /// Asks the leader to propose a command.
 #[derive(Serialize, Deserialize)]
-struct Propose(Json<Command>);
+struct Propose(Json<Submission>);
 
 impl Call for Propose {
     const NAME: &'static str = "control.propose";
@@ -58,35 +58,53 @@ impl Call for Propose {
 
 /// Answers proposals of other nodes from now on.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
-    group.answer(net, async |group, from, Propose(Json(command))| {
+    group.answer(net, async |group, from, Propose(Json(submission))| {
         group.belongs(from)?;
-        Ok(group.decide(command).await)
+        Ok(group.decide(submission).await)
     });
 }
 
 impl Group {
     /// Proposes a command, wherever the leader is; on return it is applied on this node.
     ///
-    /// It is proposed again for as long as it is certain that no leader has taken it.
+    /// It is retried under one id until its outcome is known, and takes effect once (protocol rule 54).
     pub(super) async fn propose(&self, command: Command) -> Result<Response> {
+        let after = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
+        let id = SubmissionId { nonce: random(), after };
+        let mut submission = Submission::Once(id, command);
         let mut timeout = pin!(sleep(TIMEOUT));
         let mut backoff = RETRY;
         let mut hint = None;
+        // The error of the first attempt that may have reached the log.
+        let mut doubt: Option<Error> = None;
+        let mut refusal = None;
         loop {
             let mut leadership = self.leadership.clone();
             leadership.mark_unchanged();
-            let why = match self.attempt(command.clone(), hint.take()).await {
+            let why = match self.attempt(submission.clone(), hint.take()).await {
+                Outcome::Applied { response: Ok(Response::Withdrawn), .. } => {
+                    return Err(
+                        refusal.unwrap_or_else(|| Error::internal("another node has withdrawn the change"))
+                    );
+                }
                 Outcome::Applied { index, response } => {
                     return self.applied(index, response).await.map_err(Error::from)?;
                 }
-                Outcome::Refused(error) | Outcome::Unknown(error) => return Err(error),
+                // The leader may refuse a retry because the first attempt has taken effect. The log knows.
+                Outcome::Refused(error) if doubt.is_some() && refusal.is_none() => {
+                    (submission, refusal) = (Submission::Withdrawal(id), Some(error));
+                    continue;
+                }
+                Outcome::Refused(error) => return Err(doubt.unwrap_or(error)),
+                Outcome::Unknown(error) => doubt.get_or_insert_with(|| in_doubt(error)).clone(),
                 Outcome::Elsewhere(leader, error) => {
                     hint = leader;
                     error
                 }
             };
             tokio::select! {
-                () = &mut timeout => return Err(why),
+                biased;
+                () = &mut timeout => return Err(doubt.unwrap_or(why)),
                 () = sleep(backoff.next_delay(random())) => {}
                 Ok(()) = leadership.changed() => {}
             }
@@ -95,7 +113,7 @@ impl Group {
 
     /// Proposes a command once, to the present leader.
     pub(super) async fn propose_once(&self, command: Command) -> std::result::Result<Response, CallError> {
-        match self.attempt(command, None).await {
+        match self.attempt(command.into(), None).await {
             Outcome::Applied { index, response } => {
                 self.applied(index, response).await?.map_err(CallError::NotDone)
             }
@@ -105,16 +123,16 @@ impl Group {
     }
 
     /// Has the leader decide, or the node that may be it.
-    async fn attempt(&self, command: Command, hint: Option<NodeId>) -> Outcome {
+    async fn attempt(&self, submission: Submission, hint: Option<NodeId>) -> Outcome {
         if let Err(fatal) = &self.raft.metrics().borrow().running_state {
             return Outcome::Refused(failed(fatal));
         }
         // Not even the leader may be able to read it.
-        if let Err(error) = self.catalog().check_format(&command) {
+        if let Some(Err(error)) = submission.command().map(|command| self.catalog().check_format(command)) {
             return Outcome::Refused(error);
         }
         if self.leads() {
-            return self.decide(command).await;
+            return self.decide(submission).await;
         }
         let no_leader = || {
             Error::unavailable("the control group has no leader at the moment").hint("try again in a moment")
@@ -123,7 +141,7 @@ impl Group {
         let seen = self.seen();
         let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
         let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
-        let proposal = Propose(Json(command));
+        let proposal = Propose(Json(submission));
         // Of a leader that was stopped or cut off, its connection tells only long after another has taken its place.
         let answer = tokio::select! {
             answer = net.call(to, &proposal, DECIDING + APPLYING) => answer,
@@ -163,41 +181,43 @@ impl Group {
     }
 
     /// Decides a command, as the leader.
-    pub(super) async fn decide(&self, command: Command) -> Outcome {
+    pub(super) async fn decide(&self, submission: impl Into<Submission>) -> Outcome {
+        let submission = submission.into();
         if !self.leads() {
             let error = Error::unavailable(format!("node {} does not lead the control group", self.me.id));
             return Outcome::Elsewhere(self.leader(), error);
         }
-        if let Err(error) = check_size(&command) {
+        if let Err(error) = check_size(&submission) {
             return Outcome::Refused(error);
         }
         if self.disk.space.is_full() {
             return Outcome::Refused(disk_space::full());
         }
+        let Some(command) = submission.command() else { return self.write(submission).await };
         // Who is cut off takes all others to be silent, and what it has put into their logs the next leader would decide.
         if let Command::FailNode { .. } = command
             && let Err(error) = self.confirmed().await
         {
             return Outcome::Elsewhere(None, error);
         }
-        if let Command::DrainNode { node, .. } = command {
-            return self.admit(command, |catalog, _| catalog.check_drain(node)).await;
+        if let Command::DrainNode { node, .. } | Command::BeginRestart(Restart { node, .. }) = *command {
+            return self.admit(&submission, |catalog| catalog.check_drain(node)).await;
         }
-        if !is_metadata(&command) {
-            return self.write(command).await;
+        if !is_metadata(command) {
+            return self.write(submission).await;
         }
         if let Err(error) = self.reserve_space().await {
             return Outcome::Refused(error);
         }
-        self.admit(command, |catalog, command| self.admission.judge(catalog, command)).await
+        self.admit(&submission, |catalog| self.admission.judge(catalog, command)).await
     }
 
     /// Writes a command that is allowed after all that was decided so far. One at a time, as it must still be allowed when it is
     /// applied.
-    async fn admit(&self, command: Command, judge: impl FnOnce(&Catalog, &Command) -> Result<()>) -> Outcome {
+    async fn admit(&self, submission: &Submission, judge: impl FnOnce(&Catalog) -> Result<()>) -> Outcome {
         let _one_at_a_time = self.admitting.lock().await;
-        match self.confirmed().await.map(|catalog| judge(&catalog, &command)) {
-            Ok(Ok(())) => self.write(command).await,
+        match self.confirmed().await.map(|catalog| judge(&catalog)) {
+            Ok(Ok(())) => self.write(submission.clone()).await,
             Ok(Err(refused)) => Outcome::Refused(refused),
             Err(error) => Outcome::Elsewhere(None, error),
         }
@@ -244,9 +264,9 @@ impl Group {
         }
     }
 
-    async fn write(&self, command: Command) -> Outcome {
+    async fn write(&self, submission: Submission) -> Outcome {
         let written = tokio::select! {
-            written = timeout(DECIDING, self.raft.client_write(command)) => written,
+            written = timeout(DECIDING, self.raft.client_write(submission)) => written,
             () = self.disk.space.filled() => {
                 let hint = "free some space there: then the change is made, unless the node ends before";
                 return Outcome::Unknown(disk_space::full().hint(hint));
@@ -271,6 +291,14 @@ impl Group {
     }
 }
 
+/// The error for a command whose outcome stays unknown.
+fn in_doubt(error: Error) -> Error {
+    match error.hint {
+        Some(_) => error,
+        None => error.hint("the change may still be made: look whether it was before you repeat it"),
+    }
+}
+
 /// Whether it changes what maps, models and bindings there are.
 fn is_metadata(command: &Command) -> bool {
     match command {
@@ -290,10 +318,17 @@ fn is_metadata(command: &Command) -> bool {
         | Command::FailNode { .. }
         | Command::ReturnNode { .. }
         | Command::DrainNode { .. }
+        | Command::BeginRestart(_)
+        | Command::EndRestart(_)
+        | Command::FailDisk { .. }
+        | Command::RestoreDisk { .. }
+        | Command::ForgetNode { .. }
         | Command::Lead
         | Command::Upgrade(_)
         | Command::Configure(_)
         | Command::ResetLost { .. }
+        | Command::Resolve(_)
+        | Command::ResetTime
         | Command::StartJob { .. }
         | Command::StartBackfill { .. }
         | Command::PauseJob { .. }
@@ -309,8 +344,8 @@ fn is_metadata(command: &Command) -> bool {
     }
 }
 
-fn check_size(command: &Command) -> Result<()> {
-    let bytes = serde_json::to_vec(command)
+fn check_size(submission: &Submission) -> Result<()> {
+    let bytes = serde_json::to_vec(submission)
         .map_err(|error| Error::internal(format!("a command cannot be written: {error}")))?
         .len();
     if bytes > MOST_BYTES {

@@ -5,14 +5,14 @@ use std::{io::Cursor, sync::Arc};
 use openraft::{BasicNode, Config, SnapshotPolicy};
 
 use embergrid_base::types::{Error, Result};
-use embergrid_core::catalog::{Command, Response};
+use embergrid_core::catalog::{Response, Submission};
 
 /// What applying an entry gives: nothing for openraft's own entries.
 pub(super) type Answer = Option<Result<Response>>;
 
 openraft::declare_raft_types!(
     pub(super) Types:
-        D = Command,
+        D = Submission,
         R = Answer,
         NodeId = u64,
         Node = BasicNode,

@@ -25,6 +25,9 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 /// When it is first said what is waited for, and how often again.
 const SAY_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(60);
+const OUTDATED: &str = "Its replicas count as damaged, and are brought up to date from the others. Where there is none, \
+    `embergrid cluster status` shows the partitions as lost";
+
 /// What a node has learned on its way in.
 #[derive(Default)]
 pub(super) struct Search {
@@ -103,7 +106,13 @@ impl Group {
             net.call(to, &self.join(search.after), JOINING).await
         };
         match asked {
-            Ok(Joined::Recorded { incarnation, new_generation, index }) => {
+            Ok(Joined::Refused(error)) => Err(error),
+            Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated }) => {
+                if is_outdated {
+                    tracing::error!(
+                        "the data folder is a copy from before this node's last start. {OUTDATED}"
+                    );
+                }
                 self.catch_up(index).await?;
                 Ok(Some(Started { node: self.me.id, incarnation, new_generation }))
             }
@@ -125,7 +134,13 @@ impl Group {
     }
 
     fn join(&self, after: Incarnation) -> Join {
-        Join { node: self.me.clone(), start: self.start, after, found: self.found.clone() }
+        Join {
+            node: self.me.clone(),
+            start: self.start,
+            after,
+            found: self.found.clone(),
+            starts: self.starts,
+        }
     }
 
     /// The last start of this node that its catalog tells of.
@@ -168,6 +183,7 @@ impl Group {
             Joined::Recorded { incarnation, new_generation, .. } => {
                 Ok(Started { node: self.me.id, incarnation, new_generation })
             }
+            Joined::Refused(error) => Err(error),
             Joined::At(_) | Joined::Elsewhere { .. } => {
                 Err(Error::internal("the start of the node was not recorded"))
             }

@@ -60,7 +60,10 @@ async fn receive(shared: Arc<Shared>, incoming: Incoming, slot: OwnedSemaphorePe
         Ok(peer) => peer,
         Err(refusal) => return shared.incoming_ended(from, &refusal),
     };
-    shared.links.discover(&shared, peer.hello.peer.node, &peer.hello.address);
+    if let Err(refusal) = shared.refuse_duplicate(&peer).await {
+        return shared.incoming_ended(from, &close_with(&peer.connection, refusal));
+    }
+    shared.links.discover(&shared, peer.hello.peer.node, &peer.hello.address, from);
     if let Some(link) = shared.links.find(peer.hello.peer.node) {
         link.close_stale(peer.hello.process);
     }
@@ -142,7 +145,12 @@ impl Receiver {
         let refusal = {
             let publish = |hello: &Hello| {
                 *self.peer.lock() = hello.peer;
-                self.shared.links.discover(&self.shared, hello.peer.node, &hello.address);
+                self.shared.links.discover(
+                    &self.shared,
+                    hello.peer.node,
+                    &hello.address,
+                    connection.remote_address(),
+                );
             };
             let mut exchange =
                 pin!(self.shared.exchange_hellos(&connection, &mut hellos, &hello, &mut own, publish));

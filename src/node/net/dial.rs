@@ -1,13 +1,17 @@
 //! Dialling peers, and the exchange of hellos for as long as a connection lasts.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, pin::pin, time::Duration};
 
 use quinn::Connection;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use super::{
     hello::{Hello, Peer, Purpose},
     identity::{self, ANY_NODE},
+    lane::Lane,
     refusal::{Reason, Refusal},
     resolve::resolve,
     shared::Shared,
@@ -19,6 +23,17 @@ use embergrid_base::types::{Backoff, NodeId};
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(3);
 /// Delays before an address is dialled again.
 pub(super) const REDIAL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// The time for which only a peer's advertised address is dialled.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// The places where a peer may be reached.
+#[derive(Clone, Debug)]
+pub(super) struct Address {
+    /// The `host:port` that it advertises.
+    pub(super) advertised: String,
+    /// The socket address from which it connected last, or at which it answered a probe.
+    pub(super) seen_at: Option<SocketAddr>,
+}
 
 /// A connection whose peer has passed all checks.
 pub(super) struct PeerConnection {
@@ -31,6 +46,45 @@ pub(super) struct PeerConnection {
 }
 
 impl Shared {
+    /// Connects a lane to a peer at its advertised address or, if that is slow to answer, where it was last seen (as in Happy
+    /// Eyeballs). A name may lead to the old address of a peer that has moved for as long as DNS caches it.
+    pub(super) async fn dial_peer(
+        &self,
+        address: &Address,
+        node: NodeId,
+        lane: Lane,
+    ) -> Result<PeerConnection, Refusal> {
+        let purpose = Purpose::Lane(lane);
+        let connection = {
+            let mut advertised = pin!(self.dial(&address.advertised, Some(node), purpose));
+            // Only its handshake takes part in the race: a second hello would replace the winner's lane.
+            let mut seen = pin!(self.connect_where_seen(address, node));
+            tokio::select! {
+                dialled = &mut advertised => match dialled {
+                    Ok(peer) => return Ok(peer),
+                    Err(refusal) => seen.await.ok_or(refusal)?,
+                },
+                connected = &mut seen => match connected {
+                    Some(connection) => connection,
+                    None => return advertised.await,
+                },
+            }
+        };
+        in_time(self.introduce(connection, Some(node), purpose)).await
+    }
+
+    /// Completes a handshake with a peer where it was last seen, unless its advertised address leads there too.
+    async fn connect_where_seen(&self, address: &Address, node: NodeId) -> Option<Connection> {
+        let at = address.seen_at?;
+        let head_start = sleep(HEAD_START);
+        let resolved = timeout(HEAD_START, resolve(&address.advertised, self.local)).await;
+        if matches!(resolved, Ok(Ok(found)) if found.contains(&at)) {
+            return None;
+        }
+        head_start.await;
+        in_time(self.connect(at)).await.ok().filter(|connection| identity::names(connection, node))
+    }
+
     /// Connects to a host. Its IP addresses are tried one after the other.
     pub(super) async fn dial(
         &self,
@@ -57,20 +111,26 @@ impl Shared {
         expected: Option<NodeId>,
         purpose: Purpose,
     ) -> Result<PeerConnection, Refusal> {
-        let attempt = async {
-            let connecting = self.endpoint.connect_with(self.client.clone(), to, ANY_NODE);
-            let connection = connecting.map_err(Refusal::unreachable)?.await?;
-            let greeted = self.greet(&connection, expected, purpose).await;
-            greeted
-                .map(|(hellos, hello, own)| PeerConnection {
-                    connection: connection.clone(),
-                    hellos,
-                    hello,
-                    own,
-                })
-                .map_err(|refusal| close_with(&connection, refusal))
-        };
-        timeout(HANDSHAKE, attempt).await.unwrap_or_else(|_| Err(Refusal::unreachable("no answer")))
+        in_time(async { self.introduce(self.connect(to).await?, expected, purpose).await }).await
+    }
+
+    /// The QUIC handshake.
+    async fn connect(&self, to: SocketAddr) -> Result<Connection, Refusal> {
+        let connecting = self.endpoint.connect_with(self.client.clone(), to, ANY_NODE);
+        Ok(connecting.map_err(Refusal::unreachable)?.await?)
+    }
+
+    /// Greets a peer, and closes the connection if it fails a check.
+    async fn introduce(
+        &self,
+        connection: Connection,
+        expected: Option<NodeId>,
+        purpose: Purpose,
+    ) -> Result<PeerConnection, Refusal> {
+        match self.greet(&connection, expected, purpose).await {
+            Ok((hellos, hello, own)) => Ok(PeerConnection { connection, hellos, hello, own }),
+            Err(refusal) => Err(close_with(&connection, refusal)),
+        }
     }
 
     /// Exchanges the first hellos.
@@ -148,6 +208,11 @@ impl Shared {
             }
         }
     }
+}
+
+/// Gives a handshake its time.
+async fn in_time<T>(handshake: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+    timeout(HANDSHAKE, handshake).await.unwrap_or_else(|_| Err(Refusal::unreachable("no answer")))
 }
 
 /// Closes a connection. If the peer has closed it first, returns the peer's reason, which says more than the error on this side.

@@ -11,9 +11,9 @@ use embergrid_base::types::{Incarnation, NodeId};
 
 /// The version of the peer protocol. Every change increases it. A release talks to its neighbours: the newer node sends what only
 /// it knows once the cluster's format says that all nodes do (protocol rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 5 } else { 4 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 6 } else { 5 };
 /// The first version that was made for this.
-const FIRST_COMPATIBLE: u16 = 4;
+const FIRST_COMPATIBLE: u16 = 5;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.
@@ -78,6 +78,9 @@ impl Hello {
     /// Checks the hello of a peer, whose certificate was checked before.
     pub(super) fn check(&self, other: &Hello) -> Result<(), Refusal> {
         let (mine, others) = (self.peer, other.peer);
+        if mine.node == others.node && mine.incarnation > others.incarnation {
+            return Err(Refusal::duplicate(mine.node, &self.address));
+        }
         if mine.node == others.node {
             let text = format!(
                 "both nodes have the id {}: the data folder was copied, or the node dialled itself",

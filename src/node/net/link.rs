@@ -1,14 +1,14 @@
 //! The connections to one peer: one per lane, dialled again for as long as the peer is needed.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    dial::{PeerConnection, REDIAL},
-    hello::{Hello, Purpose},
+    dial::{Address, PeerConnection, REDIAL},
+    hello::Hello,
     lane::Lane,
     outbox::Outbox,
     refusal::{Reason, Refusal},
@@ -26,7 +26,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The connections to one peer.
 pub(super) struct Link {
     pub(super) node: NodeId,
-    address: Mutex<String>,
+    address: Mutex<Address>,
     lanes: [LaneState; Lane::ALL.len()],
     /// Ends the backoff: there is news of the peer.
     wake: Notify,
@@ -52,6 +52,7 @@ impl Link {
             connection: Mutex::default(),
             maintainer: tokio::sync::Mutex::default(),
         };
+        let address = Address { advertised: address, seen_at: None };
         Link { node, address: Mutex::new(address), lanes: Lane::ALL.map(state), wake: Notify::new() }
     }
 
@@ -65,9 +66,17 @@ impl Link {
         self.lanes[lane as usize].connection.lock().as_ref().map(|live| live.connection.clone())
     }
 
+    /// The address of the control connection, if it leads to another process than this one.
+    pub(super) fn other_process(&self, process: u64) -> Option<SocketAddr> {
+        let live = self.lanes[Lane::Control as usize].connection.lock();
+        live.as_ref().filter(|live| live.process != process).map(|live| live.connection.remote_address())
+    }
+
     /// Takes the address of a peer that has shown that it is up: it is dialled there at once.
-    pub(super) fn set_address(&self, address: &str) {
-        address.clone_into(&mut self.address.lock());
+    pub(super) fn set_address(&self, advertised: &str, seen_at: Option<SocketAddr>) {
+        let mut address = self.address.lock();
+        *address = Address { advertised: advertised.to_owned(), seen_at: seen_at.or(address.seen_at) };
+        drop(address);
         self.wake.notify_waiters();
     }
 
@@ -87,7 +96,7 @@ impl Link {
         let mut last_connected = Instant::now();
         loop {
             let address = self.address.lock().clone();
-            let who = format!("node {} at {address}", self.node);
+            let who = format!("node {} at {}", self.node, address.advertised);
             // Registered before the attempt, so that no news is missed.
             let mut woken = pin!(self.wake.notified());
             let is_stale = async {
@@ -95,7 +104,7 @@ impl Link {
                 woken.as_mut().await;
             };
             let dialled = tokio::select! {
-                dialled = shared.dial(&address, Some(self.node), Purpose::Lane(lane)) => dialled,
+                dialled = shared.dial_peer(&address, self.node, lane) => dialled,
                 () = is_stale => continue,
             };
             let refusal = match dialled {

@@ -1,6 +1,6 @@
 //! The links to all peers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use parking_lot::RwLock;
 use tokio::task::AbortHandle;
@@ -54,14 +54,16 @@ impl Links {
     }
 
     /// Takes the address of a peer that has shown that it is up. An unknown one is dialled from now on.
-    pub(super) fn discover(&self, shared: &Arc<Shared>, node: NodeId, address: &str) {
+    pub(super) fn discover(&self, shared: &Arc<Shared>, node: NodeId, address: &str, at: SocketAddr) {
         if let Some(link) = self.find(node) {
-            return link.set_address(address);
+            return link.set_address(address, Some(at));
         }
         let mut entries = self.0.write();
         let unlisted = entries.values().filter(|entry| entry.listed.is_none()).count();
         if node != shared.me() && unlisted < MAX_UNLISTED {
-            entries.entry(node).or_insert_with(|| Entry::new(node, address)).connect(shared, Lane::Control);
+            let entry = entries.entry(node).or_insert_with(|| Entry::new(node, address));
+            entry.link.set_address(address, Some(at));
+            entry.connect(shared, Lane::Control);
         }
     }
 
@@ -72,7 +74,7 @@ impl Links {
             let entry = entries.entry(*node).or_insert_with(|| Entry::new(*node, address));
             // A peer announces a new address itself, earlier than the list does. So only a change of the list counts.
             if entry.listed.as_ref() != Some(address) {
-                entry.link.set_address(address);
+                entry.link.set_address(address, None);
                 entry.listed = Some(address.clone());
             }
             Lane::ALL.into_iter().for_each(|lane| entry.connect(shared, lane));

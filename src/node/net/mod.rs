@@ -32,6 +32,7 @@ mod call;
 mod certificate;
 pub mod codec;
 mod dial;
+mod duplicate;
 mod framing;
 mod handlers;
 mod hello;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use quinn::{ConnectionError, TransportErrorCode, VarInt};
 
+use embergrid_base::types::NodeId;
+
 /// The TLS alert for a certificate of an unknown authority, which is one derived from another secret.
 const UNKNOWN_AUTHORITY: u8 = 48;
 /// A peer's text is cut to so many characters.
@@ -32,6 +34,8 @@ pub(super) enum Reason {
     Protocol = 8,
     /// Another node was expected at the address.
     Unexpected = 9,
+    /// Another process runs as this node. The one that receives this ends.
+    Duplicate = 10,
     /// The nodes have different cluster secrets.
     Secret,
     /// Too many concurrent handshakes.
@@ -45,7 +49,7 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    const SENT: [Reason; 10] = [
+    const SENT: [Reason; 11] = [
         Reason::Stopping,
         Reason::Superseded,
         Reason::Done,
@@ -56,6 +60,7 @@ impl Reason {
         Reason::Itself,
         Reason::Protocol,
         Reason::Unexpected,
+        Reason::Duplicate,
     ];
 
     /// The label in metrics.
@@ -71,6 +76,7 @@ impl Reason {
             Reason::Itself => "itself",
             Reason::Protocol => "protocol",
             Reason::Unexpected => "unexpected",
+            Reason::Duplicate => "duplicate",
             Reason::Secret => "secret",
             Reason::Busy => "busy",
             Reason::Stranger => "stranger",
@@ -89,6 +95,7 @@ impl Reason {
                 | Reason::Identity
                 | Reason::Itself
                 | Reason::Protocol
+                | Reason::Duplicate
                 | Reason::Secret
                 | Reason::Busy
                 | Reason::Stranger
@@ -112,6 +119,14 @@ impl Refusal {
     /// A message is malformed.
     pub(super) fn protocol(fault: impl fmt::Display) -> Self {
         Refusal::new(Reason::Protocol, fault.to_string())
+    }
+
+    /// Another process runs as the node, at this address.
+    pub(super) fn duplicate(node: NodeId, address: &str) -> Self {
+        Refusal::new(
+            Reason::Duplicate,
+            format!("the node {node} runs already at {address}: its data folder was copied"),
+        )
     }
 
     /// The connection could not be established.

@@ -47,6 +47,8 @@ pub(super) struct Shared {
     /// This node's identity.
     pub(super) own: watch::Sender<Peer>,
     pub(super) seen: watch::Sender<ConnectedPeers>,
+    /// The refusal of a peer that knows another process of this node.
+    pub(super) duplicate: watch::Sender<Option<String>>,
     pub(super) handlers: Handlers,
     pub(super) links: Links,
     pub(super) lane_locks: LaneLocks,
@@ -82,6 +84,7 @@ impl Shared {
             process: parts.process,
             own: watch::Sender::new(parts.own),
             seen: watch::Sender::new(ConnectedPeers::default()),
+            duplicate: watch::Sender::new(None),
             handlers: Handlers::default(),
             links: Links::default(),
             lane_locks: LaneLocks::default(),
@@ -131,6 +134,7 @@ impl Shared {
     pub(super) fn not_connected(&self, who: impl fmt::Display, refusal: &Refusal) {
         let is_new = self.count(&who, refusal);
         match refusal.reason {
+            Reason::Duplicate => drop(self.duplicate.send_replace(Some(refusal.text.clone()))),
             Reason::Done | Reason::Stopping => {
                 tracing::debug!("no connection to {who}: {refusal}");
             }

@@ -93,6 +93,13 @@ impl Net {
         self.0.seen.subscribe()
     }
 
+    /// Returns when a peer has refused this process because another one runs as the same node, with the peer's message.
+    pub async fn refused_as_duplicate(&self) -> String {
+        // The sender lives as long as `self`.
+        let refusal = self.0.duplicate.subscribe().wait_for(Option::is_some).await.map(|text| text.clone());
+        refusal.ok().flatten().unwrap_or_default()
+    }
+
     /// Sets the members of the cluster and their addresses: they are dialled for ever, on all lanes. Other nodes are dialled
     /// on the control lane alone, and forgotten once they cannot be reached.
     pub fn list(&self, members: &BTreeMap<NodeId, String>) {

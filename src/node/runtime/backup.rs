@@ -1,6 +1,9 @@
 //! A node's part in backups and restores: the snapshots of the partitions that it leads, page by page, and rows back into them.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use embergrid_base::{
@@ -8,7 +11,7 @@ use embergrid_base::{
     types::{Digest, Error, MapId, PartitionId, Result, Seq},
 };
 use embergrid_core::{
-    catalog::{Catalog, Command, Metadata, RestoreStep},
+    catalog::{Catalog, Command},
     partition::{JobBatch, JobWork, Part, Snapshot, View},
     store::Record,
     worker::Input,
@@ -18,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{Grid, connection::answered, driver::Message, models};
-use crate::scoring::Models;
 
 /// A snapshot that nobody has read for so long is dropped.
 const IDLE_US: u64 = 30_000_000;
@@ -48,6 +50,8 @@ pub struct BackupPage {
     pub is_first: bool,
     /// The last entry in the snapshot.
     pub seq: Seq,
+    /// For each map with rolling features, the number of series that await no backfill. Only the first page has them.
+    pub ready_series: BTreeMap<MapId, usize>,
     /// The rows, and where to go on; none after the last.
     pub next: Option<(Block, BackupCursor)>,
 }
@@ -59,6 +63,7 @@ pub(super) struct OpenSnapshots(Mutex<HashMap<u64, OpenSnapshot>>);
 #[derive(Default)]
 struct OpenSnapshot {
     seq: Seq,
+    ready_series: BTreeMap<MapId, usize>,
     blocks: Vec<Block>,
     read_us: u64,
 }
@@ -68,24 +73,21 @@ impl OpenSnapshots {
         self.0.lock().retain(|_, open| now_us < open.read_us + IDLE_US);
     }
 
-    fn open(&self, snapshot: Snapshot, now_us: u64) -> Result<BackupCursor> {
+    fn open(&self, snapshot: Snapshot, now_us: u64) -> BackupCursor {
         let mut open = OpenSnapshot { read_us: now_us, ..OpenSnapshot::default() };
         for part in snapshot.parts {
             match part {
-                Part::Begin { definitions, .. }
-                    if definitions.values().any(|one| one.ready < one.layout.series()) =>
-                {
-                    return Err(Error::conflict("rolling features are being backfilled")
-                        .hint("take the backup when that job is done: `embergrid job list`"));
+                Part::Begin { at, definitions, .. } => {
+                    open.seq = at.seq;
+                    open.ready_series = definitions.iter().map(|(map, one)| (*map, one.ready)).collect();
                 }
-                Part::Begin { at, .. } => open.seq = at.seq,
                 Part::Rows { map, rows } => open.blocks.push(Block { table: map, rows }),
                 _ => {}
             }
         }
         let cursor = BackupCursor { snapshot: fastrand::u64(..), page: 0 };
         self.0.lock().insert(cursor.snapshot, open);
-        Ok(cursor)
+        cursor
     }
 
     fn read(&self, cursor: BackupCursor, now_us: u64) -> Option<BackupPage> {
@@ -96,7 +98,8 @@ impl OpenSnapshots {
             .blocks
             .get(cursor.page)
             .map(|block| (block.clone(), BackupCursor { page: cursor.page + 1, ..cursor }));
-        let page = BackupPage { is_first: cursor.page == 0, seq: open.seq, next };
+        let ready_series = std::mem::take(&mut open.ready_series);
+        let page = BackupPage { is_first: cursor.page == 0, seq: open.seq, ready_series, next };
         if page.next.is_none() {
             all.remove(&cursor.snapshot);
         }
@@ -124,7 +127,7 @@ impl Grid {
         let gone = || Error::unavailable(format!("partition {partition} has left this node"));
         let snapshot = snapshot.await.ok().flatten().ok_or_else(gone)?;
         reader.check(self.mono_us())?;
-        backups.read(backups.open(snapshot, self.mono_us())?, self.mono_us()).ok_or_else(gone)
+        backups.read(backups.open(snapshot, self.mono_us()), self.mono_us()).ok_or_else(gone)
     }
 
     /// The bytes of a model.
@@ -137,15 +140,20 @@ impl Grid {
         self.inner.control.blobs().put(bytes).await.map(drop)
     }
 
-    /// A dry run of the command that takes a backup's metadata: the cluster is empty, the models load, and the bindings compile.
-    pub async fn try_restore(&self, backup: u64, metadata: Metadata) -> Result<Command> {
-        let command = Command::Restore(RestoreStep::Begin { backup, metadata: Box::new(metadata) });
+    /// A dry run of the command that takes a backup's metadata: the cluster is empty, the bindings compile, and the models load,
+    /// but for those that the backup has skipped.
+    pub async fn try_restore(&self, begin: &Command, skipped: &[String]) -> Result<()> {
         let mut catalog = Catalog::clone(&self.catalog());
-        catalog.apply(&command)?;
+        catalog.apply(begin)?;
         View::compile(&catalog)?;
-        models::load_missing(&Models::default(), &self.inner.control, &self.inner.options.engine, &catalog)
-            .await?;
-        Ok(command)
+        for version in catalog.model_versions() {
+            let name = format!("{}@{}", version.name, version.version);
+            if !skipped.contains(&name) {
+                let loaded = models::load(&self.inner.control, &self.inner.options.engine, version).await;
+                loaded.map_err(|error| error.within(format_args!("model {name}")))?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores rows of a backup in a partition that this node leads.

@@ -9,12 +9,29 @@ use crate::net::Call;
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::Catalog;
 
+/// How long a node that leaves waits for the operations that were forwarded to it.
+const FORWARDED_WITHIN: Duration = Duration::from_secs(2);
+
 impl Grid {
+    /// Delays this node's goodbye while the guard lives: the caller of a forwarded write would not learn its outcome.
+    pub fn delay_goodbye(&self) -> impl Send + use<> {
+        self.inner.forwarded.subscribe()
+    }
+
+    /// Returns when no forwarded operation is under way here, or after a while.
+    pub(super) async fn finish_forwarded(&self) {
+        if tokio::time::timeout(FORWARDED_WITHIN, self.inner.forwarded.closed()).await.is_err() {
+            tracing::debug!("operations that other nodes have forwarded are left unanswered");
+        }
+    }
+
     /// Calls another node. The call fails as soon as the cluster has marked the node as down: the connection to a node that was
     /// stopped or cut off breaks much later. It is then unknown whether the node has executed the call.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
         tokio::select! {
+            // A node that leaves answers first, and is then down.
+            biased;
             answer = net.call(node, call, within) => answer,
             () = down(self.follow(), node) => Err(Error::unavailable(format!("node {node} is down"))),
         }

@@ -29,7 +29,7 @@ impl Clock {
         tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(self.mono_us()))).await;
     }
 
-    /// Both clocks.
+    /// Both clocks of the machine. Rows go by cluster time instead (protocol rule 55).
     pub fn now(&self) -> Now {
         let wall = clock_gettime(ClockId::Realtime);
         Now { mono_us: self.mono_us(), wall: Timestamp(wall.tv_sec * 1_000 + wall.tv_nsec / 1_000_000) }

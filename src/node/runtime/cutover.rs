@@ -10,7 +10,7 @@ use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 
-/// Delays before a version that the node could not follow is tried again: most often a model cannot be had at the moment.
+/// Delays before a version that the node could not follow is tried again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 /// How long another node may take to cut over before it is no longer waited for.
 const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
@@ -50,10 +50,10 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
 }
 
 /// The servers see the view only when all partitions have it: what they admit by it finds it there. What scores by it is
-/// loaded before.
+/// loaded before, if it can be.
 async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>>) -> Result<()> {
     let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
-    models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await?;
+    models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
     let compiled = Arc::new(View::compile(catalog)?);
     shared.broadcast(|| Input::View(compiled.clone()));
     shared.adopted(compiled.version).await;

@@ -21,6 +21,19 @@ fn maps(before: &Catalog, after: &Catalog, lines: &mut Vec<String>) {
     lines.extend(dropped.map(|map| format!("the map `{}` was dropped, with all its rows", map.name)));
     let created = after.maps().filter(|map| before.map_by_id(map.id).is_none());
     lines.extend(created.map(|map| format!("the map `{}` was created", map.name)));
+    for map in after.maps() {
+        let (Some(known), Some(rolling)) = (before.map_by_id(map.id), &map.rolling) else { continue };
+        let retired = known
+            .rolling
+            .iter()
+            .flat_map(|known| known.active())
+            .filter(|feature| rolling.is_retired(&feature.name));
+        lines.extend(
+            retired.map(|feature| {
+                format!("the rolling feature `{}` of `{}` was retired", feature.name, map.name)
+            }),
+        );
+    }
 }
 
 fn models(before: &Catalog, after: &Catalog, lines: &mut Vec<String>) {

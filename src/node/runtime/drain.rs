@@ -1,12 +1,14 @@
-//! Leaving in good order (protocol rule 21): others take over what a node holds, and its vote, before it ends.
+//! Leaving in good order (protocol rules 21 and 48): others take over what a node holds, and its vote, before it ends.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{interval, sleep, timeout};
 
 use super::grid::Grid;
 use embergrid_base::types::{Error, Incarnation, NodeId, Result};
-use embergrid_core::catalog::{Catalog, ClusterHealth, Command, Configuration, NodeState};
+use embergrid_core::catalog::{
+    Catalog, ClusterHealth, Command, Configuration, Durability, NodeState, Restart,
+};
 
 /// How often it is told what is left.
 const TELL_EVERY: Duration = Duration::from_secs(1);
@@ -20,6 +22,8 @@ const DECIDING_US: u64 = 10_000_000;
 const RESIGNING: Duration = Duration::from_secs(3);
 /// How long the control group may take to hear that a node ends.
 const GOODBYE: Duration = Duration::from_secs(1);
+/// A control leader stays so long after its goodbye: the replicas that it leaves alone need a lease to outlast the election.
+const LAST_LEASES: Duration = Duration::from_millis(150);
 
 /// What a node holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,28 +53,39 @@ impl Grid {
         self.decide(Command::DrainNode { node, incarnation }).await
     }
 
-    /// Leaves the cluster, if anybody can take over: gives away what this node holds, for at most so long, and says
-    /// goodbye. `told` hears now and then what is left to give away.
-    pub async fn leave(&self, within: Duration, told: impl FnMut(Burden)) {
-        if !self.has_heirs() {
-            return;
+    /// Leaves the cluster: hands over what the others cannot do without, for at most so long, and says goodbye. `told`
+    /// hears now and then what this node still holds.
+    pub async fn leave(&self, within: Duration, mut told: impl FnMut(Burden)) {
+        if timeout(within, self.hand_over(&mut told)).await.is_err() {
+            tracing::warn!("not all that this node holds was taken over within {} s", within.as_secs());
+            self.resign().await;
         }
-        let given_away = async {
-            tokio::select! {
-                given_away = self.give_away(told) => given_away,
-                () = self.alone() => Ok(()),
-            }
-        };
-        match timeout(within, given_away).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!("what this node holds could not be given away: {error}"),
-            Err(_) => {
-                tracing::warn!("not all that this node holds was taken over within {} s", within.as_secs());
-                self.resign().await;
-            }
-        }
+        self.finish_forwarded().await;
         if self.has_heirs() && !matches!(timeout(GOODBYE, self.say_goodbye()).await, Ok(Ok(()))) {
             tracing::warn!("the others could not be told that this node ends: they find out by its silence");
+        }
+    }
+
+    /// Returns when this node is not needed any more, or when nobody can take over and no row would end with it.
+    async fn hand_over(&self, told: &mut impl FnMut(Burden)) {
+        loop {
+            if self.has_heirs() {
+                tokio::select! {
+                    given_away = self.give_away(told) => match given_away {
+                        Ok(()) => return,
+                        Err(error) => tracing::warn!("what this node holds could not be given away: {error}"),
+                    },
+                    () = self.alone() => {}
+                }
+            }
+            if !self.holds_last_copy() {
+                return;
+            }
+            tracing::warn!(
+                "rows are in the memory of this node alone: it waits for another node to take them over; a second \
+                 signal ends it at once"
+            );
+            sleep(TELL_EVERY).await;
         }
     }
 
@@ -79,9 +94,33 @@ impl Grid {
         self.catalog().staying().iter().any(|node| *node != self.me())
     }
 
+    /// Whether rows would end with this process, in a cluster whose other nodes may come back.
+    fn holds_last_copy(&self) -> bool {
+        let (catalog, health) = (self.catalog(), self.health());
+        let stays = |node| node != self.me() && health.node(node) == NodeState::Up;
+        let is_last = |held: &Configuration| {
+            let nodes = || held.in_sync.iter().map(|replica| replica.node);
+            nodes().any(|node| node == self.me()) && !nodes().any(stays)
+        };
+        self.inner.options.durability() == Durability::Off
+            && catalog.members().len() > 1
+            && self.inner.shared.status.iter().any(|worker| worker.row_bytes.load(Ordering::Relaxed) > 0)
+            && catalog.configurations().iter().any(is_last)
+    }
+
+    /// The command that announces this node's stop: a planned restart (protocol rule 48), or a drain.
+    fn announcement(&self) -> Result<Command> {
+        let node = self.me();
+        let incarnation = self.incarnation(node)?;
+        Ok(match u64::try_from(self.inner.options.restart_wait.as_millis()).unwrap_or(u64::MAX) {
+            0 => Command::DrainNode { node, incarnation },
+            wait_ms => Command::BeginRestart(Restart { node, incarnation, wait_ms }),
+        })
+    }
+
     /// Returns when neither a partition nor the control group needs this node any more.
-    async fn give_away(&self, mut told: impl FnMut(Burden)) -> Result<()> {
-        self.drain(self.me()).await?;
+    async fn give_away(&self, told: &mut impl FnMut(Burden)) -> Result<()> {
+        self.decide(self.announcement()?).await?;
         let (mut looks, mut telling) = (interval(LOOK_EVERY), interval(TELL_EVERY));
         while self.health().node(self.me()) != NodeState::Drained {
             tokio::select! {
@@ -130,7 +169,11 @@ impl Grid {
     async fn say_goodbye(&self) -> Result<()> {
         let node = self.me();
         let incarnation = self.incarnation(node)?;
-        self.decide(Command::FailNode { node, incarnation }).await
+        self.decide(Command::FailNode { node, incarnation }).await?;
+        if self.leader() == Some(node) {
+            sleep(LAST_LEASES).await;
+        }
+        Ok(())
     }
 
     /// Has a command decided that may be decided twice: where nobody knows what became of it, because its leader has ended, it is

@@ -170,7 +170,7 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
     let mut placed = grid.inner.shared.placed.subscribe();
     // Where it takes longer, the worker refuses them.
     let _ = timeout(BEHIND_MOST, placed.wait_for(|told| *told >= placement)).await;
-    let (view, now) = (grid.view(), grid.inner.shared.clock.now());
+    let (view, now) = (grid.view(), grid.inner.shared.now());
     let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();
     Ok(grid.call_all(requests).await)
 }

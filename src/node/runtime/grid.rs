@@ -23,7 +23,11 @@ use super::{
     shared::Shared,
     subscription::{Subscription, Target},
 };
-use crate::{control::Control, net::Net, telemetry::Metrics};
+use crate::{
+    control::Control,
+    net::Net,
+    telemetry::{MapUsage, Metrics},
+};
 use embergrid_base::{
     topology::partition_of,
     types::{CatalogVersion, Error, JoinId, Key, MapId, NodeId, PartitionId, PlacementVersion, Result},
@@ -67,6 +71,8 @@ pub(super) struct Inner {
     pub(super) backups: OpenSnapshots,
     pub(super) inference: InferenceQueue,
     pub(super) receiving: ReceiveBudget,
+    /// Has a receiver for each batch that another node has forwarded, until it is answered.
+    pub(super) forwarded: watch::Sender<()>,
 }
 
 impl Grid {
@@ -132,6 +138,11 @@ impl Grid {
         observed.unserved.extend(unserved.into_iter().map(|partition| (self.me(), partition)));
         observed.needed_voters = self.inner.control.needed_voters(&observed.silent);
         ClusterHealth::new(&catalog, &observed)
+    }
+
+    /// Whether the startup check waits until partitions have all their copies.
+    pub fn holds_rollout(&self) -> bool {
+        self.inner.options.hold_rollout
     }
 
     /// The nodes that vote in the control group, as far as this one knows: with fewer than three nobody can take over.
@@ -268,11 +279,20 @@ impl Grid {
         })
     }
 
-    /// The bytes of a map's rows in the partitions of which this node is the primary.
-    pub fn row_bytes(&self, map: MapId) -> Result<u64> {
-        let shared = &self.inner.shared;
-        let bytes = |partition| shared.read(partition, |reader| reader.bytes(map));
-        self.led().map(bytes).sum()
+    /// The rows and histories of a map in the partitions of which this node is the primary.
+    pub fn usage(&self, map: MapId) -> Result<MapUsage> {
+        let mut usage = MapUsage::default();
+        for partition in self.led() {
+            usage += self.inner.shared.read(partition, |reader| {
+                Ok::<_, NotServing>(MapUsage {
+                    row_bytes: reader.bytes(map)?,
+                    // A map without rolling features has no table for them.
+                    entities: reader.len(map.histories()).unwrap_or(0) as u64,
+                    history_bytes: reader.bytes(map.histories()).unwrap_or(0),
+                })
+            })?;
+        }
+        Ok(usage)
     }
 
     /// The memory of each member, as its last heartbeat told.

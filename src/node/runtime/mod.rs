@@ -41,6 +41,8 @@ mod supervision;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod time;
+mod token_request;
 mod upkeep;
 mod users;
 
@@ -60,5 +62,6 @@ pub use retry_budget::RetryBudget;
 pub use start::Node;
 pub use subscription::{Notice, Subscription};
 pub use threads::runtime;
+pub use token_request::TokenRequest;
 
 pub use embergrid_core::{catalog::Durability, worker::Primaries};

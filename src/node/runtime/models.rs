@@ -1,36 +1,83 @@
 //! The models that the catalog names, loaded here before this node serves by it.
 
+use std::{sync::Arc, time::Duration};
+
+use super::grid::{Grid, Inner};
 use crate::{
     control::Control,
     scoring::{Loaded, Models, format_of},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Backoff, Error, Result};
 use embergrid_core::catalog::{Catalog, ModelVersion};
 use embergrid_engine::Model;
 
 /// What a model that was not tried here is assumed to cost until it has run, in nanoseconds a row.
 const UNKNOWN_ROW_COST_NS: u64 = 10_000;
+/// Delays between attempts to load the models that are unavailable.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
-/// Loads every model of the catalog that is not loaded: from the node's blobs, or from whichever node has its bytes.
+/// Loads the models of the catalog that were not tried yet: from the node's blobs, or from whichever node has their bytes. One
+/// that fails is unavailable, and left to [`repair`]: the node goes on with everything else.
 pub(super) async fn load_missing(
     models: &Models,
     control: &Control,
     engine: &embergrid_engine::Options,
     catalog: &Catalog,
-) -> Result<()> {
+) {
     for version in catalog.model_versions() {
-        if models.find(&version.digest).is_some() {
+        if models.find(&version.digest).is_some() || models.failure(&version.digest).is_some() {
             continue;
         }
-        let loaded = load(control, engine, version).await;
-        let loaded = loaded
-            .map_err(|error| error.within(format_args!("model {}@{}", version.name, version.version)))?;
-        models.insert(version.digest, loaded);
+        match load(control, engine, version).await {
+            Ok(loaded) => drop(models.insert(version.digest, loaded)),
+            Err(error) => {
+                tracing::error!(model = version.name, version = version.version, "{}", unavailable(&error));
+                models.fail(version.digest, unavailable(&error));
+            }
+        }
     }
-    Ok(())
 }
 
-async fn load(
+/// The error for the users of a model. It names no version, because several can share one file.
+fn unavailable(cause: &Error) -> Error {
+    Error::unavailable(format!("the model cannot be loaded: {}", cause.message))
+        .hint("deploy the same file again, or start a node that has it: `embergrid cluster status` names the version")
+}
+
+/// Retries the models that are unavailable: a node that has their bytes may have come back.
+pub(super) async fn repair(grid: Grid) {
+    let Inner { shared, control, options, .. } = &*grid.inner;
+    let mut backoff = RETRY;
+    loop {
+        tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
+        let unavailable = grid.unavailable_models();
+        if unavailable.is_empty() {
+            backoff.reset();
+        }
+        for version in unavailable {
+            if let Ok(loaded) = load(control, &options.engine, &version).await {
+                shared.models.insert(version.digest, loaded);
+                tracing::info!(
+                    model = version.name,
+                    version = version.version,
+                    "the model is available again"
+                );
+            }
+        }
+    }
+}
+
+impl Grid {
+    /// The model versions that this node has failed to load.
+    pub fn unavailable_models(&self) -> Vec<Arc<ModelVersion>> {
+        let has_failed =
+            |version: &&Arc<ModelVersion>| self.inner.shared.models.failure(&version.digest).is_some();
+        self.catalog().model_versions().filter(has_failed).cloned().collect()
+    }
+}
+
+/// Loads one version.
+pub(super) async fn load(
     control: &Control,
     engine: &embergrid_engine::Options,
     version: &ModelVersion,

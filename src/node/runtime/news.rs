@@ -3,7 +3,7 @@
 use std::fmt;
 
 use embergrid_base::types::NodeId;
-use embergrid_core::catalog::{Catalog, Configuration, Node};
+use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Node};
 
 /// What has changed between two catalogs, as far as an operator wants to know.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,7 +14,13 @@ pub(super) enum News<'a> {
     Down(&'a Node),
     /// A member has ended in good order.
     Left(&'a Node),
-    /// A member is heard again.
+    /// A member has ended for a planned restart.
+    Restarts(&'a Node),
+    /// The cluster waits no more for a member that has not come back.
+    Overdue(&'a Node),
+    /// A member has left its partitions because of its disk.
+    DiskFault(&'a Node),
+    /// A member is heard again, or its disk is well again.
     Up(&'a Node),
     /// So many partitions have their primary on this node from now on, which nobody has handed to it.
     Took(usize),
@@ -22,12 +28,25 @@ pub(super) enum News<'a> {
     Lost(usize),
     /// So many partitions go on from a copy that may lack the last writes.
     Recovered(usize),
+    /// So many partitions go on without a silent node that may have a newer copy.
+    Waived(usize),
+    /// A node has returned with writes that so many partitions lack.
+    Diverged(usize),
 }
 
 impl News<'_> {
     /// Whether an operator should look after it.
     pub(super) fn is_bad(&self) -> bool {
-        matches!(self, News::Down(_) | News::Lost(_) | News::Recovered(_))
+        matches!(
+            self,
+            News::Down(_)
+                | News::DiskFault(_)
+                | News::Overdue(_)
+                | News::Lost(_)
+                | News::Recovered(_)
+                | News::Waived(_)
+                | News::Diverged(_)
+        )
     }
 }
 
@@ -37,11 +56,32 @@ impl fmt::Display for News<'_> {
             News::Joined(node) => write!(f, "{} ({}) has joined the cluster", node.name, node.id),
             News::Down(node) => write!(f, "{} ({}) is down: it was not heard in time", node.name, node.id),
             News::Left(node) => write!(f, "{} ({}) has left: it was drained", node.name, node.id),
+            News::Restarts(node) => {
+                write!(f, "{} ({}) restarts: the cluster waits for it", node.name, node.id)
+            }
+            News::Overdue(node) => write!(
+                f,
+                "{} ({}) is down: its time to restart is up, or another node has failed or stops",
+                node.name, node.id
+            ),
+            News::DiskFault(node) => write!(
+                f,
+                "the disk of {} ({}) is full or hangs: the other nodes take over until it is well",
+                node.name, node.id
+            ),
             News::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
             News::Took(partitions) => write!(f, "this node is the primary of {partitions} more partitions"),
             News::Recovered(partitions) => write!(
                 f,
                 "{partitions} partitions go on from the newest copy on disk: their last writes may be missing"
+            ),
+            News::Waived(partitions) => write!(
+                f,
+                "{partitions} restarted partitions go on without a comparison with their other copies, whose nodes are silent"
+            ),
+            News::Diverged(partitions) => write!(
+                f,
+                "a node has returned with acknowledged writes that {partitions} partitions lack. It keeps its copies until `embergrid cluster resolve` decides"
             ),
             News::Lost(partitions) => write!(
                 f,
@@ -59,11 +99,19 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     let mut news = Vec::new();
     for member in after.members() {
         let was_up = before.member(member.node.id).map(|before| before.is_up());
+        let had_disk_fault = before.member(member.node.id).is_some_and(|before| before.has_disk_fault);
+        let is_awaited = |catalog: &Catalog| catalog.is_restarting(member.node.id);
         news.extend(match (was_up, member.is_up()) {
             (None, _) => Some(News::Joined(&member.node)),
             (Some(true), false) if after.has_left(member) => Some(News::Left(&member.node)),
+            (Some(true), false) if is_awaited(after) => Some(News::Restarts(&member.node)),
+            (Some(false), false) if is_awaited(before) && !is_awaited(after) && !after.has_left(member) => {
+                Some(News::Overdue(&member.node))
+            }
             (Some(true), false) => Some(News::Down(&member.node)),
             (Some(false), true) => Some(News::Up(&member.node)),
+            (Some(_), _) if member.has_disk_fault && !had_disk_fault => Some(News::DiskFault(&member.node)),
+            (Some(_), _) if !member.has_disk_fault && had_disk_fault => Some(News::Up(&member.node)),
             (Some(_), _) => None,
         });
     }
@@ -76,6 +124,10 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
     let lost = begun(&|held| held.is_lost() && !held.is_recovering);
     let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());
     news.extend((recovered > 0).then_some(News::Recovered(recovered)));
+    let waived = begun(&|held| held.former.iter().any(|former| former.divergence.is_some()));
+    let diverged = begun(&|held| held.former.iter().any(FormerHolder::has_diverged));
+    news.extend((waived > 0).then_some(News::Waived(waived)));
+    news.extend((diverged > 0).then_some(News::Diverged(diverged)));
     news.extend((took > 0).then_some(News::Took(took)));
     news.extend((lost > 0).then_some(News::Lost(lost)));
     news

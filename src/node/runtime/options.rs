@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::memory::MemoryLimit;
+use super::memory::{MemoryLimit, within};
 use crate::{
     control::{self, FirstAdministrator},
     net::Net,
@@ -11,8 +11,12 @@ use embergrid_core::catalog::{Durability, Inventory};
 use embergrid_core::{
     binding,
     catalog::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, supervisor::Settings},
-    partition::Timing,
+    partition::{Limits, Timing},
 };
+
+// The parts of the memory limit that partitions may take beside their rows: one in so many.
+const LOG_PART: u64 = 8;
+const ANSWER_PART: u64 = 16;
 
 /// How a node runs.
 #[derive(Clone, Debug)]
@@ -25,8 +29,12 @@ pub struct Options {
     pub retain: Duration,
     /// The bytes of it that are kept for them at most.
     pub retain_bytes: u64,
+    /// How long a restarted node waits for silent nodes that may have a newer copy of the metadata, or of a partition.
+    pub wait_for_copies: Duration,
     /// What people call the node; none: a name from its id.
     pub name: Option<String>,
+    /// Its zone: a group of nodes that may fail together.
+    pub zone: Option<String>,
     /// Where clients reach it, as told to them.
     pub advertise: String,
     /// Where it listens for peers, if it has a secret.
@@ -46,6 +54,10 @@ pub struct Options {
     /// A node that is silent for so long is taken to be down, and others take over. What is shorter finds dead nodes sooner,
     /// and takes more that are only slow for dead.
     pub failure_timeout: Duration,
+    /// How long the cluster waits for this node after an orderly stop, if it keeps rows on disk. Zero: the node is drained.
+    pub restart_wait: Duration,
+    /// Whether the startup check waits until partitions have all their copies.
+    pub hold_rollout: bool,
     /// The memory beyond which the node takes no more rows.
     pub memory_limit: MemoryLimit,
     /// How many workers share the partitions; none: as many as there are cores.
@@ -78,7 +90,9 @@ impl Default for Options {
             durability: Durability::Async,
             retain: Duration::from_secs(3_600),
             retain_bytes: 1 << 30,
+            wait_for_copies: Duration::from_secs(10),
             name: None,
+            zone: None,
             advertise: "127.0.0.1:7700".to_owned(),
             peer_listen: "127.0.0.1:7701".to_owned(),
             peer_advertise: None,
@@ -88,6 +102,8 @@ impl Default for Options {
             backup_count: DEFAULT_BACKUP_COUNT,
             min_in_sync: DEFAULT_MIN_IN_SYNC,
             failure_timeout: Duration::from_millis(500),
+            restart_wait: Duration::from_secs(300),
+            hold_rollout: true,
             memory_limit: MemoryLimit::Percent(80),
             workers: None,
             score_threads: None,
@@ -109,9 +125,20 @@ impl Options {
         if self.data_dir.is_some() { self.durability } else { Durability::Off }
     }
 
+    /// The limits of each of so many partitions: together they keep to their parts of the memory limit.
+    pub(super) fn limits(&self, partitions: u16) -> Limits {
+        let memory = self.memory_limit.bytes();
+        Limits {
+            node_answer_bytes: within(memory, ANSWER_PART, self.partition.node_answer_bytes),
+            log_bytes: within(memory, LOG_PART * u64::from(partitions.max(1)), self.partition.log_bytes),
+            ..self.partition
+        }
+    }
+
     /// How patient the replicas of a partition are with each other.
     pub(super) fn timing(&self) -> Timing {
-        Timing { failure_us: self.failure_timeout_us(), ..Timing::default() }
+        let survey_us = u64::try_from(self.wait_for_copies.as_micros()).unwrap_or(u64::MAX);
+        Timing { failure_us: self.failure_timeout_us(), survey_us, ..Timing::default() }
     }
 
     /// How patient the supervisor is. A sole holder's lease costs nothing while its node lives, and outlasts a moment in
@@ -139,10 +166,12 @@ impl Options {
             expect: self.expect,
             has_seeds: !self.seeds.is_empty(),
             name: self.name.clone(),
+            zone: self.zone.clone(),
             address: self.advertise.clone(),
             peer_address: self.peer_advertise.clone().unwrap_or(listening),
             durability: self.durability(),
             found,
+            wait_for_copies: self.wait_for_copies,
             dead_after: control::DEAD_AFTER,
             admission: control::Admission::new(|catalog, command| binding::admit(catalog, command).map(drop)),
             administrator: self.administrator.clone(),

@@ -65,7 +65,12 @@ async fn propose(
 }
 
 /// Tells the primaries what was refused, and the log of replicas that were too slow: nobody else knows why they are copied anew.
-fn settle(shared: &Weak<Shared>, Settled { refused, removed }: Settled) {
+fn settle(shared: &Weak<Shared>, Settled { refused, removed, stale }: Settled) {
+    if stale > 0 {
+        tracing::warn!(
+            "{stale} replicas on other nodes have restarted without writes that they had acknowledged: their disks are behind, and they are sent what they lack"
+        );
+    }
     if removed > 0 {
         tracing::warn!("{removed} replicas on other nodes did not answer in time, and are copied anew");
     }

@@ -23,7 +23,7 @@ impl ReceiveBudget {
 
     /// The share of one request, which has taken nothing yet.
     pub fn share(&self) -> ReceiveShare {
-        ReceiveShare { budget: self.clone(), bytes: AtomicUsize::new(0) }
+        ReceiveShare { budget: self.clone(), bytes: AtomicUsize::new(0), allowance: AtomicUsize::new(0) }
     }
 }
 
@@ -32,11 +32,21 @@ impl ReceiveBudget {
 pub struct ReceiveShare {
     budget: ReceiveBudget,
     bytes: AtomicUsize,
+    /// The bytes that it may still take without the budget.
+    allowance: AtomicUsize,
 }
 
 impl ReceiveShare {
+    /// The same share, whose first bytes do not count.
+    pub fn with_allowance(self, bytes: usize) -> Self {
+        self.allowance.store(bytes, Relaxed);
+        self
+    }
+
     /// Takes so many bytes more.
     pub fn take(&self, bytes: usize) -> Result<()> {
+        let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));
+        let bytes = bytes.saturating_sub(allowed);
         let ReceiveBudget { free, most } = &self.budget;
         let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));
         taken.map_err(|_| {
@@ -71,6 +81,9 @@ mod tests {
         other.take(6).unwrap();
         drop(other);
         budget.share().take(10).unwrap();
+        let small = budget.share().with_allowance(5);
+        small.take(3).and_then(|()| small.take(12)).unwrap();
+        assert_eq!(small.take(1).unwrap_err().class, Class::Overloaded);
         assert_eq!(budget.share().take(usize::MAX).unwrap_err().class, Class::Overloaded);
     }
 }

@@ -37,7 +37,8 @@ impl RetryBudget {
 fn final_error(mut error: Error) -> Error {
     if error.class == Class::NotPrimary {
         error.class = Class::Unavailable;
-        error = error.hint("the partition is moving to another node: retry in a moment");
+        error =
+            error.hint("nothing was done: retry in a moment; if it lasts, see `embergrid cluster status`");
     }
     error
 }

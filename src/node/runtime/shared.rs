@@ -25,6 +25,7 @@ use super::{
     meters::{Meters, Took},
     pool::Pool,
     subscription::Subscribers,
+    time::ClusterTime,
 };
 use crate::{
     net::Net,
@@ -71,6 +72,7 @@ pub(super) struct Shared {
     /// None for a node that is alone.
     pub(super) net: Option<Net>,
     pub(super) clock: Clock,
+    pub(super) time: ClusterTime,
     pub(super) runtime: Handle,
     pub(super) connections: Connections,
     pub(super) subscribers: Subscribers,

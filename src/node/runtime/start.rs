@@ -29,7 +29,7 @@ use super::{
     grid::{Grid, Inner},
     inference::InferenceQueue,
     job,
-    memory::{MemoryWatch, within},
+    memory::{MemoryWatch, model_limits, within},
     meters::Meters,
     models,
     options::Options,
@@ -41,6 +41,7 @@ use super::{
     shared::{Shared, WorkerStatus},
     subscription::{self, Subscribers},
     supervision::Supervision,
+    time::{self, ClusterTime},
     upkeep,
 };
 use crate::{
@@ -49,7 +50,7 @@ use crate::{
     scoring::Models,
     telemetry::Metrics,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_core::storage::{Journal, Replayed};
 use embergrid_core::{
     expr::TURN_STEPS,
@@ -64,8 +65,6 @@ const SERVE_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 // The parts of the memory limit that buffers may take: one in so many.
-const LOG_PART: u64 = 8;
-const ANSWER_PART: u64 = 16;
 const SUBSCRIBER_PART: u64 = 16;
 const RECEIVE_PART: u64 = 4;
 /// What the tokens of subscriptions are signed for.
@@ -87,7 +86,8 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let opened = Control::open(options.data_dir.clone()).await?;
         let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
-        let recovered = blocking(move || storage::recover(&settings, node, cluster)).await?;
+        let limits = options.limits(opened.partition_count());
+        let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
         let net = start_net(&options, &opened, &metrics).await?;
         let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
         if let (Err(_), Some(net)) = (&started, net) {
@@ -204,7 +204,7 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
 }
 
 async fn start_workers(
-    options: Options,
+    mut options: Options,
     control: Arc<Control>,
     recovered: Option<Recovered>,
     net: Option<Net>,
@@ -223,23 +223,22 @@ async fn start_workers(
     let catalog = control.watch();
     let first = catalog.borrow().clone();
     let started = control.started();
-    let models = Models::default();
-    models::load_missing(&models, &control, &options.engine, &first).await?;
-
     let workers = options.workers.unwrap_or_else(processors).clamp(1, usize::from(partitions).max(1));
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
+    let score_threads = options.score_threads.unwrap_or_else(|| processors().saturating_sub(1));
+    // Models run on the workers, on the score pool, on as many threads for requests, and on one that loads.
+    options.engine.limits =
+        model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
+    let models = Models::default();
+    models::load_missing(&models, &control, &options.engine, &first).await;
+
     let setup = worker::Setup {
         me: started.node,
         number: 0,
         workers,
         partitions,
-        limits: Limits {
-            min_in_sync: first.min_in_sync.into(),
-            node_answer_bytes: within(memory_limit, ANSWER_PART, options.partition.node_answer_bytes),
-            log_bytes: within(memory_limit, LOG_PART * u64::from(partitions), options.partition.log_bytes),
-            ..options.partition
-        },
+        limits: Limits { min_in_sync: first.min_in_sync.into(), ..options.limits(partitions) },
         timing: options.timing(),
         feed_steps: TURN_STEPS,
         seed: first.cluster,
@@ -251,6 +250,7 @@ async fn start_workers(
         cluster: first.cluster,
         net,
         clock: Clock::start(),
+        time: ClusterTime::unknown(),
         runtime: Handle::current(),
         connections: Connections::default(),
         subscribers: Subscribers::new(
@@ -260,7 +260,7 @@ async fn start_workers(
         models,
         meters: Meters::new(&metrics),
         metrics,
-        pool: Pool::start(options.score_threads.unwrap_or_else(|| processors().saturating_sub(1)))
+        pool: Pool::start(score_threads)
             .map_err(|error| Error::internal(format!("the score pool did not start: {error}")))?,
         storage,
         inline_us: options.inline_us,
@@ -289,6 +289,7 @@ async fn start_workers(
         sessions: Sessions::new(SecretKey::of(&first, &options.secret)),
         receiving: ReceiveBudget::new(within(memory_limit, RECEIVE_PART, options.receive_bytes)),
         options,
+        forwarded: watch::Sender::new(()),
         deploys: Deploys::default(),
         backups: OpenSnapshots::default(),
         inference: InferenceQueue::new(shared.pool.threads()),
@@ -312,7 +313,9 @@ async fn start_workers(
     tasks.spawn(cutover::follow(grid.clone(), view_sender));
     tasks.spawn(upkeep::wake_workers(grid.clone()));
     tasks.spawn(upkeep::bookmark(grid.clone()));
+    tasks.spawn(time::watch(grid.clone()));
     tasks.spawn(sessions::keep(grid.clone()));
+    tasks.spawn(models::repair(grid.clone()));
     tasks.spawn(job::run(grid.clone()));
     #[cfg(feature = "next-release")]
     tasks.spawn(upkeep::propose_canary(grid.clone()));
@@ -320,10 +323,13 @@ async fn start_workers(
     Ok(Node { grid, tasks, disk_threads })
 }
 
-/// Waits until what this node holds as primary is served.
+/// Waits until what this node holds as primary is served, and the other nodes have confirmed the time.
 async fn wait_until_settled(grid: &Grid) {
     let waiting = async {
-        while !grid.is_settled() {
+        // The first of several nodes has nobody to confirm its clock yet.
+        let is_first = || grid.others().is_empty() && grid.catalog().members().len() > 2;
+        let awaits_time = || grid.cluster_time() == Timestamp::UNKNOWN && !is_first();
+        while !grid.is_settled() || awaits_time() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };

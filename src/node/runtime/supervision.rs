@@ -11,7 +11,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use super::{definitions, memory::MemoryWatch, news::news, shared::Shared, threads::outcome};
+use super::{definitions, memory::MemoryWatch, news::news, shared::Shared, threads::outcome, time};
 use crate::{
     control::{Control, Leadership},
     net::{Lane, Peer},
@@ -109,6 +109,10 @@ impl Supervision {
                         return;
                     }
                     let latest = catalog.borrow_and_update().clone();
+                    // Another process has this node's replicas now, and this one is about to end.
+                    if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
+                        return;
+                    }
                     self.tell(&latest);
                     self.handle(Input::Catalog(latest));
                 }
@@ -198,7 +202,16 @@ impl Supervision {
         let now = self.shared.clock.now();
         self.tell_silence(now.mono_us);
         let memory = self.memory.measure(&self.shared);
+        let is_vouched = self.shared.time.is_vouched();
+        if is_vouched {
+            self.machine.trust_clock(now);
+        }
+        self.machine.note_partition_time(self.shared.time.partition_time());
         self.machine.beacon(now, memory, &mut self.effects);
+        self.shared.time.set(self.machine.offset(), self.machine.clocks(now));
+        if is_vouched {
+            self.shared.time.end_vouching();
+        }
         self.shared.memory.store(Arc::new(self.machine.memory().clone()));
         self.machine.report(now, &self.shared.unserved(self.machine.catalog()), &mut self.effects);
         self.shared.observed.store(Arc::new(self.machine.observe(now)));
@@ -240,6 +253,7 @@ impl Supervision {
             Effect::Lease { until_us } => self.shared.broadcast(|| worker::Input::Lease { until_us }),
             Effect::Full(nodes) => self.shared.broadcast(|| worker::Input::Full(nodes.clone())),
             Effect::FullDisks(nodes) => self.shared.broadcast(|| worker::Input::FullDisks(nodes.clone())),
+            Effect::ClockStepped { ms } => time::tell_step(ms),
             Effect::Send { to, message } => {
                 if let Some(net) = &self.shared.net {
                     net.send(to, Lane::Control, 0, &message);

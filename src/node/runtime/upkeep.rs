@@ -42,6 +42,7 @@ pub(super) async fn bookmark(grid: Grid) {
         expire_lent(shared);
         grid.expire_uploads();
         grid.inner.backups.expire(grid.mono_us());
+        shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);
         shared.metrics.subscriptions().set(shared.subscribers.len() as u64);
         shared.metrics.sessions().set(grid.inner.sessions.len() as u64);
     }

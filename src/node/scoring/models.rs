@@ -43,6 +43,8 @@ impl Loaded {
 #[derive(Debug, Default)]
 pub struct Models {
     loaded: RwLock<HashMap<Digest, Arc<Loaded>>>,
+    /// Why those that could not be loaded are unavailable.
+    failures: RwLock<HashMap<Digest, Error>>,
 }
 
 impl Models {
@@ -52,6 +54,17 @@ impl Models {
         held.entry(digest).or_insert_with(|| Arc::new(loaded)).clone()
     }
 
+    /// Records why a model cannot be loaded. It is the error of every use until the model is inserted.
+    pub fn fail(&self, digest: Digest, error: Error) {
+        self.failures.write().unwrap_or_else(std::sync::PoisonError::into_inner).insert(digest, error);
+    }
+
+    /// The reason why a model is not here, if loading it has failed.
+    pub fn failure(&self, digest: &Digest) -> Option<Error> {
+        let failures = self.failures.read().unwrap_or_else(std::sync::PoisonError::into_inner);
+        failures.get(digest).filter(|_| self.find(digest).is_none()).cloned()
+    }
+
     /// The model of that digest.
     pub fn find(&self, digest: &Digest) -> Option<Arc<Loaded>> {
         self.loaded.read().unwrap_or_else(std::sync::PoisonError::into_inner).get(digest).cloned()
@@ -59,12 +72,16 @@ impl Models {
 
     /// The model of that digest, or why there is no score.
     pub fn require(&self, digest: &Digest) -> Result<Arc<Loaded>> {
-        self.find(digest)
-            .ok_or_else(|| Error::unavailable(format!("model {digest} is not loaded on this node")))
+        let pending = || Error::unavailable(format!("model {digest} is not loaded on this node"));
+        self.find(digest).ok_or_else(|| self.failure(digest).unwrap_or_else(pending))
     }
 
     /// Drops every model but those of `keep`, and says how many went.
     pub fn retain(&self, keep: impl Fn(&Digest) -> bool) -> usize {
+        self.failures
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .retain(|digest, _| keep(digest));
         let mut held = self.loaded.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         let before = held.len();
         held.retain(|digest, _| keep(digest));

@@ -10,10 +10,16 @@ use embergrid_base::types::NodeId;
 pub struct ClusterState<'a> {
     /// The number of partitions in each health, by its name.
     pub partitions: Vec<(&'static str, usize)>,
-    /// Each node with its name, and whether it is up. A node that was drained and has stopped is none.
+    /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are left out.
     pub nodes: Vec<(NodeId, &'a str, bool)>,
     /// Whether the control group has a leader that can decide.
     pub has_leader: bool,
+    /// The copies that have acknowledged writes which their partitions lack.
+    pub diverged: usize,
+    /// How far this node's wall clock is from cluster time; none while it does not know that.
+    pub clock_skew_ms: Option<u64>,
+    /// How far partition time is ahead of cluster time here.
+    pub partitions_ahead_ms: u64,
 }
 
 /// The families of the cluster's state.
@@ -22,6 +28,10 @@ pub(super) struct Cluster {
     partitions: Family<Gauge>,
     nodes: Family<Gauge>,
     leader: Family<Gauge>,
+    diverged: Family<Gauge>,
+    time_known: Family<Gauge>,
+    clock_skew: Family<Gauge>,
+    partitions_ahead: Family<Gauge>,
 }
 
 impl Cluster {
@@ -36,8 +46,32 @@ impl Cluster {
             ),
             nodes: Family::new(
                 "embergrid_node_up",
-                "1 for each node that this one reaches, 0 for each that is down; none for those that were drained and stopped.",
+                "1 for each node that this one reaches, 0 for each that is down; none for those that have left or are restarting as planned.",
                 &["node", "name"],
+                Gauge::default,
+            ),
+            diverged: Family::new(
+                "embergrid_diverged_copies",
+                "Copies on disk with acknowledged writes that their partitions lack. They are kept until `embergrid cluster resolve`.",
+                &[],
+                Gauge::default,
+            ),
+            time_known: Family::new(
+                "embergrid_time_known",
+                "1 if this node knows cluster time, 0 while no other clock confirms its own.",
+                &[],
+                Gauge::default,
+            ),
+            clock_skew: Family::new(
+                "embergrid_clock_skew_seconds",
+                "How far the clock of this machine is ahead of cluster time or behind it. Beyond 2 it is not used.",
+                &[],
+                Gauge::default,
+            ),
+            partitions_ahead: Family::new(
+                "embergrid_partition_time_ahead_seconds",
+                "How far partition time is ahead of cluster time in the partitions that this node leads; 0 up to 10.",
+                &[],
                 Gauge::default,
             ),
             leader: Family::new(
@@ -57,12 +91,20 @@ impl Cluster {
         for (node, name, is_up) in &state.nodes {
             self.nodes.with(&[&node.to_string(), name]).set(u64::from(*is_up));
         }
+        self.diverged.with(&[]).set(state.diverged as u64);
+        self.time_known.with(&[]).set(u64::from(state.clock_skew_ms.is_some()));
+        self.clock_skew.with(&[]).set(state.clock_skew_ms.unwrap_or(0).div_ceil(1_000));
+        self.partitions_ahead.with(&[]).set(state.partitions_ahead_ms / 1_000);
         self.leader.with(&[]).set(u64::from(state.has_leader));
     }
 
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         self.partitions.write(out)?;
         self.nodes.write(out)?;
+        self.diverged.write(out)?;
+        self.time_known.write(out)?;
+        self.clock_skew.write(out)?;
+        self.partitions_ahead.write(out)?;
         self.leader.write(out)
     }
 }

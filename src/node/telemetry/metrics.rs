@@ -75,16 +75,21 @@ pub struct Metrics {
     infer_us: Family<Counter>,
     batch_rows: Family<Histogram>,
     infer_durations: Family<Histogram>,
+    unavailable_models: Family<Gauge>,
     events: Family<Counter>,
     overruns: Family<Counter>,
     untimely_events: Family<Counter>,
     sessions: Family<Gauge>,
+    lost_audit_lines: Family<Counter>,
     differences: Family<Counter>,
+    fills: Family<Counter>,
     control_commits: Family<Histogram>,
     subscriptions: Family<Gauge>,
     catalog_version: Family<Gauge>,
     map_rows: Family<Gauge>,
     map_bytes: Family<Gauge>,
+    map_entities: Family<Gauge>,
+    map_history_bytes: Family<Gauge>,
     memory_used: Family<Gauge>,
     memory_limit: Family<Gauge>,
     storage_bytes: Family<Gauge>,
@@ -226,6 +231,12 @@ impl Metrics {
                 MODEL,
                 duration,
             ),
+            unavailable_models: Family::new(
+                "embergrid_models_unavailable",
+                "Model versions that this node cannot load.",
+                &[],
+                gauge,
+            ),
             events: Family::new("embergrid_events_total", "Events sent to subscribers.", &["map"], counter),
             overruns: Family::new(
                 "embergrid_overruns_total",
@@ -240,6 +251,12 @@ impl Metrics {
                 counter,
             ),
             sessions: Family::new("embergrid_sessions", "Client sessions open.", &[], gauge),
+            lost_audit_lines: Family::new(
+                "embergrid_audit_lines_lost_total",
+                "Lines that could not be written to the audit log.",
+                &[],
+                counter,
+            ),
             control_commits: Family::new(
                 "embergrid_control_commit_seconds",
                 "From the proposal of a change of configurations by this node to its outcome.",
@@ -252,6 +269,12 @@ impl Metrics {
                 &[],
                 counter,
             ),
+            fills: Family::new(
+                "embergrid_fills_total",
+                "Replicas that this node began to receive: as a whole `copy`, or by `catch_up` from the log.",
+                &["kind"],
+                counter,
+            ),
             subscriptions: Family::new("embergrid_subscriptions", "Subscriptions open.", &[], gauge),
             catalog_version: Family::new(
                 "embergrid_catalog_version",
@@ -261,6 +284,18 @@ impl Metrics {
             ),
             map_rows: Family::new("embergrid_map_rows", "Rows held.", &["map"], gauge),
             map_bytes: Family::new("embergrid_map_bytes", "Bytes of the rows held.", &["map"], gauge),
+            map_entities: Family::new(
+                "embergrid_map_entities",
+                "Entities of which rolling features keep a history.",
+                &["map"],
+                gauge,
+            ),
+            map_history_bytes: Family::new(
+                "embergrid_map_history_bytes",
+                "Bytes of those histories.",
+                &["map"],
+                gauge,
+            ),
             memory_used: Family::new(
                 "embergrid_memory_used_bytes",
                 "Memory in use. What the allocator keeps of removed rows for the next ones is not.",
@@ -317,6 +352,11 @@ impl Metrics {
         }
     }
 
+    /// Model versions that this node cannot load.
+    pub fn unavailable_models(&self) -> Arc<Gauge> {
+        self.unavailable_models.with(&[])
+    }
+
     /// Events sent to the subscribers of a map.
     pub fn events(&self, map: &str) -> Arc<Counter> {
         self.events.with(&[map])
@@ -337,6 +377,11 @@ impl Metrics {
         self.sessions.with(&[])
     }
 
+    /// Lines that could not be written to the audit log.
+    pub fn lost_audit_lines(&self) -> Arc<Counter> {
+        self.lost_audit_lines.with(&[])
+    }
+
     /// The control group has decided on what this node's primaries proposed, within so many microseconds.
     pub fn control_committed(&self, within_us: u64) {
         self.control_commits.with(&[]).record(within_us);
@@ -345,6 +390,11 @@ impl Metrics {
     /// Times that replicas were found to differ, with too few to tell which are right.
     pub fn differences(&self) -> Arc<Counter> {
         self.differences.with(&[])
+    }
+
+    /// Replicas that this node began to receive in this way.
+    pub fn fills(&self, kind: &str) -> Arc<Counter> {
+        self.fills.with(&[kind])
     }
 
     /// Subscriptions open.
@@ -378,14 +428,21 @@ impl Metrics {
     }
 
     /// Sets what is looked up rather than counted; call it before [`render`](Self::render). Each map comes with its rows and
-    /// their bytes; maps not given are gone.
-    pub fn observe<'a>(&self, catalog_version: u64, maps: impl IntoIterator<Item = (&'a str, u64, u64)>) {
+    /// its memory; maps not given are gone.
+    pub fn observe<'a>(
+        &self,
+        catalog_version: u64,
+        maps: impl IntoIterator<Item = (&'a str, u64, super::MapUsage)>,
+    ) {
         self.catalog_version.with(&[]).set(catalog_version);
-        self.map_rows.clear();
-        self.map_bytes.clear();
-        for (map, rows, bytes) in maps {
+        for family in [&self.map_rows, &self.map_bytes, &self.map_entities, &self.map_history_bytes] {
+            family.clear();
+        }
+        for (map, rows, usage) in maps {
             self.map_rows.with(&[map]).set(rows);
-            self.map_bytes.with(&[map]).set(bytes);
+            self.map_bytes.with(&[map]).set(usage.row_bytes);
+            self.map_entities.with(&[map]).set(usage.entities);
+            self.map_history_bytes.with(&[map]).set(usage.history_bytes);
         }
     }
 
@@ -414,16 +471,21 @@ impl Metrics {
         self.infer_us.write(out)?;
         self.batch_rows.write(out)?;
         self.infer_durations.write(out)?;
+        self.unavailable_models.write(out)?;
         self.events.write(out)?;
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;
         self.sessions.write(out)?;
+        self.lost_audit_lines.write(out)?;
         self.control_commits.write(out)?;
         self.differences.write(out)?;
+        self.fills.write(out)?;
         self.subscriptions.write(out)?;
         self.catalog_version.write(out)?;
         self.map_rows.write(out)?;
         self.map_bytes.write(out)?;
+        self.map_entities.write(out)?;
+        self.map_history_bytes.write(out)?;
         self.memory_used.write(out)?;
         self.memory_limit.write(out)?;
         self.storage_bytes.write(out)?;
@@ -468,8 +530,14 @@ mod tests {
     #[test]
     fn renders_the_cluster_with_node_ids_as_everywhere() {
         let metrics = Metrics::new();
-        let state =
-            |nodes| ClusterState { partitions: vec![("healthy", 7), ("lost", 2)], nodes, has_leader: true };
+        let state = |nodes| ClusterState {
+            partitions: vec![("healthy", 7), ("lost", 2)],
+            nodes,
+            has_leader: true,
+            diverged: 0,
+            clock_skew_ms: Some(2_001),
+            partitions_ahead_ms: 0,
+        };
         metrics.observe_cluster(&state(vec![(NodeId(10), "a", true), (NodeId(11), "b", false)]));
         let text = metrics.render();
         for line in [
@@ -477,6 +545,7 @@ mod tests {
             "embergrid_node_up{node=\"000000000000000a\",name=\"a\"} 1",
             "embergrid_node_up{node=\"000000000000000b\",name=\"b\"} 0",
             "embergrid_control_leader 1",
+            "embergrid_clock_skew_seconds 3",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }
@@ -491,8 +560,9 @@ mod tests {
         model.executed(64, 5, 40);
         model.failed(2);
         metrics.binding("fraud", "payments", 1).count(Outcome::Ok, 64);
-        metrics.observe(7, [("payments", 64, 6_400)]);
-        metrics.observe(8, [("other", 1, 100)]);
+        let usage = crate::telemetry::MapUsage { row_bytes: 100, entities: 2, history_bytes: 30 };
+        metrics.observe(7, [("payments", 64, usage)]);
+        metrics.observe(8, [("other", 1, usage)]);
         metrics.memory(300, Some(400));
         let text = metrics.render();
         for line in [
@@ -507,6 +577,8 @@ mod tests {
             "embergrid_catalog_version 8",
             "embergrid_map_rows{map=\"other\"} 1",
             "embergrid_map_bytes{map=\"other\"} 100",
+            "embergrid_map_entities{map=\"other\"} 2",
+            "embergrid_map_history_bytes{map=\"other\"} 30",
             "embergrid_memory_used_bytes 300",
             "embergrid_memory_limit_bytes 400",
         ] {

@@ -12,6 +12,7 @@ mod peers;
 mod process;
 mod series;
 mod tally;
+mod usage;
 
 pub use available::available_bytes;
 pub use cluster::ClusterState;
@@ -21,3 +22,4 @@ pub use peers::LaneMetrics;
 pub use process::{cpu_us, resident_bytes};
 pub use series::{Counter, Gauge};
 pub use tally::{Kind, Tally};
+pub use usage::MapUsage;

@@ -6,7 +6,7 @@ use axum::http::Extensions;
 
 use super::{Guarded, logins::Login};
 use crate::server::audit::{Audit, Record};
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_core::catalog::{Action, Catalog, User};
 
 /// The client of a stream or call, identified when it began.
@@ -45,6 +45,19 @@ impl Caller {
         checked.inspect_err(|error| self.note_refusal(call, action.subject(), error))
     }
 
+    /// Like [`check`](Self::check), for a map that the request names by an id, a job or a binding. The refusal has the map's name
+    /// only if the caller may list it.
+    pub(in crate::server) fn check_indirect(&self, call: &'static str, action: Action<'_>) -> Result<()> {
+        let is_hidden = || action.subject().is_some_and(|map| !self.may(Action::Describe(&map)));
+        self.check(call, action).map_err(|error| match self.name() {
+            Some(user) if error.class == Class::Denied && is_hidden() => Error::new(
+                Class::Denied,
+                format!("this concerns a map for which the user `{user}` has no grant"),
+            ),
+            _ => error,
+        })
+    }
+
     fn note_refusal(&self, call: &'static str, on: Option<String>, error: &Error) {
         self.audit.refuse(self.name(), self.address, call, on, error);
     }
@@ -61,7 +74,8 @@ impl Caller {
 
     /// Refuses a request that the caller may not make.
     pub(in crate::server) fn admit<Q: Guarded>(&self, request: &Q, catalog: &Catalog) -> Result<()> {
-        self.check(Q::CALL, request.action(catalog)?)
+        let action = request.action(catalog)?;
+        if Q::is_indirect() { self.check_indirect(Q::CALL, action) } else { self.check(Q::CALL, action) }
     }
 
     /// An administrative act begins, which the audit log will tell of however it ends.
@@ -84,11 +98,14 @@ pub(in crate::server) struct Act {
 }
 
 impl Act {
-    /// Notes how it ended: it failed, or it is done.
+    /// Notes how it ended. Failures are counted as refusals are: a client can repeat them at no cost.
     pub(in crate::server) async fn end(mut self, error: Option<&Error>) {
         let on = self.on.take();
         let caller = &self.caller;
-        caller.audit.note(Record::new(caller.name(), caller.address, self.call, on, error)).await;
+        match error {
+            Some(error) => caller.note_refusal(self.call, on, error),
+            None => caller.audit.note(Record::new(caller.name(), caller.address, self.call, on, None)).await,
+        }
     }
 }
 

@@ -20,6 +20,9 @@ pub(in crate::server) trait Guarded {
     /// What the caller must be allowed to do.
     fn action<'a>(&'a self, catalog: &'a Catalog) -> Result<Action<'a>>;
 
+    /// Whether the action is about a map that is looked up in the catalog, and not named by the message.
+    fn is_indirect() -> bool;
+
     /// What an administrative act is about, for the audit log; none if the call changes no definitions.
     fn act(&self) -> Option<String>;
 }
@@ -36,6 +39,10 @@ macro_rules! calls {
             fn action<'a>(&'a self, catalog: &'a Catalog) -> Result<Action<'a>> {
                 let ($asked, $catalog) = (self, catalog);
                 Ok($action)
+            }
+
+            fn is_indirect() -> bool {
+                stringify!($catalog) != "_"
             }
 
             fn act(&self) -> Option<String> {
@@ -55,6 +62,7 @@ calls! {
     "Grid/Execute" v1::ExecuteRequest: |it, _| Update(&it.map);
     "Grid/Query" v1::QueryRequest: |it, _| Read(&it.map);
     "Grid/Size" v1::SizeRequest: |it, _| Read(&it.map);
+    "Grid/Forget" v1::ForgetRequest: |it, _| Update(&it.map);
     "Grid/Subscribe" v1::SubscribeRequest: |it, _| Read(&it.map);
     "Grid/Predict" v1::PredictRequest: |it, _| Predict(model_of(&it.model));
 
@@ -84,9 +92,14 @@ calls! {
 
     "Admin/Status" v1::StatusRequest: |_, _| Monitor;
     "Admin/ResetLost" v1::ResetLostRequest: |_, _| Operate => |it| if it.unavailable { "lost and unavailable" } else { "lost" };
-    "Admin/Backup" v1::BackupRequest: |_, _| Operate => |_| "all maps";
+    "Admin/Resolve" v1::ResolveRequest: |_, _| Operate => |it| if it.keep_returned { "keep returned" } else { "keep current" };
+    "Admin/ResetTime" v1::ResetTimeRequest: |_, _| Operate => |_| "all partitions";
+    // An act that its handler notes, at the end of the stream.
+    "Admin/Backup" v1::BackupRequest: |_, _| Operate;
     "Admin/Restore" Streaming<v1::BackupPiece>: |_, _| Operate => |_| "all maps";
+    "Admin/AbortRestore" v1::AbortRestoreRequest: |_, _| Operate => |_| "all maps";
     "Admin/DrainNode" v1::DrainNodeRequest: |_, _| Operate => |it| it.node;
+    "Admin/ForgetNode" v1::ForgetNodeRequest: |_, _| Operate => |it| it.node;
 
     "Admin/AddUser" v1::AddUserRequest: |_, _| Operate => |it| format!("{}: {}", it.name, it.grants.join(", "));
     "Admin/ListUsers" v1::ListUsersRequest: |_, _| Operate;

@@ -22,7 +22,7 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::{
-    caller::Caller,
+    caller::{Act, Caller},
     calls::{Guarded, model_of},
 };
 

@@ -17,26 +17,26 @@ const KEPT: u32 = 9;
 pub(super) struct RotatingFile {
     path: PathBuf,
     file: File,
-    bytes: u64,
     max_bytes: u64,
 }
 
 impl RotatingFile {
     /// Opens the file, or creates it for this process's user alone.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let file = append_to(path)?;
-        let bytes = file.metadata()?.len();
-        Ok(RotatingFile { path: path.to_owned(), file, bytes, max_bytes: MAX_BYTES })
+        Ok(RotatingFile { path: path.to_owned(), file: append_to(path)?, max_bytes: MAX_BYTES })
     }
 
-    /// Appends whole lines.
+    /// Appends whole lines, or none, to the file that has the name now: others may move, remove or empty it.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        if self.bytes > 0 && self.bytes + lines.len() as u64 > self.max_bytes {
+        // The old handle is closed after the new one is open, so the reader of a pipe sees no end.
+        self.file = append_to(&self.path)?;
+        let mut bytes = self.file.metadata()?.len();
+        if bytes > 0 && bytes + lines.len() as u64 > self.max_bytes {
             self.rotate()?;
+            bytes = 0;
         }
-        self.file.write_all(lines)?;
-        self.bytes += lines.len() as u64;
-        Ok(())
+        // A full disk may take a part of a line.
+        self.file.write_all(lines).inspect_err(|_| drop(self.file.set_len(bytes)))
     }
 
     fn rotate(&mut self) -> io::Result<()> {
@@ -44,7 +44,7 @@ impl RotatingFile {
             rename(&self.aside(number), &self.aside(number + 1))?;
         }
         rename(&self.path, &self.aside(1))?;
-        (self.file, self.bytes) = (append_to(&self.path)?, 0);
+        self.file = append_to(&self.path)?;
         Ok(())
     }
 
@@ -91,7 +91,7 @@ mod tests {
         fs::remove_file(&path).unwrap();
         log.append(b"028\n029\n").unwrap();
         assert_eq!(read(path.clone()), "028\n029\n");
-        assert_eq!(read(log.aside(2)), "026\n027\n");
+        assert_eq!(read(log.aside(1)), "026\n027\n");
         // It goes on where it was.
         drop(log);
         let mut log = RotatingFile { max_bytes: 10, ..RotatingFile::open(&path).unwrap() };

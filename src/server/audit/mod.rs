@@ -14,7 +14,7 @@ pub(super) use self::record::Record;
 
 use self::{file::RotatingFile, refusals::Refusals};
 use embergrid_base::types::{Error, Result, Timestamp};
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Grid, TokenRequest};
 
 /// Equal refusals within this time share a line.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
@@ -36,11 +36,13 @@ impl Audit {
             Error::invalid(format!("the audit log `{}` cannot be written: {error}", path.display()))
                 .hint("`node.audit_file` names another file")
         })?;
+        // An alert on the increase needs the series from the start.
+        grid.metrics().lost_audit_lines().add(0);
         let log = Log { grid: grid.clone(), refusals: Mutex::default(), file: Mutex::new(file) };
         Ok(Audit(Some(Arc::new(log))))
     }
 
-    /// Notes a refusal. It is written within a second, together with equal ones.
+    /// Notes a refusal, or an act that has failed. It is written within a second, together with equal ones.
     pub(super) fn refuse(
         &self,
         user: Option<&str>,
@@ -59,6 +61,11 @@ impl Audit {
         if let Audit(Some(log)) = self {
             log.clone().write(vec![(record, 1)]).await;
         }
+    }
+
+    /// Notes that a token was asked for through the data folder; returns once it is written.
+    pub(super) async fn note_token_request(self, request: TokenRequest, error: Option<Error>) {
+        self.note(Record::new(None, None, "user recover", Some(request.user), error.as_ref())).await;
     }
 
     /// Writes the refusals that were noted.
@@ -82,7 +89,8 @@ impl Audit {
 impl Log {
     /// Off the threads that serve clients: a disk may be slow.
     async fn write(self: Arc<Self>, records: Vec<(Record, u64)>) {
-        let at = self.grid.time_of_day();
+        let (at, count) = (self.grid.time_of_day(), records.len() as u64);
+        let lost = self.grid.metrics().lost_audit_lines();
         let written =
             tokio::task::spawn_blocking(move || self.file.lock().append(lines(at, &records).as_bytes()));
         let error = match written.await {
@@ -90,7 +98,8 @@ impl Log {
             Ok(Err(error)) => error.to_string(),
             Err(ended) => ended.to_string(),
         };
-        tracing::error!("the audit log is not written: {error}");
+        lost.add(count);
+        tracing::error!("{count} lines of the audit log are lost: {error}");
     }
 }
 

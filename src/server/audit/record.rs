@@ -35,14 +35,14 @@ impl Record {
             user: user.map(str::to_owned),
             from,
             call,
-            on: on.map(|text| text.chars().take(MAX_CHARS).collect()),
+            on: on.map(|text| text.chars().take(MAX_CHARS).map(printable).collect()),
             outcome: error.map_or("done", |error| error.class.name()),
         }
     }
 
-    /// Stands for refusals that were too many to tell apart.
-    pub(super) fn others() -> Self {
-        Record { user: None, from: None, call: "others", on: None, outcome: "refused" }
+    /// Stands for this user's refusals with this outcome, when they are too many to tell apart.
+    pub(super) fn others(&self) -> Self {
+        Record { user: self.user.clone(), from: None, call: "others", on: None, outcome: self.outcome }
     }
 
     /// As JSON, with the end of the line; `count` says how many equal ones there were.
@@ -61,6 +61,11 @@ impl Record {
     }
 }
 
+/// Names are ASCII. Anything else would take up to six bytes of a line.
+fn printable(c: char) -> char {
+    if c == ' ' || c.is_ascii_graphic() { c } else { '?' }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +82,6 @@ mod tests {
         let said = ["at", "user", "from", "call", "outcome"].map(|key| read[key].as_str().unwrap());
         assert_eq!(said, ["1970-01-01T00:00:00Z", "ops", "10.0.0.7", "Admin/DropMap", "not_found"]);
         assert_eq!(read["count"], 3);
-        assert!(read["on"].as_str().unwrap().starts_with("a\"\nxx"));
+        assert!(read["on"].as_str().unwrap().starts_with("a\"?xx"));
     }
 }

@@ -1,36 +1,43 @@
-//! PURE: refusals, counted until they are written.
+//! PURE: refusals and failed acts, counted until they are written.
+//!
+//! Clients choose names, and may make up new ones for ever. So the lines of each user and outcome are limited by a token bucket:
+//! a flood neither rotates the log away soon, nor hides the lines of other users.
 
 use std::collections::BTreeMap;
 
 use super::Record;
 
-/// The most different refusals between two writes. Clients choose names, and may make up new ones for ever.
-const MAX_DISTINCT: usize = 100;
+/// The size of a bucket, in lines. Each write refills it by one.
+const BURST: u32 = 100;
 
 /// Refusals since the last write.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     counts: BTreeMap<Record, u64>,
-    /// Further ones, which are only counted.
-    others: u64,
+    /// The lines that are missing from each bucket, under the record that stands for its overflow.
+    spent: BTreeMap<Record, u32>,
 }
 
 impl Refusals {
-    pub(super) fn add(&mut self, refusal: Record) {
-        if let Some(count) = self.counts.get_mut(&refusal) {
-            *count += 1;
-        } else if self.counts.len() < MAX_DISTINCT {
-            self.counts.insert(refusal, 1);
-        } else {
-            self.others += 1;
+    pub(super) fn add(&mut self, mut refusal: Record) {
+        if !self.counts.contains_key(&refusal) {
+            let spent = self.spent.entry(refusal.others()).or_default();
+            if *spent < BURST {
+                *spent += 1;
+            } else {
+                refusal = refusal.others();
+            }
         }
+        *self.counts.entry(refusal).or_default() += 1;
     }
 
     /// The refusals with their counts, which begin anew.
     pub(super) fn take(&mut self) -> Vec<(Record, u64)> {
-        let Refusals { counts, others } = std::mem::take(self);
-        let others = (others > 0).then(|| (Record::others(), others));
-        counts.into_iter().chain(others).collect()
+        self.spent.retain(|_, spent| {
+            *spent -= 1;
+            *spent > 0
+        });
+        std::mem::take(&mut self.counts).into_iter().collect()
     }
 }
 
@@ -39,22 +46,31 @@ mod tests {
     use super::*;
     use embergrid_base::types::{Class, Error};
 
-    fn refusal(map: usize) -> Record {
+    fn refusal(user: &str, map: usize) -> Record {
         let error = Error::new(Class::Denied, "");
-        Record::new(Some("u"), None, "get", Some(format!("m{map}")), Some(&error))
+        Record::new(Some(user), None, "get", Some(format!("m{map}")), Some(&error))
     }
 
     #[test]
-    fn equal_refusals_are_counted_and_strange_ones_take_no_room() {
+    fn equal_refusals_are_counted() {
         let mut refusals = Refusals::default();
         for _ in 0..7 {
-            refusals.add(refusal(0));
+            refusals.add(refusal("u", 0));
         }
-        refusals.add(refusal(1));
-        assert_eq!(refusals.take(), [(refusal(0), 7), (refusal(1), 1)]);
+        refusals.add(refusal("u", 1));
+        assert_eq!(refusals.take(), [(refusal("u", 0), 7), (refusal("u", 1), 1)]);
         assert_eq!(refusals.take(), []);
-        (0..1_000).for_each(|map| refusals.add(refusal(map)));
-        let taken = refusals.take();
-        assert_eq!((taken.len(), taken.last()), (MAX_DISTINCT + 1, Some(&(Record::others(), 900))));
+    }
+
+    #[test]
+    fn a_flood_takes_two_lines_a_write_and_hides_no_other_user() {
+        let mut refusals = Refusals::default();
+        let mut flood = || {
+            (0..1_000).for_each(|map| refusals.add(refusal("u", map)));
+            refusals.add(refusal("v", 0));
+            refusals.take()
+        };
+        assert_eq!(flood().len(), BURST as usize + 2);
+        assert_eq!(flood(), [(refusal("u", 0), 1), (refusal("u", 0).others(), 999), (refusal("v", 0), 1)]);
     }
 }

@@ -1,4 +1,4 @@
-//! Backup and restore of a running cluster. The client keeps the files, and need not understand them:
+//! Backup and restore of a running cluster. The client keeps the files, and reads only the lists in `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
 //! - `PARTITION.rows`: blocks of rows and histories as of one log position, each behind its length (4);
@@ -7,7 +7,9 @@
 mod read;
 mod restore;
 
-use embergrid_base::types::Seq;
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::types::{MapId, PartitionId, Seq};
 use embergrid_core::catalog::Metadata;
 use embergrid_node::{net::Net, runtime::Grid};
 use serde::{Deserialize, Serialize};
@@ -29,6 +31,21 @@ struct Summary<M = Metadata> {
     seq: Seq,
     /// The rows and histories in all files, by which a restore knows that it is complete.
     records: u64,
+    /// The XXH3 checksum of each of the other files.
+    #[serde(default)]
+    files: BTreeMap<String, u64>,
+    /// The partitions that were left out.
+    #[serde(default)]
+    skipped_partitions: Vec<PartitionId>,
+    /// The model versions whose files were left out, as `name@1`.
+    #[serde(default)]
+    skipped_models: Vec<String>,
+    /// The names of the maps whose features await a backfill.
+    #[serde(default)]
+    awaiting_backfill: BTreeSet<String>,
+    /// For each of these maps, the number of series that are ready in all partitions.
+    #[serde(default)]
+    ready_series: BTreeMap<MapId, usize>,
     metadata: M,
 }
 

@@ -7,7 +7,7 @@ use embergrid_base::{
     topology::partition_of_packed,
     types::{Error, MapId, PartitionId, Result, Seq},
 };
-use embergrid_client::wire::v1::BackupPiece;
+use embergrid_client::wire::{from_status, v1::BackupPiece};
 use embergrid_core::catalog::{Command, RestoreStep};
 use embergrid_node::{
     net::codec,
@@ -15,6 +15,7 @@ use embergrid_node::{
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
+use tonic::Streaming;
 
 use super::{FORMAT, METADATA, Summary};
 use crate::server::{
@@ -57,8 +58,10 @@ pub(in crate::server) struct Restore {
     /// The file that is arriving, and what is left of it.
     file: String,
     buffer: BytesMut,
+    /// The backup's id, once the restore is open.
+    backup: Option<u64>,
     /// The records that the metadata has announced.
-    expected: Option<u64>,
+    expected: u64,
     records: u64,
     rows: u64,
 }
@@ -70,13 +73,37 @@ impl Restore {
             model_bytes,
             file: String::new(),
             buffer: BytesMut::new(),
-            expected: None,
+            backup: None,
+            expected: 0,
             records: 0,
             rows: 0,
         }
     }
 
-    pub(in crate::server) async fn take(&mut self, piece: BackupPiece) -> Result<()> {
+    /// Takes all pieces, and returns the number of rows. It stops when another client aborts the restore.
+    pub(in crate::server) async fn run(mut self, mut pieces: Streaming<BackupPiece>) -> Result<u64> {
+        let mut catalog = self.grid.follow();
+        loop {
+            let backup = self.backup;
+            let closed = async { drop(catalog.wait_for(|catalog| catalog.restoring != backup).await) };
+            let step = async {
+                let Some(piece) = pieces.message().await.map_err(from_status)? else { return Ok(false) };
+                self.take(piece).await.map(|()| true)
+            };
+            let has_more = tokio::select! {
+                biased;
+                () = closed, if backup.is_some() => {
+                    return Err(Error::conflict("another client has aborted or finished this restore"));
+                }
+                has_more = step => has_more?,
+            };
+            if !has_more {
+                return self.finish().await;
+            }
+        }
+    }
+
+    async fn take(&mut self, piece: BackupPiece) -> Result<()> {
         if piece.first {
             self.end_file().await?;
             self.file = piece.file;
@@ -85,7 +112,7 @@ impl Restore {
             return Err(self.invalid("is too long").hint("the limit of a model is `server.model_bytes`"));
         }
         self.buffer.extend_from_slice(&piece.data);
-        while self.expected.is_some()
+        while self.backup.is_some()
             && let Some(block) = self.next_block()?
         {
             self.store(block).await?;
@@ -94,9 +121,9 @@ impl Restore {
     }
 
     /// All pieces have come. Returns the number of rows.
-    pub(in crate::server) async fn finish(mut self) -> Result<u64> {
+    async fn finish(mut self) -> Result<u64> {
         self.end_file().await?;
-        if self.expected != Some(self.records) {
+        if self.backup.is_none() || self.expected != self.records {
             return Err(
                 Error::invalid("not all files of the backup have arrived").hint("run the restore again")
             );
@@ -123,13 +150,16 @@ impl Restore {
                 .invalid(&format!("has format {format}"))
                 .hint("restore it with the release that has written it"));
         }
-        let Summary { id, seq, records, metadata, .. } = serde_json::from_slice(json).map_err(unreadable)?;
+        let Summary { id, seq, records, skipped_models, ready_series, metadata, .. } =
+            serde_json::from_slice(json).map_err(unreadable)?;
         if self.grid.catalog().restoring != Some(id) {
-            let begin = self.grid.try_restore(id, metadata).await?;
+            let begin = RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series };
+            let begin = Command::Restore(begin);
+            self.grid.try_restore(&begin, &skipped_models).await?;
             self.raise_versions(seq).await?;
             self.grid.propose(begin).await?;
         }
-        self.expected = Some(records);
+        (self.backup, self.expected) = (Some(id), records);
         Ok(())
     }
 

@@ -7,17 +7,16 @@ use tonic::{Request, Streaming};
 use super::streaming;
 use super::{deploy, describe, jobs, response::Reply};
 use crate::server::backup::{Backup, Restore};
-use crate::server::{memory, replication, service::Service, size};
+use crate::server::{access::Act, memory, replication, service::Service, size};
 use embergrid_base::{
     row::schema_file::{self, MapFile},
     types::{Error, JobId, NodeId, Result},
 };
-use embergrid_client::wire::from_status;
 use embergrid_client::wire::{
     to_status,
     v1::{self, admin_server::Admin},
 };
-use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command};
+use embergrid_core::catalog::{self, Action, BindingFile, Catalog, Command, MemberState, RestoreStep};
 use futures_util::stream::try_unfold;
 use tonic::codegen::BoxStream;
 
@@ -26,9 +25,9 @@ impl Admin for Service {
     type BackupStream = BoxStream<v1::BackupPiece>;
 
     async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
-        self.respond(request, async |request, _| {
+        self.respond(request, async |request, caller| {
             let file = map_file(&request)?;
-            self.define_map(file).await?;
+            self.define_map(&caller, file).await?;
             describe::named_map(&self.grid.catalog(), &request.name)
         })
         .await
@@ -52,8 +51,15 @@ impl Admin for Service {
     }
 
     async fn describe_map(&self, request: Request<v1::DescribeMapRequest>) -> Reply<v1::MapDescription> {
-        self.respond(request, async |request, _| describe::named_map(&self.grid.catalog(), &request.name))
-            .await
+        self.respond(request, async |request, _| {
+            let catalog = self.grid.catalog();
+            // Clients keep the id, which may name another map after an aborted restore.
+            if catalog.restoring.is_some() {
+                self.map(&request.name)?;
+            }
+            describe::named_map(&catalog, &request.name)
+        })
+        .await
     }
 
     async fn deploy(&self, request: Request<Streaming<v1::DeployRequest>>) -> Reply<v1::DeployReply> {
@@ -121,14 +127,19 @@ impl Admin for Service {
         let file = BindingFile::parse("binding", &request.get_ref().definition).map_err(to_status)?;
         self.respond(request.map(|_| file), async |file, caller| {
             let name = file.name.clone();
+            // Writers get the scores, so a binding runs the model on any input.
+            caller.check("Admin/ApplyBinding", Action::Predict(&file.model.name))?;
             // It replaces the one of its name, which may score another map.
             if let Ok(present) = self.grid.catalog().binding(&name) {
-                caller.check("Admin/ApplyBinding", Action::Define(&present.file.map))?;
+                caller.check_indirect("Admin/ApplyBinding", Action::Define(&present.file.map))?;
             }
             self.grid.propose(Command::ApplyBinding(file)).await?;
             let binding = self.grid.catalog().binding(&name)?.clone();
             // Rows that were stored before have no score of it.
-            let unscored = size::count_unscored(&self.grid, binding.map, binding.id).await;
+            let unscored = match caller.may(Action::Read(&binding.file.map)) {
+                true => size::count_unscored(&self.grid, binding.map, binding.id).await,
+                false => Ok(0),
+            };
             let unscored = unscored
                 .map_err(|error| error.within("the binding is applied, but stored rows were not counted"))?;
             Ok(v1::ApplyBindingReply { binding: Some(describe::binding(&binding)), unscored })
@@ -201,6 +212,9 @@ impl Admin for Service {
             let mut status = describe::status(&catalog, &self.grid.health(), self.grid.leader(), partitions);
             let maps = memory::of_maps(&self.grid).await;
             describe::add_memory(&mut status, &catalog, &self.grid.memory(), &maps);
+            let models = self.grid.unavailable_models().into_iter();
+            status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
+            describe::add_clocks(&mut status, &catalog, &self.grid);
             if partitions {
                 describe::add_accounts(&mut status, &catalog, &replication::progress(&self.grid).await);
             }
@@ -210,41 +224,76 @@ impl Admin for Service {
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Reply<BoxStream<v1::BackupPiece>> {
-        self.respond(request, async |_, caller| {
-            let pieces = try_unfold(Backup::begin(self.grid.clone())?, Backup::next);
+        self.respond(request, async |v1::BackupRequest { skip_lost }, caller| {
+            let act = caller.begin("Admin/Backup", "all maps".to_owned());
+            let backup = match Backup::begin(self.grid.clone(), skip_lost) {
+                Ok(backup) => backup,
+                Err(error) => {
+                    act.end(Some(&error)).await;
+                    return Err(error);
+                }
+            };
+            let pieces = try_unfold((backup, act), next_piece);
             Ok(streaming(pieces, async move { caller.ended().await }))
         })
         .await
     }
 
     async fn restore(&self, request: Request<Streaming<v1::BackupPiece>>) -> Reply<v1::RestoreReply> {
-        self.respond(request, async |mut pieces, _| {
-            let mut restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
-            while let Some(piece) = pieces.message().await.map_err(from_status)? {
-                restore.take(piece).await?;
-            }
-            Ok(v1::RestoreReply { rows: restore.finish().await? })
+        self.respond(request, async |pieces, _| {
+            let restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
+            Ok(v1::RestoreReply { rows: restore.run(pieces).await? })
+        })
+        .await
+    }
+
+    async fn abort_restore(&self, request: Request<v1::AbortRestoreRequest>) -> Reply<v1::AbortRestoreReply> {
+        self.respond(request, async |_, _| {
+            self.grid.propose(Command::Restore(RestoreStep::Abort)).await?;
+            Ok(v1::AbortRestoreReply {})
         })
         .await
     }
 
     async fn reset_lost(&self, request: Request<v1::ResetLostRequest>) -> Reply<v1::ResetLostReply> {
         self.respond(request, async |v1::ResetLostRequest { unavailable }, _| {
-            match self.grid.propose(Command::ResetLost { unavailable }).await? {
-                catalog::Response::Reset { partitions } => {
-                    Ok(v1::ResetLostReply { partitions: partitions.into() })
-                }
-                _ => Err(Error::internal("unexpected kind of reply to a reset")),
-            }
+            let partitions = partitions_reset(self.grid.propose(Command::ResetLost { unavailable }).await?)?;
+            Ok(v1::ResetLostReply { partitions })
+        })
+        .await
+    }
+
+    async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveReply> {
+        self.respond(request, async |v1::ResolveRequest { keep_returned }, _| {
+            let keep = if keep_returned { catalog::Keep::Returned } else { catalog::Keep::Current };
+            Ok(v1::ResolveReply {
+                partitions: partitions_reset(self.grid.propose(Command::Resolve(keep)).await?)?,
+            })
+        })
+        .await
+    }
+
+    async fn reset_time(&self, request: Request<v1::ResetTimeRequest>) -> Reply<v1::ResetTimeReply> {
+        self.respond(request, async |_, _| {
+            Ok(v1::ResetTimeReply { time_ms: self.grid.reset_time().await?.0 })
         })
         .await
     }
 
     async fn drain_node(&self, request: Request<v1::DrainNodeRequest>) -> Reply<v1::DrainNodeReply> {
         self.respond(request, async |request, _| {
-            let node = member_named(&self.grid.catalog(), &request.node)?;
+            let node = member_named(&self.grid.catalog(), &request.node, MemberState::Up)?;
             self.grid.drain(node).await?;
             Ok(v1::DrainNodeReply { id: node.to_string() })
+        })
+        .await
+    }
+
+    async fn forget_node(&self, request: Request<v1::ForgetNodeRequest>) -> Reply<v1::ForgetNodeReply> {
+        self.respond(request, async |request, _| {
+            let node = member_named(&self.grid.catalog(), &request.node, MemberState::Down)?;
+            self.grid.propose(Command::ForgetNode { node }).await?;
+            Ok(v1::ForgetNodeReply { id: node.to_string() })
         })
         .await
     }
@@ -303,6 +352,16 @@ impl Admin for Service {
     }
 }
 
+/// The next piece of a backup, whose act ends with the last one.
+async fn next_piece((backup, act): (Backup, Act)) -> Result<Option<(v1::BackupPiece, (Backup, Act))>> {
+    let next = backup.next().await;
+    if let Ok(Some((piece, backup))) = next {
+        return Ok(Some((piece, (backup, act))));
+    }
+    act.end(next.as_ref().err()).await;
+    next.map(|_| None)
+}
+
 /// Whom clients should trust. Only the operator can tell whose certificate the operator's files hold.
 fn authorities(service: &Service) -> Result<v1::Authorities> {
     if service.has_operators_certificate {
@@ -316,15 +375,15 @@ fn authorities(service: &Service) -> Result<v1::Authorities> {
     Ok(v1::Authorities { certificates })
 }
 
-/// Finds a node by its id or its name. A node that is up takes precedence over those of its name that are down.
-fn member_named(catalog: &Catalog, name: &str) -> Result<NodeId> {
+/// Finds a node by its id or its name. Among namesakes, those in the `preferred` state take precedence.
+fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result<NodeId> {
     let id = u64::from_str_radix(name, 16).ok().map(NodeId);
     if let Some(id) = id.filter(|id| catalog.member(*id).is_some()) {
         return Ok(id);
     }
     let mut named: Vec<_> = catalog.members().filter(|member| member.node.name == name).collect();
-    if named.iter().any(|member| member.is_up()) {
-        named.retain(|member| member.is_up());
+    if named.iter().any(|member| member.state == preferred) {
+        named.retain(|member| member.state == preferred);
     }
     match named[..] {
         [member] => Ok(member.node.id),
@@ -348,6 +407,13 @@ fn map_file(request: &v1::CreateMapRequest) -> Result<MapFile> {
     Ok(file)
 }
 
+fn partitions_reset(response: catalog::Response) -> Result<u32> {
+    match response {
+        catalog::Response::Reset { partitions } => Ok(partitions.into()),
+        _ => Err(Error::internal("unexpected kind of reply to a reset")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -360,16 +426,19 @@ mod tests {
     }
 
     #[test]
-    fn a_name_means_the_node_that_is_up() {
+    fn a_name_means_the_node_in_the_preferred_state() {
         let mut catalog = Catalog::default();
         let founding =
             Founding { others: vec![node(2, "b"), node(3, "b")], ..Founding::alone(9, 6, node(1, "a")) };
         catalog.apply(&Command::Found(founding)).unwrap();
-        assert_eq!(member_named(&catalog, "a").unwrap(), NodeId(1));
-        assert!(member_named(&catalog, "b").unwrap_err().to_string().contains("several nodes"));
+        assert_eq!(member_named(&catalog, "a", MemberState::Up).unwrap(), NodeId(1));
+        assert!(
+            member_named(&catalog, "b", MemberState::Up).unwrap_err().to_string().contains("several nodes")
+        );
         catalog.apply(&Command::FailNode { node: NodeId(2), incarnation: Incarnation(1) }).unwrap();
-        assert_eq!(member_named(&catalog, "b").unwrap(), NodeId(3));
-        assert_eq!(member_named(&catalog, "0000000000000002").unwrap(), NodeId(2));
-        assert!(member_named(&catalog, "c").unwrap_err().to_string().contains("no node"));
+        assert_eq!(member_named(&catalog, "b", MemberState::Up).unwrap(), NodeId(3));
+        assert_eq!(member_named(&catalog, "b", MemberState::Down).unwrap(), NodeId(2));
+        assert_eq!(member_named(&catalog, "0000000000000002", MemberState::Up).unwrap(), NodeId(2));
+        assert!(member_named(&catalog, "c", MemberState::Up).unwrap_err().to_string().contains("no node"));
     }
 }

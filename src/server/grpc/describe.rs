@@ -11,7 +11,10 @@ use embergrid_core::{
     },
     partition::{Account, Progress},
 };
-use embergrid_node::runtime::Burden;
+use embergrid_node::{
+    runtime::{Burden, Grid},
+    telemetry::MapUsage,
+};
 
 pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
     let previous = user.previous.filter(|previous| now < previous.expires_at);
@@ -105,17 +108,27 @@ pub(super) fn status(
     v1::StatusReply {
         cluster: format!("{:016x}", catalog.cluster),
         leader: leader.map(|leader| name(catalog, leader)).unwrap_or_default(),
+        leader_id: leader.map(|leader| leader.to_string()).unwrap_or_default(),
         nodes: catalog.members().map(|member| node(catalog, health, member)).collect(),
-        totals: Some(totals(health)),
+        totals: Some(totals(catalog, health)),
         partitions: if partitions { each.collect() } else { Vec::new() },
         maps: Vec::new(),
         format: catalog.format.0.into(),
+        restoring: catalog.restoring.is_some(),
+        unavailable_models: Vec::new(),
     }
 }
 
 /// The name of a node, or its id if the catalog does not have it.
 fn name(catalog: &Catalog, node: NodeId) -> String {
     catalog.member(node).map_or_else(|| node.to_string(), |member| member.node.name.clone())
+}
+
+/// The name of a node, or its id if another member has the same name.
+fn unique_name(catalog: &Catalog, node: NodeId) -> String {
+    let name = name(catalog, node);
+    let has_namesake = catalog.members().any(|other| other.node.id != node && other.node.name == name);
+    if has_namesake { node.to_string() } else { name }
 }
 
 fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeStatus {
@@ -127,15 +140,18 @@ fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeS
         name: member.node.name.clone(),
         incarnation: member.incarnation.0,
         state: health.node(id).name().to_string(),
+        zone: member.node.zone.clone().unwrap_or_default(),
         addr: member.node.address.clone(),
         primaries: primaries as u32,
         backups: backups as u32,
         learners: catalog.configurations().iter().filter(is_filled).count() as u32,
         memory: None,
+        clock: None,
         durability: member.node.durability.name().to_owned(),
         disk_bytes: 0,
         disk_full: false,
         format: member.node.format.0.into(),
+        diverged: catalog.diverged().get(&id).map_or(0, |partitions| *partitions as u32),
         awaited_by: catalog
             .configurations()
             .iter()
@@ -149,7 +165,7 @@ pub(super) fn add_memory(
     status: &mut v1::StatusReply,
     catalog: &Catalog,
     nodes: &BTreeMap<NodeId, MemoryUse>,
-    maps: &BTreeMap<MapId, u64>,
+    maps: &BTreeMap<MapId, MapUsage>,
 ) {
     for (member, node) in catalog.members().zip(&mut status.nodes) {
         let disk = nodes.get(&member.node.id).map(|memory| memory.disk).unwrap_or_default();
@@ -160,12 +176,27 @@ pub(super) fn add_memory(
             room: memory.room.name().to_owned(),
         });
     }
-    let bytes = |map: MapId| maps.get(&map).copied().unwrap_or_default();
-    let map = |map: &Arc<Map>| v1::MapStatus { name: map.name.clone(), bytes: bytes(map.id) };
+    let map = |map: &Arc<Map>| {
+        let MapUsage { row_bytes, entities, history_bytes } = maps.get(&map.id).copied().unwrap_or_default();
+        v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, history_bytes }
+    };
     status.maps = catalog.maps().map(map).collect();
 }
 
-fn totals(health: &ClusterHealth) -> v1::PartitionTotals {
+/// Adds the state of their time to the nodes that are up.
+pub(super) fn add_clocks(status: &mut v1::StatusReply, catalog: &Catalog, grid: &Grid) {
+    let (clocks, health) = (grid.clocks(), grid.health());
+    for (member, node) in catalog.members().zip(&mut status.nodes) {
+        let clock = clocks.get(&member.node.id).filter(|_| health.node(member.node.id).is_up());
+        node.clock = clock.map(|clock| v1::ClockStatus {
+            skew_ms: clock.skew_ms,
+            wrong: clock.wrong_by_ms().is_some(),
+            partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
+        });
+    }
+}
+
+fn totals(catalog: &Catalog, health: &ClusterHealth) -> v1::PartitionTotals {
     let count = |of| health.count(of) as u32;
     v1::PartitionTotals {
         total: health.partitions().len() as u32,
@@ -173,6 +204,8 @@ fn totals(health: &ClusterHealth) -> v1::PartitionTotals {
         under_replicated: count(Health::UnderReplicated),
         unavailable: count(Health::Unavailable),
         lost: count(Health::Lost),
+        sharing_a_zone: catalog.configurations().iter().filter_map(|held| catalog.shared_zone(held)).count()
+            as u32,
     }
 }
 
@@ -180,19 +213,20 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
     let primary = held.primary_node();
     let names = |replicas: &[Replica]| {
         let others = replicas.iter().filter(|replica| Some(replica.node) != primary);
-        others.map(|replica| name(catalog, replica.node)).collect()
+        others.map(|replica| unique_name(catalog, replica.node)).collect()
     };
     v1::PartitionStatus {
         partition: number,
         state: health.name().to_string(),
-        primary: primary.map(|node| name(catalog, node)).unwrap_or_default(),
+        primary: primary.map(|node| unique_name(catalog, node)).unwrap_or_default(),
         backups: names(&held.in_sync),
         epoch: held.epoch.0,
         learners: names(&held.learners),
         eligible: names(&held.eligible),
         generation: held.generation.0,
-        successor: held.successor_node().map(|node| name(catalog, node)).unwrap_or_default(),
+        successor: held.successor_node().map(|node| unique_name(catalog, node)).unwrap_or_default(),
         progress: None,
+        shared_zone: catalog.shared_zone(held).unwrap_or_default().to_owned(),
     }
 }
 
@@ -209,7 +243,7 @@ pub(super) fn add_accounts(
 
 fn progress(catalog: &Catalog, account: &Account) -> v1::PartitionProgress {
     let replica = |of: &Progress| v1::ReplicaProgress {
-        node: name(catalog, of.node),
+        node: unique_name(catalog, of.node),
         lag: of.lag,
         copied_rows: of.copied,
     };
@@ -254,7 +288,7 @@ mod tests {
 
     fn states(status: &v1::StatusReply) -> [u32; 5] {
         let totals = status.totals.unwrap();
-        let v1::PartitionTotals { total, healthy, under_replicated, unavailable, lost } = totals;
+        let v1::PartitionTotals { total, healthy, under_replicated, unavailable, lost, .. } = totals;
         [total, healthy, under_replicated, unavailable, lost]
     }
 
@@ -272,6 +306,36 @@ mod tests {
         assert_eq!(held(|node| node.learners), learners as u32);
         assert!(shown.nodes.iter().all(|node| node.state == "up"));
         assert_eq!(status(&catalog, None, false).partitions, []);
+    }
+
+    #[test]
+    fn namesakes_are_told_apart_by_id() {
+        let mut catalog = cluster(6);
+        let namesake = Node { id: NodeId(4), ..named(2) };
+        catalog.apply(&Command::StartNode { node: namesake, after: None, found: None }).unwrap();
+        let shown = status(&catalog, Some(NodeId(2)), true);
+        assert_eq!((shown.leader.as_str(), shown.leader_id), ("n2", NodeId(2).to_string()));
+        let primaries: Vec<&str> = shown.partitions[..3].iter().map(|one| one.primary.as_str()).collect();
+        for primary in ["n1", "n3", &NodeId(2).to_string()] {
+            assert!(primaries.contains(&primary), "{primaries:?}");
+        }
+    }
+
+    #[test]
+    fn a_status_says_where_replicas_share_a_zone() {
+        for (backup_count, sharing, zone) in [(1, 0, ""), (2, 6, "west")] {
+            let node = |id, zone: &str| Node { zone: Some(zone.to_owned()), ..named(id) };
+            let (alone, others) =
+                (Founding::alone(9, 6, node(1, "east")), vec![node(2, "west"), node(3, "west")]);
+            let mut catalog = Catalog::default();
+            catalog.apply(&Command::Found(Founding { backup_count, others, ..alone })).unwrap();
+            let shown = status(&catalog, None, true);
+            assert_eq!(
+                (shown.nodes[0].zone.as_str(), shown.totals.unwrap().sharing_a_zone),
+                ("east", sharing)
+            );
+            assert!(shown.partitions.iter().all(|one| one.shared_zone == zone));
+        }
     }
 
     #[test]

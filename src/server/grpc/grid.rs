@@ -4,6 +4,7 @@ use tonic::{Request, Streaming, codegen::BoxStream};
 
 use super::{predict, query, response::Reply, session, subscription, topology};
 use crate::server::{
+    forget,
     rows::{self, named_scores},
     service::Service,
     size,
@@ -11,7 +12,7 @@ use crate::server::{
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     ClientFrame,
-    v1::{self, grid_server::Grid},
+    v1::{self, forget_request::Entities, grid_server::Grid},
 };
 use embergrid_core::{partition::MapView, store::Record};
 
@@ -89,6 +90,19 @@ impl Grid for Service {
         self.respond(request, async |request, _| {
             let map = self.map(&request.map)?;
             Ok(v1::SizeReply { size: size::size(&self.grid, map.map.id).await? })
+        })
+        .await
+    }
+
+    async fn forget(&self, request: Request<v1::ForgetRequest>) -> Reply<v1::ForgetReply> {
+        self.respond(request, async |request, _| {
+            let map = &self.map(&request.map)?.map;
+            let forgotten = match request.entities {
+                Some(Entities::Entity(entity)) => forget::entity(&self.grid, map, &entity).await?,
+                Some(Entities::IdleMs(idle_ms)) => forget::idle(&self.grid, map, idle_ms).await?,
+                None => return Err(Error::invalid("the request has neither `entity` nor `idle_ms`")),
+            };
+            Ok(v1::ForgetReply { forgotten })
         })
         .await
     }

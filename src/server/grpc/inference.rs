@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::response::Reply;
+use crate::server::receive::FREE_BYTES;
 use crate::server::{
     http,
     inference::{Inputs, metadata, repository, requested_outputs, run, select, tensor, unsupported_output},
@@ -113,7 +114,9 @@ impl GrpcInferenceService for Service {
 async fn infer(grid: &Grid, request: v2::ModelInferRequest) -> Result<v2::ModelInferResponse> {
     let model = select(grid, &request.model_name, &request.model_version)?;
     let requested = outputs(&model, request.outputs)?;
-    let tensors = run(grid, &model, inputs(&model, request.inputs, request.raw_input_contents)?).await?;
+    let memory = grid.receive_budget().share().with_allowance(FREE_BYTES);
+    let inputs = inputs(Inputs::new(&model, &memory), request.inputs, request.raw_input_contents)?;
+    let tensors = run(grid, &model, inputs).await?;
     let describe = |&at: &usize| InferOutputTensor {
         name: model.outputs[at].name.clone(),
         datatype: tensor::datatype(model.outputs[at].kind).to_owned(),
@@ -137,7 +140,7 @@ fn outputs(model: &ModelVersion, requested: Vec<InferRequestedOutputTensor>) -> 
     requested_outputs(model, requested.iter().map(|output| output.name.as_str()))
 }
 
-fn inputs(model: &ModelVersion, given: Vec<InferInputTensor>, raw: Vec<Bytes>) -> Result<Vec<Tensor>> {
+fn inputs(mut inputs: Inputs<'_>, given: Vec<InferInputTensor>, raw: Vec<Bytes>) -> Result<Vec<Tensor>> {
     if !raw.is_empty() && raw.len() != given.len() {
         return Err(Error::invalid(format!(
             "there are {} raw contents for {} inputs",
@@ -145,11 +148,10 @@ fn inputs(model: &ModelVersion, given: Vec<InferInputTensor>, raw: Vec<Bytes>) -
             given.len()
         )));
     }
-    let mut inputs = Inputs::new(model);
     for (at, InferInputTensor { name, datatype, shape, contents }) in given.into_iter().enumerate() {
         let contents = contents.filter(|contents| **contents != v2::InferTensorContents::default());
-        inputs.add((&name, &datatype, &shape), |kind, _| match (raw.get(at), contents) {
-            (Some(bytes), None) => tensor::from_bytes(kind, bytes),
+        inputs.add((&name, &datatype, &shape), |kind, shape| match (raw.get(at), contents) {
+            (Some(bytes), None) => tensor::from_bytes(kind, shape, bytes),
             (None, Some(contents)) => typed(kind, *contents),
             _ => Err(Error::invalid("it needs either `contents` or `raw_input_contents`")),
         })?;

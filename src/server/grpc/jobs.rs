@@ -53,6 +53,7 @@ fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription
         JobTask::Score { binding_name, condition, .. } => (binding_name, condition, Vec::new()),
         JobTask::Backfill { features } => (String::new(), None, features),
     };
+    let count = |rows: u64| if may_read { rows } else { 0 };
     v1::JobDescription {
         job: job.id.0,
         map: job.map_name.clone(),
@@ -60,9 +61,10 @@ fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription
         features,
         r#where: condition.filter(|_| may_read),
         state: job.state.to_string(),
-        total: job.total(),
-        done: job.tally.done,
-        refused: job.tally.refused,
+        total: count(job.total()),
+        done: count(job.tally.done),
+        refused: count(job.tally.refused),
+        counts_withheld: !may_read,
         seconds: job.ran_ms(now) as f64 / 1e3,
         reason: job.reason.clone(),
         refusal: job.refusal.clone().filter(|_| may_read),

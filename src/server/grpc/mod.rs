@@ -3,9 +3,11 @@
 mod admin;
 mod deploy;
 mod describe;
+mod footprint;
 mod grid;
 mod inference;
 mod jobs;
+mod messages;
 mod predict;
 mod query;
 mod response;
@@ -17,6 +19,7 @@ use futures_util::{Stream, TryStreamExt};
 use tonic::{codec::CompressionEncoding, codegen::BoxStream, service::Routes};
 use tonic_reflection::server::Builder as Reflection;
 
+pub(super) use self::messages::MessageAdmission;
 use super::{service::Service, stream};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{

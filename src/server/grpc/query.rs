@@ -23,7 +23,7 @@ pub(super) fn open(
     timeout: Option<Duration>,
 ) -> Result<BoxStream<v1::QueryReply>> {
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
-    let now = service.grid.time_of_day();
+    let now = service.grid.cluster_time();
     let selection = Selection::new(service.map(&request.map)?, request.r#where, now, request.packed)?;
     let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;
     let ended = async move {

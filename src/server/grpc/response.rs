@@ -24,8 +24,9 @@ impl Service {
         Q: Guarded,
         F: Future<Output = Result<T>>,
     {
+        let caller = Caller::of(request.extensions()).map_err(to_status)?;
+        let user = caller.user().cloned();
         let responding = async {
-            let caller = Caller::of(request.extensions())?;
             let request = request.into_inner();
             caller.admit(&request, &self.grid.catalog())?;
             let act = request.act().map(|on| caller.begin(Q::CALL, on));
@@ -35,6 +36,7 @@ impl Service {
             }
             outcome
         };
-        responding.await.map(Response::new).map_err(to_status)
+        let refuse = |error| to_status(self.grid.catalog().disclose(error, user.as_deref()));
+        responding.await.map(Response::new).map_err(refuse)
     }
 }

@@ -16,6 +16,7 @@ use super::{
     error,
     rows::{Written, put_options},
 };
+use crate::server::receive::FREE_BYTES;
 use crate::server::{
     offload::offload,
     pipeline::{ANSWER_BYTES, Bulk, Done},
@@ -124,7 +125,10 @@ impl Batch {
         let (view, budget) = (map.clone(), call.service.grid.receive_budget().clone());
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
-                Decoded::collect(texts.iter().map(|text| decode(&view.map, text)), budget.share())
+                Decoded::collect(
+                    texts.iter().map(|text| decode(&view.map, text)),
+                    budget.share().with_allowance(FREE_BYTES),
+                )
             })
         });
         let decoded = decoding.await?;

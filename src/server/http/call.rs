@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use super::{
     Service,
     body::{self, BodyLimit},
+    json::{Object, Short},
     route::{Need, Route},
 };
 use crate::server::access::{Caller, model_of};
@@ -103,10 +104,8 @@ impl Call {
     /// Reads a body that is a JSON object like `example`. An empty one is an empty object.
     pub(super) async fn json<T: DeserializeOwned>(&self, example: &str) -> Result<T> {
         let body = self.body().await?;
-        // Serde would also take an array for a struct.
-        let object =
-            serde_json::from_slice::<serde_json::Map<_, _>>(if body.is_empty() { b"{}" } else { &body });
-        object.and_then(T::deserialize).map_err(|error| {
+        let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
+        read.map(|Short(Object(object))| object).map_err(|error| {
             Error::invalid(format!("the body cannot be read: {error}"))
                 .hint(format!("write for example {example}"))
         })

@@ -1,17 +1,12 @@
 //! Rows and keys from JSON.
 
-use std::fmt;
-
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use serde::{
-    Deserializer as _,
-    de::{self, SeqAccess, Visitor},
-};
-use serde_json::{Deserializer, Value, value::RawValue};
+use serde_json::{Value, value::RawValue};
 
+use super::json::{List, for_each_member};
 use embergrid_base::{
-    row::{read_json, with_bare_nan},
+    row::{Shallow, read_json, with_bare_nan},
     types::{Error, Key, Result, shown_name},
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
@@ -35,10 +30,10 @@ pub(super) fn value(map: &Map, text: &[u8]) -> Result<Bytes> {
 /// A row of a batch, which holds its key among its columns.
 pub(super) fn keyed_value(map: &Map, text: &[u8]) -> Result<(Key, Bytes)> {
     let Some(schema) = map.schema() else {
-        let mut object = parse(text)?;
-        let value = object.as_object_mut().and_then(|object| object.remove(VALUE));
+        let mut value = None;
+        let key = key_of(map, text, |name, text| name == VALUE && value.replace(text).is_none())?;
         let value = value.ok_or_else(|| Error::invalid(format!("the row of a plain map lacks `{VALUE}`")))?;
-        return Ok((key_of(map, object)?, plain_value(&value)?));
+        return Ok((key, plain_value(&parse(value.get().as_bytes())?)?));
     };
     let mut members = KeyMembers::default();
     let row = read_json(schema, text, |name, value| members.offer(map, name, value))?;
@@ -47,18 +42,28 @@ pub(super) fn keyed_value(map: &Map, text: &[u8]) -> Result<(Key, Bytes)> {
 
 /// A key of a batch: bare, or an object with its affinity.
 pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
-    key_of(map, parse(text)?)
+    key_of(map, text, |_, _| false)
 }
 
-fn key_of(map: &Map, json: Value) -> Result<Key> {
-    let Value::Object(object) = json else { return KeyMembers { key: json, affinity: Value::Null }.key(map) };
-    let mut members = KeyMembers::default();
-    for (name, value) in object {
-        if !members.offer(map, &name, value) {
-            return Err(Error::invalid(format!("`{}` is no part of a key", shown_name(&name)))
-                .hint(format!("a key has `{KEY}` and `{AFFINITY}`")));
-        }
+/// A member is offered to `other` first, which returns true if it is no part of the key.
+fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValue) -> bool) -> Result<Key> {
+    if !text.starts_with(b"{") {
+        return KeyMembers { key: parse(text)?, affinity: Value::Null }.key(map);
     }
+    let (mut members, mut taken) = (KeyMembers::default(), Ok(()));
+    let mut take = |name: &str, value: &'a RawValue| {
+        if other(name, value) || members.offer(map, name, parse(value.get().as_bytes())?) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("`{}` is no part of a key", shown_name(name)))
+            .hint(format!("a key has `{KEY}` and `{AFFINITY}`")))
+    };
+    let read = for_each_member(text, |name, value| {
+        if taken.is_ok() {
+            taken = take(name, value);
+        }
+    });
+    read.map_err(not_json).and(taken)?;
     members.key(map)
 }
 
@@ -109,44 +114,26 @@ fn plain_value(json: &Value) -> Result<Bytes> {
 }
 
 fn parse(text: &[u8]) -> Result<Value> {
-    serde_json::from_slice(text).map_err(|error| Error::invalid(format!("the body is not JSON: {error}")))
+    serde_json::from_slice(text).map(|Shallow(value)| value).map_err(not_json)
+}
+
+fn not_json(error: serde_json::Error) -> Error {
+    Error::invalid(format!("the body is not JSON: {error}"))
 }
 
 /// Splits a JSON array, and gives the texts of its elements to `read`.
 pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>) -> Result<T> {
-    let split = with_bare_nan(body, |text| {
-        let mut json = Deserializer::from_slice(text);
-        let elements = json.deserialize_seq(Elements)?;
-        json.end().map(|()| read(&elements))
-    });
-    split.map_err(|error| {
-        Error::invalid(format!("the batch cannot be read: {error}"))
+    let refuse = |reason: String| {
+        Error::invalid(format!("the batch cannot be read: {reason}"))
             .hint("a batch is a JSON array of rows or keys")
-    })?
-}
-
-struct Elements;
-
-impl<'de> Visitor<'de> for Elements {
-    type Value = Vec<&'de [u8]>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> std::result::Result<Self::Value, A::Error> {
-        let mut elements = Vec::new();
-        while let Some(element) = array.next_element::<&RawValue>()? {
-            if elements.len() == MAX_BATCH_ROWS {
-                return Err(de::Error::custom(format_args!("it has more than {MAX_BATCH_ROWS} elements")));
-            }
-            if element.get().len() > MAX_FRAME_BYTES {
-                return Err(de::Error::custom(format_args!(
-                    "an element has more than {MAX_FRAME_BYTES} bytes"
-                )));
-            }
-            elements.push(element.get().as_bytes());
-        }
-        Ok(elements)
-    }
+    };
+    let split = with_bare_nan(body, |text| {
+        let List::<&RawValue, MAX_BATCH_ROWS>(elements) = serde_json::from_slice(text)?;
+        let texts: Vec<&[u8]> = elements.into_iter().map(|element| element.get().as_bytes()).collect();
+        Ok(match texts.iter().any(|text| text.len() > MAX_FRAME_BYTES) {
+            true => Err(refuse(format!("an element has more than {MAX_FRAME_BYTES} bytes"))),
+            false => read(&texts),
+        })
+    });
+    split.map_err(|error| refuse(error.to_string()))?
 }

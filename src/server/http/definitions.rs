@@ -6,10 +6,10 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-use super::{call::Call, encode::respond};
+use super::{call::Call, encode::respond, transcode::to_toml};
 use embergrid_base::{
     row::Column,
-    types::{Error, Result},
+    types::{Error, MAX_DOCUMENT_BYTES, Result},
 };
 use embergrid_client::wire::{
     from_status,
@@ -79,19 +79,20 @@ pub(super) async fn delete_binding(call: Call) -> Result<Response> {
 /// The text of a definition's file. The body is that TOML, or the same as JSON, which may leave out `format` and the names
 /// that the path gives. No TOML document begins with a brace.
 fn file(body: &[u8], names: &[(&str, &str)]) -> Result<String> {
+    if body.len() > MAX_DOCUMENT_BYTES {
+        return Err(Error::invalid(format!(
+            "the definition has {} bytes, more than the limit of {MAX_DOCUMENT_BYTES}",
+            body.len()
+        )));
+    }
     let text =
         str::from_utf8(body).map_err(|error| Error::invalid(format!("the body is not UTF-8: {error}")))?;
     if !text.trim_start().starts_with('{') {
         return Ok(text.to_owned());
     }
-    let refuse =
-        |error: &dyn std::error::Error| Error::invalid(format!("the body is no definition: {error}"));
-    let mut table: toml::Table = serde_json::from_str(text).map_err(|error| refuse(&error))?;
-    table.entry("format").or_insert(1.into());
-    for (key, name) in names {
-        table.entry(*key).or_insert((*name).into());
-    }
-    toml::to_string(&table).map_err(|error| refuse(&error))
+    let defaults = names.iter().map(|(key, name)| (*key, Value::from(*name))).chain([("format", 1.into())]);
+    to_toml(body, defaults.collect())
+        .map_err(|error| Error::invalid(format!("the body is no definition: {error}")))
 }
 
 fn map(catalog: &Catalog, map: &Map) -> Value {

@@ -9,8 +9,12 @@ use serde_json::json;
 
 use super::{Service, call::Call};
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
-use embergrid_core::catalog::{Catalog, ClusterHealth, Configuration, Health, NodeState};
+use embergrid_core::catalog::{
+    Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Room,
+};
 use embergrid_node::{runtime::Grid, telemetry::ClusterState};
+
+const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
 
 /// Liveness: the process answers.
 pub(in crate::server) fn live() -> Response {
@@ -28,7 +32,10 @@ pub(super) fn ready(service: &Service) -> Response {
 pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
     let health = grid.health();
     if grid.adopted() == CatalogVersion::default() {
-        return Some("the node has not loaded the maps and models of its cluster yet".to_owned());
+        return Some(NOT_LOADED.to_owned());
+    }
+    if let Err(restoring) = grid.view().check_not_restoring() {
+        return Some(restoring.to_string());
     }
     if health.is_serving() {
         return None;
@@ -42,6 +49,62 @@ pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
 
 pub(in crate::server) fn not_ready(reason: &str) -> Response {
     let body = Json(json!({ "ready": false, "reason": reason }));
+    (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
+}
+
+/// The startup check: a rollout may go on to the next node.
+pub(super) fn started(service: &Service) -> Response {
+    match why_not_started(&service.grid) {
+        None => Json(json!({ "started": true })).into_response(),
+        Some(reason) => not_started(&reason),
+    }
+}
+
+fn why_not_started(grid: &Grid) -> Option<String> {
+    if grid.adopted() == CatalogVersion::default() {
+        return Some(NOT_LOADED.to_owned());
+    }
+    if !grid.holds_rollout() {
+        return None;
+    }
+    let catalog = grid.catalog();
+    if grid.leader().is_none() || !catalog.is_up(grid.me()) {
+        return Some("the node is not in touch with a leader of the control group".to_owned());
+    }
+    if grid.memory().get(&grid.me()).is_some_and(|memory| memory.disk.is_full) {
+        return Some("the disk of this node is full or hangs".to_owned());
+    }
+    // The other nodes may be the last ones that can score with it.
+    if !grid.unavailable_models().is_empty() && catalog.members().count() > 1 {
+        return Some("this node cannot load a model; `embergrid cluster status` names it".to_owned());
+    }
+    let holdup = match grid.health().holdup(&catalog, grid.me())? {
+        Holdup::Incomplete(count) => format!("{count} replicas of this node are not complete yet"),
+        Holdup::UnderReplicated(count) => {
+            format!("{count} partitions have fewer copies than the nodes that are up allow")
+        }
+    };
+    Some(holdup + &lack_of_memory(grid, &catalog).unwrap_or_default())
+}
+
+/// Names the nodes that have no memory for more replicas, with the ways out.
+fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
+    let memory = grid.memory();
+    let is_crowded =
+        |node| catalog.is_up(node) && memory.get(&node).is_some_and(|memory| memory.room != Room::Replicas);
+    let crowded = catalog.members().filter(|member| is_crowded(member.node.id));
+    let names: Vec<&str> = crowded.map(|member| member.node.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "; there is no memory for more replicas at {}: remove rows, add a node or raise `node.memory_limit`, or set \
+             `node.hold_rollout = false` to go on at the risk of losing rows",
+            names.join(", ")
+        )
+    })
+}
+
+pub(in crate::server) fn not_started(reason: &str) -> Response {
+    let body = Json(json!({ "started": false, "reason": reason }));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
@@ -111,7 +174,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response> {
     // A map that cannot be counted now is left out rather than shown as empty.
     let maps = catalog
         .maps()
-        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.row_bytes(map.id).ok()?)));
+        .filter_map(|map| Some((map.name.as_str(), grid.size(map.id).ok()?, grid.usage(map.id).ok()?)));
     let metrics = grid.metrics();
     metrics.observe(catalog.version.0, maps);
     measure(grid);
@@ -122,11 +185,16 @@ pub(super) async fn metrics(call: Call) -> Result<Response> {
 fn measure(grid: &Grid) {
     let (catalog, health) = (grid.catalog(), grid.health());
     let nodes = catalog.members().map(|member| &member.node);
-    let present = nodes.filter(|node| health.node(node.id) != NodeState::Left);
+    let present =
+        nodes.filter(|node| !matches!(health.node(node.id), NodeState::Left | NodeState::Restarting));
+    let clock = grid.clocks().get(&grid.me()).copied().unwrap_or_default();
     grid.metrics().observe_cluster(&ClusterState {
         partitions: Health::ALL.iter().map(|of| (of.name(), health.count(*of))).collect(),
         nodes: present.map(|node| (node.id, node.name.as_str(), health.node(node.id).is_up())).collect(),
         has_leader: grid.leader().is_some(),
+        diverged: catalog.diverged().values().sum(),
+        clock_skew_ms: clock.skew_ms.map(i64::unsigned_abs),
+        partitions_ahead_ms: clock.partitions_ahead_ms.unwrap_or(0),
     });
 }
 

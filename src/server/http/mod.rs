@@ -13,6 +13,7 @@ mod error;
 mod events;
 mod health;
 mod inference;
+mod json;
 mod models;
 mod openapi;
 mod predict;
@@ -20,6 +21,7 @@ mod query;
 mod route;
 mod rows;
 mod table;
+mod transcode;
 
 use std::sync::Arc;
 
@@ -40,7 +42,7 @@ use self::{
 pub(super) use self::{decode::MAX_BATCH_ROWS, table::table};
 pub(super) use self::{
     error::Refusal,
-    health::{live, not_ready, why_not_ready},
+    health::{live, not_ready, not_started, why_not_ready},
 };
 use super::{access::Access, service::Service};
 use embergrid_base::types::{Error, Result};
@@ -69,7 +71,10 @@ async fn dispatch(
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
             let caller = access.caller(&head).await?;
-            answer(Call::admit((route, *need), service, caller, head, body).await?).await
+            let user = caller.user().cloned();
+            let answered =
+                answer(Call::admit((route, *need), service.clone(), caller, head, body).await?).await;
+            answered.map_err(|error| service.grid.catalog().disclose(error, user.as_deref()))
         }
     }
 }

@@ -7,14 +7,16 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::response::Response;
 use bytes::Bytes;
 use serde::{Serialize, Serializer, de::IgnoredAny};
-use serde_json::{json, value::RawValue};
+use serde_json::json;
 
 use super::{
     call::Call,
     decode,
     encode::{self, Cell, Page},
+    json::for_each_member,
 };
-use crate::server::offload::offload;
+use crate::server::receive::FREE_BYTES;
+use crate::server::{offload::offload, receive::charged};
 use embergrid_base::{
     row::{Column, Kind, Schema, read_json},
     types::{CategoryValues, Error, Result, SchemaId},
@@ -32,8 +34,9 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let grid = &call.service.grid;
     let model = grid.catalog().select_model(call.segment("model"))?.clone();
     let (body, version, budget) = (call.batch_body().await?, model.clone(), grid.receive_budget().clone());
-    let packing =
-        offload(body.len(), move || decode::batch(&body, |texts| pack(&version, texts, budget.share())));
+    let packing = offload(body.len(), move || {
+        decode::batch(&body, |texts| pack(&version, texts, budget.share().with_allowance(FREE_BYTES)))
+    });
     let Packed { schema, rows, memory } = packing.await?;
     let (mut page, mut done) = (Page::default(), 0);
     while done < rows.len() {
@@ -47,7 +50,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
         }
     }
     let head = format!(r#"{{"model":{},"model_version":{},"rows":["#, json!(model.name), model.version);
-    Ok(encode::response([head.as_bytes(), page.as_first(), b"]}"].concat().into()))
+    Ok(encode::response(charged([head.as_bytes(), page.as_first(), b"]}"].concat(), memory).into()))
 }
 
 struct Packed {
@@ -68,25 +71,36 @@ fn pack(model: &ModelVersion, texts: &[&[u8]], memory: ReceiveShare) -> Result<P
     Ok(Packed { rows: texts.iter().enumerate().map(pack).collect::<Result<_>>()?, schema, memory })
 }
 
+/// The type of a feature, as far as the rows have told it.
+struct Feature {
+    wanted: Kind,
+    found: Option<Kind>,
+    /// The last row that named it.
+    last_row: Option<usize>,
+}
+
 /// Every row has to name every feature: a misspelt one must not pass for a missing value.
 fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
     let features = model.inputs.iter().flat_map(|input| {
-        input.features.iter().enumerate().map(move |(at, name)| (name, (wanted(input, at), None)))
+        input.features.iter().enumerate().map(move |(at, name)| (name.as_str(), wanted(input, at)))
     });
-    let mut features: BTreeMap<&String, (Kind, Option<Kind>)> = features.collect();
+    let feature = |wanted| Feature { wanted, found: None, last_row: None };
+    let mut features: BTreeMap<&str, Feature> =
+        features.map(|(name, wanted)| (name, feature(wanted))).collect();
     for (at, text) in texts.iter().enumerate() {
-        let row: BTreeMap<String, &RawValue> = serde_json::from_slice(text)
-            .map_err(|error| Error::invalid(format!("row {at} is not a JSON object: {error}")))?;
-        for (name, (wanted, found)) in &mut features {
-            let value = row.get(*name).ok_or_else(|| {
-                Error::invalid(format!("row {at} lacks the feature `{name}`"))
-                    .hint("write null for a missing value")
-            })?;
-            *found = found.or_else(|| kind_of(value.get(), *wanted));
+        let read = for_each_member(text, |name, value| {
+            if let Some(Feature { wanted, found, last_row }) = features.get_mut(name) {
+                *found = found.or_else(|| kind_of(value.get(), *wanted));
+                *last_row = Some(at);
+            }
+        });
+        read.map_err(|error| Error::invalid(format!("row {at} is not a JSON object: {error}")))?;
+        if let Some((name, _)) = features.iter().find(|(_, feature)| feature.last_row != Some(at)) {
+            return Err(Error::invalid(format!("row {at} lacks the feature `{name}`"))
+                .hint("write null for a missing value"));
         }
     }
-    let columns =
-        features.into_iter().map(|(name, (wanted, found))| Column::new(name, found.unwrap_or(wanted)));
+    let columns = features.into_iter().map(|(name, it)| Column::new(name, it.found.unwrap_or(it.wanted)));
     Schema::new(SchemaId(0), columns.map(Column::nullable).collect())
 }
 

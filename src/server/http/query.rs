@@ -19,7 +19,7 @@ use embergrid_core::partition::MapView;
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
     let (map, limit) = (call.map()?, call.parse("limit")?.unwrap_or(u64::MAX));
-    let now = call.service.grid.time_of_day();
+    let now = call.service.grid.cluster_time();
     let selection = Selection::new(map.clone(), call.condition().unwrap_or_default().to_owned(), now, true)?;
     let Call { service, caller, .. } = call;
     let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;

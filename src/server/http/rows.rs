@@ -6,6 +6,7 @@ use axum::{
     http::header::{IF_MATCH, IF_NONE_MATCH},
     response::Response,
 };
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -15,7 +16,7 @@ use super::{
     encode::{Row, Score, keyed, respond},
     route::Need,
 };
-use crate::server::service::no_row;
+use crate::server::{forget, offload::offload, service::no_row};
 use embergrid_base::{
     row::{RowRef, features_to_json},
     types::{Class, Error, Key, Result, RowVersion},
@@ -67,7 +68,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let (options, deadline_ms) = (put_options(&call)?, deadline_ms(&call)?);
     // Not before: what no map can take is not worth its memory.
-    let put = v1::PutOp { value: decode::value(&map.map, &call.body().await?)?, ..options };
+    let put = v1::PutOp { value: value(&call, &map).await?, ..options };
     let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
     let written = Some(Written::of(&map, &key, &outcome)?);
     respond(&keyed(&key, Replaced { written, old: Row::optional(&map, outcome.old.as_ref()) }))
@@ -94,7 +95,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
-    let value = decode::value(&map.map, &call.body().await?)?;
+    let value = value(&call, &map).await?;
     let put = v1::PutOp { value, mode: PutMode::DryRun.into(), ..Default::default() };
     let record = computed(call.service.put(&call.caller, &map, &key, put, 0).await?)?;
     respond(&keyed(&key, Row(&map, &record).stored()))
@@ -107,6 +108,28 @@ pub(super) async fn features(call: Call) -> Result<Response> {
     respond(
         &json!({ "entity": entity, "features": features_to_json(RowRef::trusted(schema, record.value())?) }),
     )
+}
+
+pub(super) async fn forget(call: Call) -> Result<Response> {
+    let forgotten = forget::entity(&call.service.grid, &call.map()?.map, call.segment("entity")).await?;
+    respond(&json!({ "forgotten": forgotten }))
+}
+
+pub(super) async fn forget_idle(call: Call) -> Result<Response> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Idle {
+        idle_ms: u64,
+    }
+    let map = call.map()?;
+    let Idle { idle_ms } = call.json(r#"{"idle_ms": 86400000}"#).await?;
+    respond(&json!({ "forgotten": forget::idle(&call.service.grid, &map.map, idle_ms).await? }))
+}
+
+/// The value in the body.
+async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
+    let (body, map) = (call.body().await?, map.clone());
+    offload(body.len(), move || decode::value(&map.map, &body)).await
 }
 
 /// The row that the primary has computed.

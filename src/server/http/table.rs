@@ -56,6 +56,13 @@ fn one_row() -> Vec<Route> {
             .says("The rolling features of an entity: what its next event would get.")
             .query(&["at"])
             .gives(200, "Features"),
+        Route::new("DELETE features", "/v1/maps/{map}/features/{entity}", Update, rows::forget)
+            .says("Forgets an entity: drops what rolling features keep of it. Its rows stay.")
+            .gives(200, "Forgotten"),
+        Route::new("POST forget", "/v1/maps/{map}/forget", Update, rows::forget_idle)
+            .says("Forgets all entities whose newest event is at least so old.")
+            .takes("Idle")
+            .gives(200, "Forgotten"),
     ]
 }
 
@@ -153,6 +160,7 @@ fn deployed_models() -> Vec<Route> {
 
 fn node() -> Vec<Route> {
     const READY: &str = "200 when the node answers for any partition, itself or through another node; otherwise 503 with a `reason`.";
+    const STARTED: &str = "200 when a rollout may go on: this node's replicas are complete, and every partition has as many copies as the nodes that are up allow; otherwise 503 with a `reason`.";
     const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others go on; otherwise 503 with a `reason`.";
     let live = |name, path| {
         Route::open(name, path, |_| health::live())
@@ -170,6 +178,7 @@ fn node() -> Vec<Route> {
             .gives(200, "Metrics"),
         live("GET live", "/health/live"),
         check("GET ready", "/health/ready", health::ready).says(READY),
+        check("GET started", "/health/started", health::started).says(STARTED),
         check("GET safe to stop", "/health/safe-to-stop", health::safe_to_stop).says(SAFE),
         live("GET server live", "/v2/health/live"),
         check("GET server ready", "/v2/health/ready", health::ready).says(READY),

@@ -12,12 +12,12 @@ use self::tensor::datatype;
 use embergrid_base::types::{Error, Result, shown_name};
 use embergrid_core::catalog::{ElementKind, ModelVersion};
 use embergrid_engine::{Data, Tensor};
-use embergrid_node::runtime::Grid;
+use embergrid_node::runtime::{Grid, ReceiveShare};
 
 /// The most elements of one input.
 const MAX_ELEMENTS: usize = 1 << 23;
 /// The most dimensions of one input.
-const MAX_RANK: usize = 16;
+pub(super) const MAX_RANK: usize = 16;
 
 /// The version that a request names: by number or alias, or the highest if `version` is empty.
 pub(super) fn select(grid: &Grid, name: &str, version: &str) -> Result<Arc<ModelVersion>> {
@@ -34,11 +34,13 @@ pub(super) async fn run(grid: &Grid, model: &ModelVersion, inputs: Vec<Tensor>) 
 pub(super) struct Inputs<'a> {
     model: &'a ModelVersion,
     tensors: Vec<Option<Tensor>>,
+    /// Pays for the elements, which may take several times the bytes of their encoding.
+    memory: &'a ReceiveShare,
 }
 
 impl<'a> Inputs<'a> {
-    pub(super) fn new(model: &'a ModelVersion) -> Self {
-        Inputs { model, tensors: vec![None; model.inputs.len()] }
+    pub(super) fn new(model: &'a ModelVersion, memory: &'a ReceiveShare) -> Self {
+        Inputs { model, tensors: vec![None; model.inputs.len()], memory }
     }
 
     /// Adds an input. `decode` gives its elements, once their type and number were found acceptable.
@@ -54,7 +56,10 @@ impl<'a> Inputs<'a> {
             wanted if wanted != given_type => {
                 Err(Error::invalid(format!("the model takes {wanted}, not {}", shown_name(given_type))))
             }
-            _ => sizes(shape).and_then(|shape| shaped(decode(kind, &shape)?, shape)),
+            _ => sizes(shape).and_then(|shape| {
+                self.memory.take(shape.iter().product::<usize>() * tensor::element_bytes(kind))?;
+                shaped(decode(kind, &shape)?, shape)
+            }),
         };
         self.tensors[at] = Some(tensor.map_err(|error| error.within(format_args!("input `{name}`")))?);
         Ok(())

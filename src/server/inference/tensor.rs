@@ -16,15 +16,25 @@ pub(in crate::server) fn datatype(kind: ElementKind) -> &'static str {
     }
 }
 
+/// The memory of a decoded element. Of a string it is the handle and the least allocation.
+pub(super) fn element_bytes(kind: ElementKind) -> usize {
+    match kind {
+        ElementKind::Bool => 1,
+        ElementKind::F32 | ElementKind::I32 => 4,
+        ElementKind::F64 | ElementKind::I64 => 8,
+        ElementKind::Str => size_of::<String>() + 8,
+    }
+}
+
 /// Decodes elements. Errors: bytes that end within an element, and strings that are not UTF-8.
-pub(in crate::server) fn from_bytes(kind: ElementKind, bytes: &[u8]) -> Result<Data> {
+pub(in crate::server) fn from_bytes(kind: ElementKind, shape: &[usize], bytes: &[u8]) -> Result<Data> {
     match kind {
         ElementKind::F32 => fixed(bytes, f32::from_le_bytes).map(Data::F32),
         ElementKind::F64 => fixed(bytes, f64::from_le_bytes).map(Data::F64),
         ElementKind::I32 => fixed(bytes, i32::from_le_bytes).map(Data::I32),
         ElementKind::I64 => fixed(bytes, i64::from_le_bytes).map(Data::I64),
         ElementKind::Bool => fixed(bytes, |[byte]| byte != 0).map(Data::Bool),
-        ElementKind::Str => strings(bytes).map(Data::Str),
+        ElementKind::Str => strings(bytes, shape.iter().product()).map(Data::Str),
     }
 }
 
@@ -33,9 +43,12 @@ fn fixed<T, const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> T) -> Resu
     Ok(elements.iter().copied().map(decode).collect())
 }
 
-fn strings(mut bytes: &[u8]) -> Result<Vec<String>> {
+fn strings(mut bytes: &[u8], most: usize) -> Result<Vec<String>> {
     let mut strings = Vec::new();
     while !bytes.is_empty() {
+        if strings.len() == most {
+            return Err(Error::invalid(format!("the data have more than the {most} elements of the shape")));
+        }
         let (len, mut rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
         strings.push(string(rest.split_off(..u32::from_le_bytes(*len) as usize).ok_or_else(truncated)?)?);
         bytes = rest;

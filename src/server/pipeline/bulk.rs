@@ -22,7 +22,7 @@ pub(in crate::server) struct Bulk {
     service: Arc<Service>,
     caller: Caller,
     map: Arc<MapView>,
-    /// One for all windows, from the first failure on: a partition that is down delays the request once.
+    /// One for all windows, from a failure until a retry succeeds: a partition that is down delays the request once.
     retries: Option<RetryBudget>,
 }
 
@@ -41,13 +41,18 @@ impl Bulk {
         let Service { grid, limits, .. } = &*self.service;
         let answers = window.iter().map(|(key, verb)| SingleAnswer::new(&self.map, key, verb)).collect();
         let mut pipeline = Pipeline::open(grid.clone(), *limits, SessionId::default(), &self.caller, answers);
-        while let Some(error) = attempt(&mut pipeline, &self.map, window).await {
+        let mut failure = attempt(&mut pipeline, &self.map, window).await;
+        while let Some(error) = failure {
             let now_us = grid.mono_us();
             let retries =
                 self.retries.get_or_insert(RetryBudget::until(now_us + RETRY_FOR.as_micros() as u64));
             let Ok(pause) = retries.next_pause(error, now_us, fastrand::u64(..)) else { break };
             sleep(pause).await;
             pipeline.refresh();
+            failure = attempt(&mut pipeline, &self.map, window).await;
+            if failure.is_none() {
+                self.retries = None;
+            }
         }
         pipeline.answers().drain(..).map(conclude).collect()
     }

@@ -155,6 +155,9 @@ impl<S: AnswerSink> Batch<'_, S> {
             answers,
             ..
         } = &mut *self.pipeline;
+        if let Err(error) = view.check_not_restoring() {
+            return local.refuse(operation.tag, operation.kind(), error, answers);
+        }
         if permissions.are_limited()
             && let Err(error) = permissions.restrict(grid, view, &mut operation)
         {

@@ -125,7 +125,11 @@ impl<'a> BatchContext<'a> {
             check_key(map, &key)?;
         }
         let op = match verb {
-            Verb::Get(get) => return Ok(Checked::Read { map: id, key, only_version: get.only_version }),
+            Verb::Get(get) => {
+                // The node that has forwarded it may not know of the restore yet.
+                self.view.check_not_restoring()?;
+                return Ok(Checked::Read { map: id, key, only_version: get.only_version });
+            }
             Verb::Put(put) => {
                 check_value(map, &key, &put.value)?;
                 let mode = put_mode(put.mode, put.expected_version)?;
@@ -134,7 +138,7 @@ impl<'a> BatchContext<'a> {
             Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
-            Verb::Execute(op) => update(map, &op.update, self.grid.time_of_day())?,
+            Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
         };
         let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },

@@ -48,7 +48,7 @@ impl Permissions {
         let need = need(&operation.verb);
         if !permissions.allow(need) {
             let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
-            self.caller.check(operation.kind().name(), need.action(&map.map.name))?;
+            self.caller.check_indirect(operation.kind().name(), need.action(&map.map.name))?;
         }
         if !permissions.read && withhold_old(&mut operation.verb) {
             // What is forwarded has to be encoded anew.

@@ -1,9 +1,13 @@
-//! Every node is restarted in turn as an operator would do it (SIGTERM: it gives away what it holds), and at last one is
-//! replaced: its volume is removed, and somebody else starts in its place. No operation is refused.
+//! Every node is restarted in turn as an operator would do it (SIGTERM: it hands over its primaries), and at last one is
+//! replaced: it is drained, its volume is removed, and somebody else starts in its place. No operation is refused.
 
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
 
-use super::stage::{self, NODES, calm};
+use super::{
+    scale,
+    stage::{self, NODES, calm},
+};
 use crate::Told;
 use crate::arguments::Arguments;
 use crate::clock::now;
@@ -17,22 +21,26 @@ pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let runtime = stage::runtime()?;
     let (cluster, load) = stage::begin(&runtime, arguments)?;
     let mut rounds = Vec::new();
-    let turned = turn(arguments, &cluster, &load, &mut rounds);
+    let turned = turn(&runtime, arguments, &cluster, &load, &mut rounds);
     report.add("rounds", rounds);
     let happened = turned.and_then(|()| stage::none_refused(&load));
     stage::end(&runtime, load, &NODES, report, happened)
 }
 
-fn turn(arguments: &Arguments, cluster: &Cluster<'_>, load: &Load, rounds: &mut Vec<Value>) -> Told<()> {
+fn turn(
+    runtime: &Runtime,
+    arguments: &Arguments,
+    cluster: &Cluster<'_>,
+    load: &Load,
+    rounds: &mut Vec<Value>,
+) -> Told<()> {
     for node in NODES {
         rounds.push(round("restarted", cluster, load, node, || node.start())?);
     }
     let replaced = Node(1 + arguments.seed as usize % NODES.len());
-    let back = || {
-        replaced.remove()?;
-        replaced.create(&arguments.compose)
-    };
-    rounds.push(round("replaced", cluster, load, replaced, back)?);
+    // Without a drain, the cluster would wait for it to restart.
+    let (leave, back) = (|| scale::leave(runtime, cluster, replaced), || replaced.create(&arguments.compose));
+    rounds.push(round_with("replaced", cluster, load, replaced, leave, back)?);
     Ok(())
 }
 
@@ -44,12 +52,23 @@ pub(super) fn round(
     node: Node,
     back: impl FnOnce() -> Told<()>,
 ) -> Told<Value> {
+    round_with(what, cluster, load, node, || node.stop(), back)
+}
+
+fn round_with(
+    what: &str,
+    cluster: &Cluster<'_>,
+    load: &Load,
+    node: Node,
+    stop: impl FnOnce() -> Told<()>,
+    back: impl FnOnce() -> Told<()>,
+) -> Told<Value> {
     calm(1.0);
     cluster.wait_for("the cluster is whole", |status| is_whole(status, NODES.len()))?;
     let refused = load.book().refused();
     load.waits(|waits| waits.begin(now()));
     let start = now();
-    node.stop()?;
+    stop()?;
     let stopped_ms = start.elapsed().as_millis() as u64;
     calm(1.0);
     let start = now();

@@ -15,6 +15,8 @@ const LIMITS: Limits = Limits {
     steps: 32,
     rank: 8,
     memory: 1 << 24,
+    small_memory: usize::MAX,
+    large_runs: usize::MAX,
     work: 1 << 26,
     text: 1 << 12,
     texts: 1 << 14,

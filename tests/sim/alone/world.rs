@@ -336,6 +336,7 @@ impl<'p> World<'p> {
                 other @ (Effect::Send { .. }
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
+                | Effect::Fill(_)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {

@@ -1,4 +1,4 @@
-//! A disk that loses what was not synced, tears writes, flips bits, fills up and fails.
+//! A disk that loses what was not synced, tears writes, flips bits, fills up, hangs and fails.
 
 use std::{collections::BTreeMap, io};
 
@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use crate::dice::Dice;
 
 const SECTOR_BYTES: usize = 512;
+/// The offset of the log address in the watermark file.
+const WATERMARK_AT: usize = 18;
 
 /// The disk of one machine.
 #[derive(Default)]
@@ -21,13 +23,19 @@ pub(crate) struct State {
     /// Counts the losses of power.
     pub(crate) boot: u64,
     pub(crate) is_full: bool,
+    /// No sync returns.
+    pub(crate) hangs: bool,
     /// After so many more changes the process can make none: it dies in the midst of whatever it does.
     pub(crate) fuse: Option<u64>,
     /// The next sync fails, and drops the pages.
     pub(crate) fails_sync: bool,
     /// Something was done to it that no durability promises to survive.
     pub(crate) was_damaged: bool,
+    /// The files at some earlier moment since the machine has started.
+    copy: Option<Files>,
 }
+
+type Files = BTreeMap<File, Vec<u8>>;
 
 #[derive(Clone, Default)]
 struct Inode {
@@ -38,7 +46,7 @@ struct Inode {
 impl State {
     /// Each name and each sector that was not synced is kept or not, in any order.
     pub(crate) fn lose_power(&mut self, dice: &mut Dice) {
-        self.boot += 1;
+        (self.boot, self.copy) = (self.boot + 1, None);
         let files: Vec<File> = self.names.keys().chain(self.synced_names.keys()).copied().collect();
         for file in files.into_iter().filter(|_| dice.percent(30)) {
             match self.names.get(&file) {
@@ -60,9 +68,16 @@ impl State {
         }
     }
 
+    /// It has room, and answers.
+    pub(crate) fn mend(&mut self) {
+        (self.is_full, self.hangs) = (false, false);
+    }
+
     /// Flips a bit of some file, or removes it.
     pub(crate) fn damage(&mut self, dice: &mut Dice) -> Option<String> {
-        let (&file, &inode) = self.names.iter().nth(dice.below(self.names.len().max(1) as u64) as usize)?;
+        // The watermark is spared: it is the only witness of what `set_back_files` does.
+        let mut names = self.names.iter().filter(|(file, _)| **file != File::Watermark);
+        let (&file, &inode) = names.nth(dice.below(self.names.len().max(1) as u64) as usize)?;
         self.was_damaged = true;
         let bytes = &mut self.inodes[inode].bytes;
         if bytes.is_empty() || dice.percent(25) {
@@ -73,6 +88,59 @@ impl State {
         let at = dice.below(bytes.len() as u64) as usize;
         bytes[at] ^= 1 << dice.below(8);
         Some(format!("byte {at} of {file} is flipped"))
+    }
+
+    pub(crate) fn keep_copy(&mut self) {
+        self.copy = Some(self.files()).filter(|files| files.contains_key(&File::Manifest));
+    }
+
+    /// Replaces all files by the copy. False if there is none.
+    pub(crate) fn put_back_copy(&mut self) -> bool {
+        self.copy.clone().map(|copy| self.replace_files(copy)).is_some()
+    }
+
+    /// Cuts the log short of its watermark, or puts back an older snapshot, manifest, or folder without its watermark.
+    pub(crate) fn set_back_files(&mut self, dice: &mut Dice) -> Option<String> {
+        let mut files = self.files();
+        let watermark = files.get(&File::Watermark)?.clone();
+        let synced = u64::from_le_bytes(*watermark.get(WATERMARK_AT..)?.first_chunk()?);
+        let (segment, offset) = (File::Segment((synced >> 32) as u32), synced as u32 as usize);
+        let what = match (dice.below(4), self.copy.clone()) {
+            (0, Some(copy)) if copy.get(&segment).is_none_or(|bytes| bytes.len() < offset) && offset > 0 => {
+                files = copy;
+                files.insert(File::Watermark, watermark);
+                "its rows are put back from a copy".to_owned()
+            }
+            (1 | 2, Some(copy)) => {
+                let is_older = |(file, bytes): &(File, Vec<u8>)| {
+                    matches!(file, File::Snapshot(_) | File::Manifest)
+                        && files.get(file).is_some_and(|now| now != bytes)
+                };
+                let older: Vec<_> = copy.into_iter().filter(is_older).collect();
+                let (file, bytes) = older.get(dice.below(older.len().max(1) as u64) as usize)?.clone();
+                files.insert(file, bytes);
+                format!("{file} is put back from a copy")
+            }
+            _ => {
+                let length = dice.below(offset.max(1) as u64) as usize;
+                files.get_mut(&segment)?.truncate(length);
+                format!("{segment} is cut to {length} bytes")
+            }
+        };
+        self.was_damaged = true;
+        self.replace_files(files);
+        Some(what)
+    }
+
+    fn files(&self) -> Files {
+        self.names.iter().map(|(file, inode)| (*file, self.inodes[*inode].bytes.clone())).collect()
+    }
+
+    /// They are synced.
+    fn replace_files(&mut self, files: Files) {
+        self.names = files.keys().copied().zip(0..).collect();
+        self.synced_names = self.names.clone();
+        self.inodes = files.into_values().map(|bytes| Inode { synced: bytes.len(), bytes }).collect();
     }
 
     fn inode(&mut self, file: File) -> io::Result<&mut Inode> {

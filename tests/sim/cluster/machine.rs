@@ -15,6 +15,8 @@ pub(crate) struct Machine {
     pub(crate) disk: Arc<FaultyDisk>,
     /// It has lost power since its node last started, and the durability allows that to lose entries.
     pub(crate) is_unsynced: bool,
+    /// Its folder was put back from a copy, and a replica of it may not be verified yet.
+    pub(crate) is_behind: bool,
     /// What the process has read from the disk, until its start is recorded.
     pub(crate) recovered: Option<(Recovery, Replayed)>,
     /// Whether its node belongs to the cluster, or is about to join.
@@ -41,6 +43,7 @@ impl Machine {
             clock,
             disk: Arc::default(),
             is_unsynced: false,
+            is_behind: false,
             recovered: None,
             is_member: true,
             is_on: true,

@@ -68,6 +68,9 @@ pub(crate) struct Seen {
     /// Nodes that were to be stopped, and those that nobody needed any more when they were.
     pub(crate) draining: u64,
     pub(crate) drained: u64,
+    /// Restarts that the cluster waited for, and second nodes that crashed meanwhile.
+    pub(crate) planned_restarts: u64,
+    pub(crate) crashes_amid_restarts: u64,
     /// Events of the map with rolling features, and those that were too late to get any.
     pub(crate) payments: u64,
     pub(crate) too_late: u64,
@@ -85,6 +88,16 @@ pub(crate) struct Seen {
     pub(crate) recoveries: u64,
     /// Starts that found a file damaged or missing.
     pub(crate) damaged: u64,
+    /// Folders that were put back from a copy, and single files that were put back or cut short.
+    pub(crate) put_back: u64,
+    pub(crate) set_back: u64,
+    /// Unverified primaries that gave way to a copy with more, and those that went on without a silent one.
+    pub(crate) yielded: u64,
+    pub(crate) waived: u64,
+    /// Backups that were removed because their disks were behind.
+    pub(crate) stale: u64,
+    /// Nodes that left their partitions because their disks stayed full or hung.
+    pub(crate) disk_faults: u64,
     /// Snapshots that were renewed.
     pub(crate) snapshots: u64,
     /// Learners that were sent only what they had missed.
@@ -101,7 +114,7 @@ impl Seen {
     }
 
     /// All counts by name, without the trace.
-    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 54] {
+    pub(crate) fn each(&mut self) -> [(&'static str, &mut u64); 62] {
         [
             ("steps", &mut self.steps),
             ("operations", &mut self.operations),
@@ -144,6 +157,8 @@ impl Seen {
             ("joined", &mut self.joined),
             ("draining", &mut self.draining),
             ("drained", &mut self.drained),
+            ("planned_restarts", &mut self.planned_restarts),
+            ("crashes_amid_restarts", &mut self.crashes_amid_restarts),
             ("payments", &mut self.payments),
             ("too_late", &mut self.too_late),
             ("feature_reads", &mut self.feature_reads),
@@ -154,6 +169,12 @@ impl Seen {
             ("blackouts", &mut self.blackouts),
             ("recoveries", &mut self.recoveries),
             ("damaged", &mut self.damaged),
+            ("put_back", &mut self.put_back),
+            ("set_back", &mut self.set_back),
+            ("yielded", &mut self.yielded),
+            ("waived", &mut self.waived),
+            ("stale", &mut self.stale),
+            ("disk_faults", &mut self.disk_faults),
             ("snapshots", &mut self.snapshots),
             ("caught_up", &mut self.caught_up),
             ("disk_reads", &mut self.disk_reads),

@@ -1,7 +1,7 @@
 //! The way back to balance: what moves when nodes join, leave or come back.
 //!
 //! First it is decided where the replicas of each partition are to be at last: what is held stays, as far as that leaves
-//! every node with as many as any other, or one more; then, who of those that are in sync is to be the primary, again so
+//! a partition in as many zones as it can be, and every node with as many replicas as any other, or one more; then, who of those that are in sync is to be the primary, again so
 //! that what is stays. What is to be done next follows from both, one thing a partition at a time. Done in whatever order,
 //! and asked for again after each, the moves come to an end.
 
@@ -12,7 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::targets::Targets;
-use super::share::share_rest;
+use super::{Zones, share::share_rest};
 use crate::{
     mutant::Mutant,
     types::{NodeId, PartitionId},
@@ -49,17 +49,19 @@ pub enum Move {
 /// with which something is being done; what that will come to counts. No partition is left with fewer replicas in sync
 /// than it has, unless it has more than wanted. Those that have fewer than wanted are for others to fill.
 ///
-/// Nodes that are `crowded` keep what they have, and get nothing that has to be copied to them.
+/// Nodes that are `crowded` keep what they have, and get nothing that has to be copied to them. The replicas of a partition
+/// end in different zones as far as there are any, even if nodes of a small zone then hold more than others.
 pub fn rebalance(
     nodes: &BTreeSet<NodeId>,
     crowded: &BTreeSet<NodeId>,
+    zones: &Zones,
     wanted: usize,
     held: &[Option<Holders>],
 ) -> Vec<(PartitionId, Move)> {
     if nodes.is_empty() {
         return Vec::new();
     }
-    let targets = Targets::of(nodes, crowded, wanted, held).places;
+    let targets = Targets::of(nodes, crowded, zones, wanted, held).places;
     let primaries = primaries(nodes, held, &targets);
     let partitions = (0..).map(PartitionId).zip(held).zip(targets.iter().zip(primaries));
     let moves = partitions.filter_map(|((partition, held), (target, primary))| {

@@ -1,11 +1,14 @@
 //! Where the replicas of each partition are to be at last.
 
 use std::{
-    cmp::Reverse,
+    cmp::{Ordering, Reverse},
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{super::share::share_rest, Holders};
+use super::{
+    super::{Zones, share::share_rest},
+    Holders,
+};
 use crate::types::NodeId;
 
 /// Where the replicas of each partition are to be.
@@ -13,6 +16,7 @@ pub(super) struct Targets<'a> {
     nodes: &'a BTreeSet<NodeId>,
     /// Those of them that get no more.
     crowded: &'a BTreeSet<NodeId>,
+    zones: &'a Zones,
     held: &'a [Option<Holders>],
     /// By partition.
     pub(super) places: Vec<Vec<NodeId>>,
@@ -26,15 +30,17 @@ impl<'a> Targets<'a> {
     pub(super) fn of(
         nodes: &'a BTreeSet<NodeId>,
         crowded: &'a BTreeSet<NodeId>,
+        zones: &'a Zones,
         wanted: usize,
         held: &'a [Option<Holders>],
     ) -> Self {
         let loads = nodes.iter().map(|node| (*node, 0)).collect();
         let places = vec![Vec::new(); held.len()];
-        let mut targets = Targets { nodes, crowded, held, places, loads, pairs: BTreeMap::new() };
+        let mut targets = Targets { nodes, crowded, zones, held, places, loads, pairs: BTreeMap::new() };
         targets.keep();
         targets.trim(wanted);
         targets.fill(wanted.min(nodes.len()));
+        targets.spread();
         targets.even_out();
         targets
     }
@@ -50,8 +56,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// Where there are too many, the node that has the most loses its replica. Of those that have no more than their share
-    /// it is not the one that came last: a replica that was copied there to move is not thrown away.
+    /// Where there are too many, the zone that has the most loses a replica, at the node that has the most. Of those that have no
+    /// more than their share it is not the one that came last: a replica that was copied there to move is not thrown away.
     fn trim(&mut self, wanted: usize) {
         let held = self.places.iter().map(|places| places.len().min(wanted)).sum::<usize>();
         let share = held.div_ceil(self.nodes.len());
@@ -74,7 +80,9 @@ impl<'a> Targets<'a> {
         let most = self.loads.values().copied().max().unwrap_or_default();
         let mut room = self.loads.iter().map(|(node, load)| (*node, most - load)).collect();
         let choices = |(partition, node): &(usize, NodeId)| {
-            self.places[*partition].iter().copied().chain([*node]).collect::<Vec<_>>()
+            let all: Vec<NodeId> = self.places[*partition].iter().copied().chain([*node]).collect();
+            let neighbours = |of: &NodeId| self.zones.neighbours(*of, &all);
+            all.iter().copied().filter(|other| neighbours(other) >= neighbours(node)).collect::<Vec<_>>()
         };
         let choices: Vec<Vec<NodeId>> = trimmed.iter().map(choices).collect();
         let mut gone: Vec<Option<NodeId>> = trimmed.iter().map(|(_, node)| Some(*node)).collect();
@@ -92,7 +100,15 @@ impl<'a> Targets<'a> {
         let primary = self.primary(partition);
         let rank = |node: &NodeId| {
             let excess = self.load(*node).saturating_sub(share);
-            (excess, Some(node) != last, Some(*node) != primary, self.pair(partition, *node), *node)
+            let neighbours = self.neighbours(partition, *node);
+            (
+                neighbours,
+                excess,
+                Some(node) != last,
+                Some(*node) != primary,
+                self.pair(partition, *node),
+                *node,
+            )
         };
         self.places[partition].iter().copied().max_by_key(rank)
     }
@@ -110,35 +126,58 @@ impl<'a> Targets<'a> {
     }
 
     fn least_loaded(&self, partition: usize) -> Option<NodeId> {
-        let rank = |node: &NodeId| (self.load(*node), self.pair(partition, *node), *node);
+        let rank = |node: &NodeId| {
+            (self.neighbours(partition, *node), self.load(*node), self.pair(partition, *node), *node)
+        };
         let open = self.nodes.difference(self.crowded);
         let others = open.filter(|node| !self.places[partition].contains(node));
         others.copied().min_by_key(rank)
     }
 
-    /// From the node that has the most to the one that has the fewest, until that is one fewer. One that has more than
-    /// another has a partition that the other has not.
-    fn even_out(&mut self) {
-        while let Some((from, to)) = self.extremes()
-            && let Some(partition) = self.cheapest(from, to)
-        {
-            self.take(partition, from);
-            self.put(partition, to);
+    /// Replicas that share a zone move to one that has fewer of their partition.
+    fn spread(&mut self) {
+        for partition in 0..self.places.len() {
+            while let Some(from) =
+                self.most_loaded(partition, 0).filter(|from| self.neighbours(partition, *from) > 0)
+                && let Some(to) = self.least_loaded(partition)
+                && self.compare_zones(partition, from, to).is_lt()
+            {
+                self.take(partition, from);
+                self.put(partition, to);
+            }
         }
     }
 
-    fn extremes(&self) -> Option<(NodeId, NodeId)> {
-        let (from, most) = self.loads.iter().max_by_key(|(node, load)| (**load, Reverse(**node)))?;
-        let open = self.loads.iter().filter(|(node, _)| !self.crowded.contains(node));
-        let (to, fewest) = open.min_by_key(|(node, load)| (**load, **node))?;
-        (*most > fewest + 1).then_some((*from, *to))
+    /// From the node that has the most to the one that has the fewest, until that is one fewer. One that has more than
+    /// another has a partition that the other has not; but zones may keep it where it is.
+    fn even_out(&mut self) {
+        let mut givers = self.nodes.clone();
+        while let Some(from) = givers.iter().copied().max_by_key(|node| (self.load(*node), Reverse(*node))) {
+            match self.relief(from) {
+                Some((partition, to)) => {
+                    self.take(partition, from);
+                    self.put(partition, to);
+                }
+                None => drop(givers.remove(&from)),
+            }
+        }
+    }
+
+    /// A replica of a node that can move to one with at least two fewer, and the least loaded such node.
+    fn relief(&self, from: NodeId) -> Option<(usize, NodeId)> {
+        let open = self.nodes.difference(self.crowded).copied();
+        let mut takers: Vec<NodeId> = open.filter(|to| self.load(from) > self.load(*to) + 1).collect();
+        takers.sort_by_key(|to| self.load(*to));
+        takers.into_iter().find_map(|to| Some((self.cheapest(from, to)?, to)))
     }
 
     /// A replica that is not there yet moves at no cost; a backup is moved without a hand-over.
     fn cheapest(&self, from: NodeId, to: NodeId) -> Option<usize> {
         let is_movable = |partition: &usize| {
             let places = &self.places[*partition];
-            places.contains(&from) && !places.contains(&to)
+            places.contains(&from)
+                && !places.contains(&to)
+                && self.compare_zones(*partition, from, to).is_le()
         };
         let cost = |partition: &usize| {
             let held = self.held[*partition].as_ref();
@@ -165,6 +204,17 @@ impl<'a> Targets<'a> {
         if let Some(primary) = self.primary(partition) {
             *self.pairs.entry((primary, node)).or_default() -= 1;
         }
+    }
+
+    /// The other places of a partition in the zone of a node.
+    fn neighbours(&self, partition: usize, node: NodeId) -> usize {
+        self.zones.neighbours(node, &self.places[partition])
+    }
+
+    /// Compares the neighbours that a replica would have at `to` with those that it has at `from`.
+    fn compare_zones(&self, partition: usize, from: NodeId, to: NodeId) -> Ordering {
+        let after = self.neighbours(partition, to) - self.zones.neighbours(to, &[from]);
+        after.cmp(&self.neighbours(partition, from))
     }
 
     fn load(&self, node: NodeId) -> usize {

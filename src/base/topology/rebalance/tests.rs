@@ -10,6 +10,7 @@ use crate::topology::Loads;
 struct Grid {
     nodes: BTreeSet<NodeId>,
     crowded: BTreeSet<NodeId>,
+    zones: Zones,
     wanted: usize,
     held: Vec<Option<Holders>>,
 }
@@ -18,24 +19,24 @@ impl Grid {
     /// As it is founded by nodes 1, 2, ..
     fn new(nodes: u64, partitions: u64, wanted: usize) -> Self {
         let nodes: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
-        let mut loads = Loads::new(nodes.iter().copied());
+        let mut loads = Loads::new(nodes.iter().copied(), Zones::default());
         let held = (0..partitions).map(|_| {
             let primary = loads.next_primary().unwrap();
             loads.add_primary(primary);
             let mut in_sync = vec![primary];
             while in_sync.len() < wanted
-                && let Some(node) = loads.next_replica(primary, |node| in_sync.contains(&node))
+                && let Some(node) = loads.next_replica(primary, &in_sync)
             {
                 loads.add_replica(primary, node);
                 in_sync.push(node);
             }
             Some(Holders { primary, in_sync, learners: Vec::new(), successor: None })
         });
-        Grid { held: held.collect(), nodes, crowded: BTreeSet::new(), wanted }
+        Grid { held: held.collect(), nodes, crowded: BTreeSet::new(), zones: Zones::default(), wanted }
     }
 
     fn moves(&self) -> Vec<(PartitionId, Move)> {
-        rebalance(&self.nodes, &self.crowded, self.wanted, &self.held)
+        rebalance(&self.nodes, &self.crowded, &self.zones, self.wanted, &self.held)
     }
 
     fn of(&mut self, partition: PartitionId) -> &mut Holders {
@@ -260,6 +261,38 @@ fn what_is_under_way_is_left_alone_and_counts() {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// Nodes get zones and others join. Each partition ends in as many zones as it can be in, and the nodes of one zone
+    /// end even.
+    #[test]
+    fn replicas_end_in_different_zones(
+        zones in prop::collection::vec(prop::sample::select(&["a", "b", "c", "d"]), 3..9),
+        founders in 3..9_usize,
+        partitions in 1..40_u64,
+        wanted in 1..4_usize,
+        dice in prop::collection::vec(any::<u64>(), 0..6),
+    ) {
+        let mut grid = Grid::new(founders.min(zones.len()) as u64, partitions, wanted);
+        grid.nodes = (1..=zones.len() as u64).map(NodeId).collect();
+        grid.zones = Zones::new(grid.nodes.iter().copied().zip(zones.iter().copied()));
+        for dice in dice {
+            for (_, (partition, to)) in grid.moves().into_iter().enumerate().filter(|(nth, _)| dice >> nth & 1 == 1) {
+                grid.begin(partition, to);
+            }
+            grid.held.iter_mut().flatten().for_each(Grid::end);
+        }
+        grid.settle();
+        let all: BTreeSet<&str> = zones.iter().copied().collect();
+        for held in grid.held.iter().flatten() {
+            let used: BTreeSet<&str> = held.in_sync.iter().map(|node| zones[node.0 as usize - 1]).collect();
+            prop_assert_eq!((held.in_sync.len(), used.len()), (wanted, wanted.min(all.len())), "{:?}", held);
+        }
+        let replicas = grid.counts(|held, node| held.in_sync.contains(&node));
+        for zone in all {
+            let counts = || replicas.iter().zip(&zones).filter(|(_, of)| **of == zone).map(|(count, _)| *count);
+            prop_assert!(counts().max().unwrap() - counts().min().unwrap() <= 1, "{:?}", replicas);
+        }
+    }
 
     /// Whatever comes and goes, and in whatever order moves are begun and ended, it ends in balance; the same state gives
     /// the same plan.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Change, bump_placement, recovery, reset::fresh_replica};
+use super::{Change, bump_placement, divergence, recovery, reset::fresh_replica};
 use crate::catalog::{
     Catalog, Configuration, ConfigurationChange, MAX_CONFIGURATION_CHANGES, Member, Replica, Response, Step,
 };
@@ -44,6 +44,10 @@ fn change_one(catalog: &mut Catalog, change: &ConfigurationChange) -> Result<Epo
         Step::Appoint { join } => appoint(catalog, &mut next, join),
         Step::HandOver { join } => hand_over(catalog, &mut next, join),
         Step::Offer { node, offer } => recovery::offer(&mut next, node, offer),
+        Step::Yield { node } => divergence::yield_to(catalog, &mut next, node),
+        Step::Waive { end } => divergence::waive(&mut next, end),
+        Step::RemoveStale { join } => divergence::remove_stale(&mut next, join),
+        Step::Compare { node, committed } => divergence::compare(&mut next, node, committed),
         Step::Expel { join } => expel(&mut next, join),
         Step::Promote { join, term } => promote(catalog, &mut next, join, term),
     };
@@ -62,6 +66,9 @@ fn add_learner(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) ->
     if let Some(present) = next.replica_at(node) {
         return Err(Error::conflict(format!("the node {node} holds replica {} of it", present.join)));
     }
+    if next.protects_copy(node) {
+        return Err(Error::conflict(format!("the node {node} keeps a copy that may have more")));
+    }
     next.learners.push(fresh_replica(&mut catalog.next.join, node));
     Ok(())
 }
@@ -78,6 +85,9 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
     let replica =
         taken(learners, join).or_else(|| taken(eligible, join)).ok_or_else(|| no_such_role(join))?;
     check_up(catalog, replica.node)?;
+    if catalog.member(replica.node).is_some_and(|member| member.has_disk_fault) {
+        return Err(Error::conflict(format!("the disk of the node {} is full or hangs", replica.node)));
+    }
     next.in_sync.push(replica);
     next.forget(replica.node);
     // The primary has outlived those that were removed before.
@@ -169,13 +179,13 @@ fn taken(role: &mut Vec<Replica>, join: JoinId) -> Option<Replica> {
     Some(role.remove(at))
 }
 
-fn check_up(catalog: &Catalog, node: NodeId) -> Result<()> {
+pub(super) fn check_up(catalog: &Catalog, node: NodeId) -> Result<()> {
     if catalog.is_up(node) {
         return Ok(());
     }
     Err(Error::conflict(format!("the node {node} is not up")))
 }
 
-fn no_such_role(join: JoinId) -> Error {
+pub(super) fn no_such_role(join: JoinId) -> Error {
     Error::conflict(format!("replica {join} has no such role in it"))
 }

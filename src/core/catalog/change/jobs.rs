@@ -24,8 +24,8 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
     let binding = catalog.binding(asked.binding)?.clone();
     if binding.map != map.id {
         return Err(Error::invalid(format!(
-            "the binding `{}` scores the map `{}`, not `{}`",
-            asked.binding, binding.file.map, asked.map
+            "the binding `{}` does not score the map `{}`",
+            asked.binding, asked.map
         )));
     }
     if let Some(bytes) = asked.condition.map(str::len).filter(|bytes| *bytes > MAX_CONDITION_BYTES) {
@@ -64,7 +64,7 @@ pub(super) fn start_backfill(
             earlier = Some(job.id);
         }
     }
-    let known = map.rolling.iter().flat_map(|rolling| &rolling.features).map(|feature| &feature.name);
+    let known = map.rolling.iter().flat_map(|rolling| rolling.active()).map(|feature| &feature.name);
     let features: Vec<String> = known.filter(|name| asked.contains(name)).cloned().collect();
     if features.is_empty() {
         return Err(Error::invalid(format!(
@@ -168,13 +168,24 @@ pub(super) fn progress(catalog: &mut Catalog, id: JobId, parts: &[JobPart], at: 
         }
     }
     if job.finished.len() == partitions {
-        enter(job, JobState::Done, at);
+        finish(job, at);
     }
     let state = job.state;
     if news {
         changed(catalog);
     }
     answer(id, state)
+}
+
+/// Ends a job whose partitions are all finished.
+fn finish(job: &mut Job, at: Timestamp) {
+    let has_failed = job.binding().is_none() && job.tally.done == 0 && job.tally.refused > 0;
+    if has_failed {
+        let reason =
+            "it has refused every row, and new rows may be refused too: take the feature out of the schema";
+        job.reason = Some(reason.to_owned());
+    }
+    enter(job, if has_failed { JobState::Failed } else { JobState::Done }, at);
 }
 
 /// Ends the jobs that cannot go on.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Change, check_limit, jobs, listing, take};
-use crate::catalog::{Catalog, MAX_MAPS, Map, MapFile, MapKind, Response, check_name};
+use super::{Change, check_limit, features, jobs, listing, take};
+use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind, Response, check_name};
 use crate::rolling::with_features;
 use embergrid_base::{
     row::{Column, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
@@ -65,7 +65,7 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may be unchanged or add columns, and anything else is a conflict.
+/// Applies a file to an existing map: it may add columns, and add or retire rolling features. Anything else is a conflict.
 fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
@@ -89,48 +89,41 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let Some(present) = map.schema() else {
         return Err(Error::internal(format!("{place} has no schema")));
     };
-    let rolling =
-        evolve_rolling(map.rolling.as_ref(), file.rolling.as_ref()).map_err(|error| error.within(&place))?;
+    let id = SchemaId(catalog.next.schema);
+    let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
+        .map_err(|error| error.within(&place))?;
+    let asked = &features::with_retired_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
         let changed = rolling != map.rolling;
+        let count = |rolling: &Option<Rolling>| rolling.as_ref().map(|rolling| rolling.features.len());
+        if count(&rolling) > count(&map.rolling) {
+            // A revived feature has this id as its place in the order, though no schema gets it.
+            take(&mut catalog.next.schema, "schema")?;
+        }
         if changed {
-            catalog.maps.insert(map.id, Arc::new(Map { rolling, ..map.clone() }));
+            replace(catalog, Map { rolling, ..map.clone() });
         }
         return Ok((Response::Map { id: map.id, schema: Some(present.id()), changed }, changed));
     }
-    let id = SchemaId(catalog.next.schema);
     let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
     check_key_name(map.key_name.as_deref(), &schema)?;
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
     schemas.push(Arc::new(schema));
-    let evolved = Map { kind: MapKind::Feature { schemas }, rolling, ..map.clone() };
-    catalog.maps.insert(map.id, Arc::new(evolved));
+    replace(catalog, Map { kind: MapKind::Feature { schemas }, rolling, ..map.clone() });
     Ok((Response::Map { id: map.id, schema: Some(id), changed: true }, true))
 }
 
-/// The rolling features after a file has added its new ones. Definitions never change in place (protocol rule 36).
-fn evolve_rolling(present: Option<&Rolling>, asked: Option<&Rolling>) -> Result<Option<Rolling>> {
-    let Some(present) = present else { return Ok(asked.cloned()) };
-    let Some(asked) =
-        asked.filter(|asked| (&asked.time, asked.lateness_ms) == (&present.time, present.lateness_ms))
-    else {
-        return Err(Error::conflict(format!(
-            "[rolling] has the time `{}` and a lateness of {} ms, which cannot change",
-            present.time, present.lateness_ms
-        ))
-        .hint("drop the map to define it anew"));
+/// Stores an evolved map, and ends a backfill that has nothing left to compute.
+fn replace(catalog: &mut Catalog, map: Map) {
+    let is_retired = |name: &String| map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
+    let is_void = |job: &Job| {
+        job.map == map.id
+            && matches!(&job.task, JobTask::Backfill { features } if features.iter().all(is_retired))
     };
-    if let Some(changed) = present.features.iter().find(|feature| !asked.features.contains(feature)) {
-        return Err(Error::conflict(format!(
-            "the rolling feature `{}` is missing or has another definition",
-            changed.name
-        ))
-        .hint("stored rows hold its values: keep it as it is, and give the new definition a new name"));
-    }
-    let added = asked.features.iter().filter(|feature| !present.features.contains(feature));
-    Ok(Some(Rolling { features: present.features.iter().chain(added).cloned().collect(), ..asked.clone() }))
+    jobs::fail(catalog, is_void, "its features were retired");
+    catalog.maps.insert(map.id, Arc::new(map));
 }
 
 fn check_same_expiry(map: &Map, file: &MapFile) -> Result<()> {

@@ -3,13 +3,18 @@
 mod authorities;
 mod bindings;
 mod configurations;
+mod divergence;
 mod failover;
+mod features;
+mod forget;
 mod jobs;
 mod maps;
 mod models;
 mod nodes;
 mod recovery;
+mod regroup;
 mod reset;
+mod restarts;
 mod restore;
 mod sessions;
 #[cfg(test)]
@@ -26,6 +31,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     if !catalog.is_founded() && !matches!(command, Command::Found(_)) {
         return Err(Error::unavailable("the cluster is not founded yet"));
     }
+    restore::check_allowed(catalog, command)?;
     let (response, changed) = match command {
         Command::Found(founding) => nodes::found(catalog, founding),
         Command::StartNode { node, after, found } => nodes::start(catalog, node, *after, found.as_ref()),
@@ -36,9 +42,19 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::FailNode { node, incarnation } => nodes::fail(catalog, *node, *incarnation),
         Command::ReturnNode { node, incarnation } => nodes::restore(catalog, *node, *incarnation),
         Command::DrainNode { node, incarnation } => nodes::drain(catalog, *node, *incarnation),
+        Command::BeginRestart(restart) => restarts::begin(catalog, *restart),
+        Command::EndRestart(restart) => restarts::end(catalog, *restart),
+        Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
+        Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
+        Command::ForgetNode { node } => forget::node(catalog, *node),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),
+        Command::Resolve(keep) => divergence::resolve(catalog, *keep),
+        Command::ResetTime => {
+            catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
+            Ok((Response::Done, true))
+        }
         Command::CreateMap(file) => maps::create(catalog, file),
         Command::DropMap { name } => maps::drop(catalog, name),
         Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),
@@ -67,6 +83,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::SwitchAuthority => authorities::switch(catalog),
         Command::GrantSessions { count } => sessions::grant(catalog, *count),
     }?;
+    if let Command::StartNode { node, found, .. } = command {
+        regroup::skip_versions(catalog, node.id, found.as_ref());
+    }
     if changed {
         catalog.version = CatalogVersion(catalog.version.0 + 1);
     }

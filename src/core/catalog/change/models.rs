@@ -4,13 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
-    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, Model, ModelVersion, Response, Target,
-    binding::check_alias, check_name,
+    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion, Response,
+    Target, binding::check_alias, check_name,
 };
 use embergrid_base::types::{Error, Result};
 
-/// The most inputs or outputs of a model.
-const MAX_PORTS: usize = 256;
 /// The most features of a model's inputs, or elements of its outputs.
 const MAX_ELEMENTS: usize = 65_536;
 /// The longest name of an input, output, feature or element, in bytes.
@@ -124,18 +122,13 @@ pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
     Ok((Response::ModelRemoved, true))
 }
 
-/// Refuses to remove what a binding uses.
+/// Refuses to remove what a binding uses. The error names no binding: the model's owner may have no grant for its map.
 fn check_unbound(catalog: &Catalog, shown: &str, uses: impl Fn(&Binding) -> bool) -> Result<()> {
-    let bindings: Vec<&str> = catalog
-        .bindings()
-        .filter(|binding| uses(binding))
-        .map(|binding| binding.file.name.as_str())
-        .collect();
-    if bindings.is_empty() {
+    if !catalog.bindings().any(|binding| uses(binding)) {
         return Ok(());
     }
-    Err(Error::conflict(format!("{shown} is named by the binding {}", listing(bindings.into_iter())))
-        .hint("delete the binding first: `embergrid binding delete NAME`"))
+    Err(Error::conflict(format!("{shown} is named by a binding"))
+        .hint("delete the binding first: `embergrid binding list`, then `embergrid binding delete NAME`"))
 }
 
 fn check_version(version: &ModelVersion) -> Result<()> {

@@ -1,16 +1,16 @@
 //! Nodes: founding the cluster, starts, failures, returns, drains.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Change, bump_placement,
     failover::{Cause, fail_over},
     reset::{fresh_replica, renewed},
-    users,
+    restarts, users,
 };
 use crate::catalog::{
-    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Integrity, Inventory, MAX_NODES,
-    Member, MemberState, Node, Response, check_name,
+    Catalog, Configuration, FIRST_ADMINISTRATOR, Format, Founding, Grant, Inventory, MAX_NODES, Member,
+    MemberState, Node, Response, check_name,
 };
 use embergrid_base::{
     topology::Loads,
@@ -34,7 +34,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     let incarnation = Incarnation(1);
     let members = founding.nodes().map(|node| (node.id, Member::started(node, incarnation)));
     catalog.members = members.collect();
-    let mut loads = Loads::new(catalog.members.keys().copied());
+    let mut loads = Loads::new(catalog.members.keys().copied(), catalog.zones());
     let configurations = (0..founding.partition_count).map(|_| place(catalog, &mut loads, founding.node.id));
     catalog.configurations = Arc::new(configurations.collect());
     bump_placement(catalog);
@@ -49,7 +49,7 @@ fn place(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configura
     loads.add_primary(primary);
     let mut placed = Configuration::sole(Generation(1), Epoch(1), fresh_replica(next_join, primary));
     while placed.in_sync.len() < wanted
-        && let Some(node) = loads.next_replica(primary, |node| placed.replica_at(node).is_some())
+        && let Some(node) = loads.next_replica(primary, &placed.nodes())
     {
         loads.add_replica(primary, node);
         placed.in_sync.push(fresh_replica(next_join, node));
@@ -74,12 +74,16 @@ pub(super) fn start(
             node.name
         )));
     }
+    if catalog.is_up(node.id) {
+        // It has crashed, and is back within the failure timeout.
+        restarts::note_failure(catalog, node.id);
+    }
     let Some(member) = catalog.members.get_mut(&node.id) else { return admit(catalog, node) };
     let incarnation = Incarnation(member.incarnation.0 + 1);
     let was_durable = member.is_durable();
     *member = Member::started(node, incarnation);
     // Its files are missing, and may be put back.
-    let missing = Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged };
+    let missing = Inventory::missing();
     let found = found.or((was_durable && member.is_durable()).then_some(&missing));
     // No other node can have the rows, and an operator could only confirm the loss: all partitions are reset
     // (rule 22).
@@ -112,7 +116,7 @@ fn admit(catalog: &mut Catalog, node: &Node) -> Change {
 fn forgettable(catalog: &Catalog) -> Option<NodeId> {
     let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
     let silent = catalog.members.values().filter(|member| !member.is_up());
-    silent.map(|member| member.node.id).find(|node| !holds(*node))
+    silent.map(|member| member.node.id).find(|node| !holds(*node) && !catalog.is_restarting(*node))
 }
 
 fn begin_generation(catalog: &mut Catalog, node: NodeId) {
@@ -125,6 +129,7 @@ fn begin_generation(catalog: &mut Catalog, node: NodeId) {
 pub(super) fn fail(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
     let changed = set_state(catalog, node, incarnation, MemberState::Down)?;
     if changed {
+        restarts::note_failure(catalog, node);
         fail_over(catalog, node, Cause::Unresponsive);
     }
     Ok((Response::Node { changed }, false))
@@ -136,8 +141,27 @@ pub(super) fn restore(catalog: &mut Catalog, node: NodeId, incarnation: Incarnat
 }
 
 pub(super) fn drain(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
-    let member = member_at(catalog, node, incarnation)?;
-    let changed = !std::mem::replace(&mut member.draining, true);
+    let changed = !member_at(catalog, node, incarnation)?.draining || catalog.is_restarting(node);
+    if changed {
+        restarts::stop_waiting(catalog);
+        member_at(catalog, node, incarnation)?.draining = true;
+        bump_placement(catalog);
+    }
+    Ok((Response::Node { changed }, false))
+}
+
+pub(super) fn fail_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
+    let changed = !std::mem::replace(&mut member_at(catalog, node, incarnation)?.has_disk_fault, true);
+    if changed {
+        restarts::stop_waiting(catalog);
+    }
+    fail_over(catalog, node, Cause::Unresponsive);
+    bump_placement(catalog);
+    Ok((Response::Node { changed }, false))
+}
+
+pub(super) fn restore_disk(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Change {
+    let changed = std::mem::take(&mut member_at(catalog, node, incarnation)?.has_disk_fault);
     if changed {
         bump_placement(catalog);
     }
@@ -161,7 +185,11 @@ fn set_state(
 }
 
 /// The member, if this is its present incarnation.
-fn member_at(catalog: &mut Catalog, node: NodeId, incarnation: Incarnation) -> Result<&mut Member> {
+pub(super) fn member_at(
+    catalog: &mut Catalog,
+    node: NodeId,
+    incarnation: Incarnation,
+) -> Result<&mut Member> {
     let member = catalog
         .members
         .get_mut(&node)

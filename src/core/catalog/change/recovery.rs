@@ -36,6 +36,10 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     let has = |generation| found.generation == Some(generation);
     match held.start.inherited {
         Some(inherited) if !has(inherited.generation) && !has(held.generation) => Integrity::Damaged,
+        // Another copy of the generation before would pass for the inherited one: both begin at the same position.
+        Some(inherited) if !has(held.generation) && found.end.is_some_and(|end| end != inherited) => {
+            Integrity::Damaged
+        }
         _ => found.integrity,
     }
 }
@@ -68,7 +72,10 @@ pub(super) fn offer(held: &mut Configuration, node: NodeId, offer: Offer) -> Res
 pub(super) fn decide(catalog: &mut Catalog) {
     for partition in 0..catalog.configurations.len() {
         let held = &catalog.configurations[partition];
-        if !held.is_recovering || held.former.iter().any(|former| is_missed(catalog, former)) {
+        // The next generation would discard a diverged copy, about which an operator decides first.
+        if !held.is_recovering
+            || held.former.iter().any(|former| is_missed(catalog, former) || former.has_diverged())
+        {
             continue;
         }
         let offers = held.former.iter().filter_map(|former| Some((former.offer?, former.node)));

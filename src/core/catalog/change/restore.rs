@@ -1,6 +1,6 @@
-//! Restores the metadata of a backup.
+//! Restores the metadata of a backup (protocol rule 53).
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use embergrid_base::types::{Error, MapId, Result, Seq};
 
@@ -8,20 +8,50 @@ use super::{
     Change, bump_placement,
     reset::{fresh_replica, renewed},
 };
-use crate::catalog::{Catalog, GenerationStart, Metadata, Response, RestoreStep};
+use crate::catalog::{
+    Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, WHILE_RESTORING,
+};
 
 pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
     match step {
         RestoreStep::RaiseVersions(seq) => raise_versions(catalog, *seq)?,
-        RestoreStep::Begin { backup, metadata } => begin(catalog, *backup, metadata)?,
-        RestoreStep::End => catalog.restoring = None,
+        RestoreStep::Begin { backup, metadata, ready_series } => {
+            begin(catalog, *backup, metadata, ready_series)?
+        }
+        RestoreStep::End => close(catalog)?,
+        RestoreStep::Abort => abort(catalog)?,
     }
     Ok((Response::Done, true))
 }
 
-/// Ids are never reused, so those of the backup must not have been given.
+/// Refuses definitions and jobs while a restore is open: the rows that are yet to come need the backup's definitions.
+pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
+    match command {
+        Command::CreateMap(_)
+        | Command::DropMap { .. }
+        | Command::AddModel { .. }
+        | Command::SetAlias { .. }
+        | Command::RemoveModel { .. }
+        | Command::DropModel { .. }
+        | Command::ApplyBinding(_)
+        | Command::DeleteBinding { .. }
+        | Command::StartJob { .. }
+        | Command::StartBackfill { .. } => check_closed(catalog),
+        _ => Ok(()),
+    }
+}
+
+fn check_closed(catalog: &Catalog) -> Result<()> {
+    match catalog.restoring {
+        Some(_) => Err(Error::conflict(RESTORING).hint(WHILE_RESTORING)),
+        None => Ok(()),
+    }
+}
+
+/// A map's id never changes its meaning for a client, so none may have seen those of the backup.
 fn check_empty(catalog: &Catalog) -> Result<()> {
-    if catalog.has_named(MapId(1)) || !catalog.models.is_empty() {
+    check_closed(catalog)?;
+    if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1))) || !catalog.models.is_empty() {
         return Err(Error::conflict("the cluster is not empty: it has models, or has had maps")
             .hint("restore into a new cluster, whose nodes start with empty data folders"));
     }
@@ -47,7 +77,12 @@ fn raise_versions(catalog: &mut Catalog, seq: Seq) -> Result<()> {
     Ok(())
 }
 
-fn begin(catalog: &mut Catalog, backup: u64, metadata: &Metadata) -> Result<()> {
+fn begin(
+    catalog: &mut Catalog,
+    backup: u64,
+    metadata: &Metadata,
+    ready_series: &BTreeMap<MapId, usize>,
+) -> Result<()> {
     check_empty(catalog)?;
     catalog.maps = metadata.maps.iter().map(|map| (map.id, map.clone())).collect();
     catalog.map_ids = metadata.maps.iter().map(|map| (map.name.clone(), map.id)).collect();
@@ -58,5 +93,25 @@ fn begin(catalog: &mut Catalog, backup: u64, metadata: &Metadata) -> Result<()> 
     catalog.next.binding = metadata.next_binding;
     catalog.next.job = metadata.next_job;
     catalog.restoring = Some(backup);
+    catalog.restored_series = ready_series.clone();
+    catalog.aborted_below = None;
+    Ok(())
+}
+
+fn close(catalog: &mut Catalog) -> Result<()> {
+    catalog.restoring.take().ok_or_else(|| Error::conflict("no backup is being restored"))?;
+    catalog.restored_series.clear();
+    Ok(())
+}
+
+/// Drops all definitions, which are those of the backup. New maps get new ids, because a partition that is behind may still
+/// have rows under the old ones. Only another restore uses them again: it begins with empty partitions.
+fn abort(catalog: &mut Catalog) -> Result<()> {
+    close(catalog)?;
+    catalog.maps.clear();
+    catalog.map_ids.clear();
+    catalog.models.clear();
+    catalog.bindings.clear();
+    catalog.aborted_below = Some(MapId(catalog.next.map));
     Ok(())
 }

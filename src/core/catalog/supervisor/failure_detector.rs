@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Beacon, Room, Settings};
+use super::{Beacon, DiskUse, Room, Settings};
 use crate::catalog::{AdaptiveTimeout, Catalog, Member};
 use embergrid_base::{
     mutant::Mutant,
@@ -33,6 +33,8 @@ struct NodeRecord {
     beacon: Option<ReceivedHeartbeat>,
     /// When the last heartbeat came, even one whose sender does not hear this node.
     any_us: u64,
+    /// Since when its heartbeats say that its disk is full, or that it is not.
+    disk_since_us: u64,
     timeout: AdaptiveTimeout,
 }
 
@@ -87,6 +89,10 @@ impl FailureDetector {
             true => record.timeout = AdaptiveTimeout::default(),
             false => record.timeout.record(gap_us, self.failure_timeout_us),
         }
+        let was_full = record.beacon.map(|last| last.beacon.memory.disk.is_full);
+        if is_first || was_full != Some(beacon.memory.disk.is_full) {
+            record.disk_since_us = now_us;
+        }
         record.incarnation = beacon.incarnation;
         record.at_us = now_us;
         record.beacon = Some(ReceivedHeartbeat { beacon: *beacon, at_us: now_us });
@@ -105,6 +111,7 @@ impl FailureDetector {
                 is_up,
                 beacon: None,
                 any_us: now_us,
+                disk_since_us: now_us,
                 timeout: AdaptiveTimeout::default(),
             };
             let record = self.nodes.entry(member.node.id).or_insert(started);
@@ -151,6 +158,12 @@ impl FailureDetector {
         last.is_none_or(|received| {
             received.beacon.memory.room == Room::Replicas && !received.beacon.memory.disk.is_full
         })
+    }
+
+    /// The disk of a node that sends heartbeats, and for how long it has been full, or not full.
+    pub(super) fn disk(&self, now_us: u64, member: &Member) -> Option<(DiskUse, u64)> {
+        let record = self.nodes.get(&member.node.id).filter(|_| self.is_heard(now_us, member))?;
+        Some((record.beacon?.beacon.memory.disk, record.at_us.saturating_sub(record.disk_since_us)))
     }
 
     /// Whether a node has sent heartbeats without interruption for the whole failure timeout, and still does.

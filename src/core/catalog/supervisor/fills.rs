@@ -22,8 +22,7 @@ pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<Con
         let Some(primary) = configuration.primary_node().filter(|node| context.present.contains(node)) else {
             continue;
         };
-        let is_holder = |node| configuration.replica_at(node).is_some();
-        let Some(node) = loads.next_replica(primary, is_holder) else { continue };
+        let Some(node) = loads.next_replica(primary, &configuration.nodes()) else { continue };
         loads.add_replica(primary, node);
         if budget.take(primary, node) {
             changes.push(configuration.change(*partition, Step::AddLearner { node }));

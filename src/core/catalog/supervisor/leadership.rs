@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Context, Effect, ProposalId, Settings, fills,
+    Context, Effect, ProposalId, Settings, disks, fills,
     lease_table::LeaseTable,
     moves, promotions,
     proposals::{Kind, Proposals},
@@ -139,6 +139,8 @@ impl Leadership {
         self.begin_term(context, next, effects);
         self.fail_one(context, next, effects);
         self.restore_one(context, next, effects);
+        self.end_restart(context, next, effects);
+        self.propose(Kind::Disk, context, next, effects, |_| disks::due(context));
         self.configure(context, next, effects);
         self.upgrade(context, next, effects);
         if self.present_term(context).is_some() {
@@ -168,6 +170,12 @@ impl Leadership {
         self.propose(Kind::Return, context, next, effects, |_| {
             let back = context.placement.catalog().members().find(is_back)?;
             Some(Command::ReturnNode { node: back.node.id, incarnation: back.incarnation })
+        });
+    }
+
+    fn end_restart(&mut self, context: &Context<'_>, next: &mut u64, effects: &mut Vec<Effect>) {
+        self.propose(Kind::EndRestart, context, next, effects, |_| {
+            context.restart_timer.over(context).map(Command::EndRestart)
         });
     }
 

@@ -12,6 +12,7 @@
 //! all leases of earlier terms and of this one were waited out. A proposal from another term is refused,
 //! however late it is applied. So nobody has to know when exactly a leader was deposed.
 
+mod disks;
 mod failure_detector;
 mod fills;
 mod leadership;
@@ -22,6 +23,7 @@ mod moves;
 mod placement_index;
 mod promotions;
 mod proposals;
+mod restart_timer;
 mod returns;
 mod settings;
 #[cfg(test)]
@@ -34,7 +36,10 @@ pub use memory::{DiskUse, MemoryUse, Room};
 pub use message::{Beacon, Effect, Grant, Input, ProposalId};
 pub use settings::Settings;
 
-use self::{failure_detector::FailureDetector, leadership::Leadership, placement_index::PlacementIndex};
+use self::{
+    failure_detector::FailureDetector, leadership::Leadership, placement_index::PlacementIndex,
+    restart_timer::RestartTimer,
+};
 use super::{Catalog, Member};
 use embergrid_base::types::{NodeId, Now};
 
@@ -45,6 +50,7 @@ pub struct Supervisor {
     settings: Settings,
     detector: FailureDetector,
     placement: PlacementIndex,
+    restart_timer: RestartTimer,
     leadership: Option<Leadership>,
     /// The next number of a proposal or confirmation, unique over all leaderships of this node.
     next: u64,
@@ -55,6 +61,7 @@ struct Context<'a> {
     settings: &'a Settings,
     detector: &'a FailureDetector,
     placement: &'a PlacementIndex,
+    restart_timer: RestartTimer,
     me: NodeId,
     now_us: u64,
     /// The members that are up and have not failed.
@@ -65,7 +72,15 @@ impl Supervisor {
     /// A supervisor that has heard from no node yet.
     pub fn new(me: NodeId, settings: Settings) -> Self {
         let (detector, placement) = (FailureDetector::new(&settings), PlacementIndex::default());
-        Supervisor { me, settings, detector, placement, leadership: None, next: 1 }
+        Supervisor {
+            me,
+            settings,
+            detector,
+            placement,
+            restart_timer: RestartTimer::default(),
+            leadership: None,
+            next: 1,
+        }
     }
 
     /// Handles one input. Appends the effects, in order.
@@ -135,6 +150,7 @@ impl Supervisor {
             return;
         }
         self.detector.follow(now_us, &catalog);
+        self.restart_timer.follow(now_us, &catalog);
         self.placement.follow(catalog);
     }
 
@@ -156,8 +172,15 @@ impl Supervisor {
         if placement.catalog().is_up(self.me) {
             present.insert(self.me);
         }
-        let context =
-            Context { settings: &self.settings, detector, placement, me: self.me, now_us, present: &present };
+        let context = Context {
+            settings: &self.settings,
+            detector,
+            placement,
+            restart_timer: self.restart_timer,
+            me: self.me,
+            now_us,
+            present: &present,
+        };
         decide(leadership, &context, &mut self.next, effects);
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<Con
         // The surplus replica may be the primary. Its role has to be handed over first, which belongs to the
         // same move.
         let goes_on = held.is_moving(wanted);
-        let waits = matches!(to, Move::Add(_)) && !context.placement.lacking.is_empty();
+        let waits = matches!(to, Move::Add(node) if !context.placement.lacking.is_empty() || held.protects_copy(*node));
         if waits || !(ends || ((goes_on || left > 0) && has_budget(context, budget, held, *to))) {
             continue;
         }

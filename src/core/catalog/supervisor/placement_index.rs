@@ -44,7 +44,9 @@ impl PlacementIndex {
         let needed = in_sync.map(|replica| replica.node).collect();
         let sole = held().filter_map(|(_, held)| held.sole_node()).collect();
         let mut lacking = choose(&|held| {
-            held.in_sync.len() + held.learners.len() < catalog.replicas_wanted()
+            let replicas =
+                held.in_sync.len() + held.learners.len() + usize::from(catalog.awaits_restart(held));
+            (replicas < catalog.replicas_wanted() || catalog.blocks_restart(held))
                 && catalog.has_primary_up(held)
                 && !is_being_handed_over(&catalog, held)
                 && returns::candidate(&catalog, held).is_none()

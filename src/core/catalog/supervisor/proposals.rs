@@ -11,6 +11,8 @@ pub(super) enum Kind {
     Lead,
     Fail,
     Return,
+    EndRestart,
+    Disk,
     Configure,
     Upgrade,
 }

@@ -7,11 +7,11 @@ use embergrid_base::types::NodeId;
 
 /// A former holder that could return to the partition, or is catching up.
 pub(super) fn candidate(catalog: &Catalog, held: &Configuration) -> Option<NodeId> {
-    let stays =
-        |node: &NodeId| catalog.member(*node).is_some_and(|member| member.is_up() && !member.draining);
     let is_eligible = |node: &NodeId| held.eligible.iter().any(|replica| replica.node == *node);
     let mut former = held.former.iter().map(|former| former.node);
-    former.find(|node| stays(node) && !is_eligible(node)).filter(|_| catalog.has_primary_up(held))
+    former
+        .find(|node| catalog.stays(*node) && !is_eligible(node) && !held.protects_copy(*node))
+        .filter(|_| catalog.has_primary_up(held))
 }
 
 /// The learners to add now. One at a time for each partition: an admission would dismiss the others.

@@ -16,6 +16,10 @@ pub struct Settings {
     pub answer_timeout_us: u64,
     /// The pause before a failed proposal or confirmation is repeated.
     pub retry_us: u64,
+    /// A node whose disk is full or hangs for so long leaves its partitions.
+    pub disk_fault_us: u64,
+    /// It returns when its disk has been well for so long.
+    pub disk_recovery_us: u64,
     /// The transfer budget of a node: replicas that it sends at one time, and replicas that it receives.
     /// Hand-overs count too.
     pub fills_per_node: usize,
@@ -32,6 +36,8 @@ impl Default for Settings {
             grant_us: 550_000,
             answer_timeout_us: 1_000_000,
             retry_us: 50_000,
+            disk_fault_us: 3_000_000,
+            disk_recovery_us: 10_000_000,
             fills_per_node: 8,
             moves: 16,
         }

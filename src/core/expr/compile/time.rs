@@ -17,7 +17,7 @@ impl Compiler<'_> {
                 "subscriptions, rolling features and bindings cannot use it: take a timestamp column or a fixed time",
             )
         })?;
-        Ok((Node::Constant(Value::Timestamp(now)), Type::Timestamp))
+        Ok((Node::Constant(Value::Timestamp(now.known()?)), Type::Timestamp))
     }
 }
 

@@ -1,10 +1,13 @@
 //! A replica on a node that keeps rows on disk.
 
-use embergrid_base::types::Seq;
+use embergrid_base::{
+    mutant::Mutant,
+    types::{Epoch, Position, Seq},
+};
 
 use super::{Core, Setup};
 use crate::partition::{
-    DiskWrite, Dormant, Log, Place, Snapshot,
+    Body, DiskWrite, Dormant, Effect, Log, Place, Snapshot, Standing,
     persistence::{Mode, Persistence},
     state::ReplicaState,
 };
@@ -19,6 +22,13 @@ impl Core {
             None => begun(&setup),
         };
         state.log.set_limits(&setup.limits);
+        // A learner is verified by its fill. In the first epoch nobody has restarted.
+        let is_learner = Place::of(&setup.configuration, setup.me) == Place::Learner;
+        state.is_verified =
+            is_learner || setup.configuration.epoch == Epoch(1) || Mutant::TrustsOwnDisk.is_on();
+        if !is_learner && state.persistence.mode == Mode::Detached {
+            state.replace_on_disk(Mode::Inheriting);
+        }
         Core::with_state(setup, state, granted_until_us)
     }
 
@@ -32,8 +42,31 @@ impl Core {
         Snapshot::of(&self.state)
     }
 
+    pub(super) fn answer_survey(&self, end: Position, effects: &mut Vec<Effect>) {
+        let Some(me) = self.context.configuration.replicas().find(|replica| replica.join == self.context.me)
+        else {
+            return;
+        };
+        let is_backup = self.place() == Place::Backup;
+        let standing = match Standing::of(&self.state, end) {
+            // An unfinished copy has a position, and not the rows up to there.
+            _ if !is_backup && !self.state.persistence.is_consistent() => Standing::NotAhead,
+            Standing::NotAhead if is_backup && self.state.is_verified => Standing::Vouches,
+            standing => standing,
+        };
+        self.context.tell_primary(Body::Surveyed { node: me.node, standing }, effects);
+    }
+
+    /// Whether its log on disk belongs to a copy that is unfinished, of which no snapshot may be saved.
+    pub fn is_filling(&self) -> bool {
+        self.state.persistence.is_filling()
+    }
+
     /// What is left when the replica is removed.
-    pub fn into_dormant(self) -> Dormant {
+    pub fn into_dormant(mut self) -> Dormant {
+        if self.is_filling() {
+            self.state.persistence.discard();
+        }
         Dormant { state: self.state }
     }
 }

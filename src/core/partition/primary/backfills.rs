@@ -140,11 +140,11 @@ impl Backfill<'_, '_> {
     }
 }
 
-fn admitted(waiting: &WaitingOperation) -> Option<&AdmittedEvent> {
+pub(super) fn admitted(waiting: &WaitingOperation) -> Option<&AdmittedEvent> {
     waiting.scoring.as_ref()?.write.event.as_deref()
 }
 
-fn with_events<'a>(
+pub(super) fn with_events<'a>(
     definition: &Definition,
     history: &Record,
     events: impl Iterator<Item = &'a Record>,

@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{CatalogVersion, MapId},
 };
 
-use super::{Primary, log_writer::NewEntry, operations::WaitingOperation};
+use super::{Primary, log_writer::NewEntry, maintenance::Maintenance, operations::WaitingOperation};
 use crate::partition::{Change, Cutover, Definition, Effect, View, key_locks::OpId};
 use crate::rolling::Layout;
 
@@ -27,13 +27,16 @@ impl Primary<'_> {
             // A previous primary has cut over to this version.
             return;
         }
+        if self.primary.head.catalog < view.time_reset {
+            self.reset_time();
+        }
         self.primary.head.catalog = view.version;
         // Without the first entry there would be no maps to write to.
         if before.maps.is_empty() || !Mutant::CutsOverSilently.is_on() {
             // A new primary has no view yet. It serves once all its entries are committed, so the store has the
             // maps of the last one.
             let cutover = match before.version == CatalogVersion::default() {
-                true => view.cutover(self.state.store.maps()),
+                true => view.first_cutover(self.state.store.maps()),
                 false => view.cutover(before.maps.keys().copied()),
             };
             let mut defined = self.new_definitions(&view, &cutover);
@@ -76,15 +79,28 @@ impl Primary<'_> {
         }
     }
 
-    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill.
+    /// Sets partition time back to cluster time, from the next entry on (rule 56).
+    fn reset_time(&mut self) {
+        self.primary.head.time = self.context.now.wall;
+        // The queue has rows that were postponed to a moment after the old time.
+        self.primary.maintenance.expiry = Maintenance::rebuild(self.state, self.context).expiry;
+    }
+
+    /// The changes that give histories the series of a catalog version. Those of a new map need no backfill, unless its
+    /// backup says so.
     fn new_definitions(&self, view: &View, cutover: &Cutover) -> Vec<Change> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
             let ready = match self.primary.head.definitions.get(&map) {
-                Some(present) if present.layout.series() == layout.series() => return None,
+                Some(present) if present.layout == *layout => return None,
                 Some(present) => present.ready,
-                None if cutover.created.binary_search(&map).is_ok() => layout.series(),
+                None if cutover.created.binary_search(&map).is_ok() => view
+                    .restored_series
+                    .get(&map)
+                    .map_or(layout.series(), |ready| layout.series().min(*ready)),
                 None => 0,
             };
+            // A retired series needs no backfill.
+            let ready = layout.next_active(ready);
             Some(Change::Define { map, definition: Arc::new(Definition { layout: layout.clone(), ready }) })
         };
         view.layouts.iter().filter_map(define).collect()

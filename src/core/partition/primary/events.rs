@@ -49,6 +49,7 @@ impl<'a, 'b> Events<'a, 'b> {
     ) -> Result<Write> {
         match replaced.filter(|_| !Mutant::CountsOverwrites.is_on()) {
             Some(old) => self.inherit(write, old),
+            None if self.plan.is_retired() => Ok(write),
             None => self.admit(request, write, effects),
         }
     }

@@ -3,7 +3,9 @@
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
-use super::{backfills::Backfill, events::no_features, log_writer::NewEntry, operations::Operations};
+use super::{
+    backfills::Backfill, events::no_features, forget::forget, log_writer::NewEntry, operations::Operations,
+};
 use crate::partition::{
     Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow, View,
     key_locks::MapKeyHash, pending::PendingReply,
@@ -57,9 +59,13 @@ impl JobResults<'_> {
             }
             JobWork::Backfill(_) => view.map == map.map,
             JobWork::RestoreRows(_) | JobWork::RestoreHistories(_) => self.view.is_restoring,
+            JobWork::Forget { .. } => true,
         });
         if !is_current {
             return Err(Error::conflict("the map or its bindings are not what was scored"));
+        }
+        if let JobWork::Forget { .. } = work {
+            return Ok(());
         }
         // Each row grows, and moves to other memory.
         log.full_node(None, &[]).map_or(Ok(()), |node| Err(log.no_room(node)))
@@ -79,6 +85,10 @@ impl JobResults<'_> {
             JobWork::RestoreHistories(histories) => {
                 let restore = |history| Change::History { map, change: HistoryChange::Restore(history) };
                 Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
+            }
+            JobWork::Forget { entities, idle_since } => {
+                self.view.check_not_restoring()?;
+                forget(&mut self.operations, map, &entities, idle_since)
             }
             JobWork::Backfill(step) => {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;

@@ -40,7 +40,7 @@ pub(in crate::partition) struct LogWriter<'a> {
 /// The primary's end of the log, as of the last entry that it has appended.
 pub(in crate::partition) struct LogHead {
     pub(in crate::partition) seq: Seq,
-    /// Partition time, which never goes back.
+    /// Partition time, which only a reset sets back.
     pub(in crate::partition) time: Timestamp,
     /// The catalog version in effect.
     pub(in crate::partition) catalog: CatalogVersion,
@@ -108,6 +108,13 @@ impl LogWriter<'_> {
     /// Refuses work while this replica does not serve, or holds no lease.
     pub(in crate::partition) fn check_serving(&self) -> Result<(), Error> {
         let partition = self.context.partition;
+        if *self.phase != Phase::Serving && !self.state.is_verified {
+            let message =
+                format!("partition {partition} has restarted, and is being compared with its other copies");
+            return Err(
+                Error::unavailable(message).hint("retry in a moment, and start the nodes that are down")
+            );
+        }
         if *self.phase != Phase::Serving {
             let message = format!("partition {partition} has a new primary that does not serve yet");
             return Err(Error::unavailable(message).hint("retry in a moment"));
@@ -154,8 +161,13 @@ impl LogWriter<'_> {
     #[cold]
     pub(in crate::partition) fn no_room(&self, node: NodeId) -> Error {
         let partition = self.context.partition;
-        Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
-            .hint("remove rows, add a node or raise `node.memory_limit`; reads, removals and writes that add no bytes go on")
+        Error::overloaded(format!(
+            "node {node}, which keeps partition {partition}, has reached its memory limit"
+        ))
+        .hint(
+            "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \
+                   `node.memory_limit`; reads, removals and writes that add no bytes go on",
+        )
     }
 
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
@@ -219,6 +231,7 @@ impl LogWriter<'_> {
     /// The last entry that may be committed; none while nothing may.
     fn commit_point(&self) -> Option<Seq> {
         match *self.phase {
+            Phase::TakingOver { .. } if !self.state.is_verified => None,
             // The previous primary may serve reads until its lease has run out.
             Phase::TakingOver { from_us, .. }
                 if self.context.now.mono_us < from_us && !Mutant::CommitsBeforeLeaseEnds.is_on() =>

@@ -19,6 +19,7 @@ mod entities;
 mod events;
 mod eviction;
 mod expiration;
+mod forget;
 mod idle_entities;
 mod idle_rows;
 mod jobs;
@@ -51,7 +52,7 @@ use super::{
     admission::Admission,
     context::Context,
     pending::PendingCommits,
-    replication::{AntiEntropy, Body, Comparison, Lease, Membership, Peers, Phase, Replication},
+    replication::{AntiEntropy, Body, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
     score_requests::{Requester, ScoreRequests},
     sessions::Room,
     state::ReplicaState,
@@ -65,6 +66,7 @@ pub(super) struct PrimaryState {
     pub(super) phase: Phase,
     pub(super) peers: Peers,
     pub(super) comparison: Comparison,
+    pub(super) survey: Survey,
     /// No hand-over is tried before.
     pub(super) no_hand_over_until_us: u64,
     /// The catalog in effect once this replica serves; before, an empty one.
@@ -93,6 +95,7 @@ impl PrimaryState {
             phase: Phase::TakingOver { from_us, upto },
             peers: Peers::new(context, committed),
             comparison: Comparison::new(context),
+            survey: Survey::new(context),
             no_hand_over_until_us: 0,
             view: Arc::default(),
             head: LogHead {
@@ -124,10 +127,11 @@ impl PrimaryState {
     }
 
     /// When the primary needs a tick at the latest.
-    pub(super) fn next_deadline(&self, context: &Context) -> Option<u64> {
+    pub(super) fn next_deadline(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
         let now_us = context.now.mono_us;
         let own = match self.phase {
             Phase::Serving => self.next_due_us(context),
+            Phase::TakingOver { .. } if !state.is_verified => Some(self.survey.due_us),
             Phase::TakingOver { from_us, .. } => Some(from_us).filter(|from_us| *from_us > now_us),
             Phase::HandingOver(hand_over) => Some(hand_over.next_us()),
         };
@@ -219,6 +223,7 @@ impl Primary<'_> {
             Body::Checksum { at, checksum } => {
                 self.anti_entropy().handle_checksum(from, at, checksum, effects);
             }
+            Body::Surveyed { node, standing } => self.primary.survey.record(node, standing, self.state),
             body => self.replication().handle_answer(from, body, effects),
         }
         self.take_over(effects);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use embergrid_base::{
     row::RowRef,
-    types::{Error, Seq, Timestamp},
+    types::{Class, Error, Seq, Timestamp},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     catalog::WhenFull,
     partition::{
-        Change, Effect, MapView, Origin, Request, View,
+        Change, Effect, MapView, Op, Origin, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
         operation::{Decision, Lifetime, Operation, Write, decide, updated},
@@ -81,7 +81,7 @@ impl<'a> Requests<'a> {
     /// Whether the request was never seen before. An error if that is not known, or the replica does not serve.
     fn is_new(&self, request: &Request) -> Result<bool, Error> {
         let log = self.log();
-        log.check_serving()?;
+        log.check_serving().map_err(|error| not_done(request, error))?;
         let Some(id) = request.id else { return Ok(true) };
         if id.number < request.acknowledged_below {
             return Err(forgotten(id.number));
@@ -127,9 +127,9 @@ impl<'a> Requests<'a> {
 
     fn check_limits(&self, request: &Request) -> Result<(), Error> {
         let log = self.log();
-        if self.view.is_restoring {
-            return Err(Error::unavailable("a backup is being restored")
-                .hint("wait for `embergrid restore`, or run it again if it was interrupted"));
+        self.view.check_not_restoring()?;
+        if log.context.now.wall == Timestamp::UNKNOWN && self.needs_time(request) {
+            log.context.now.wall.known().map_err(|error| not_done(request, error))?;
         }
         log.admission.check(Cost::of(request))?;
         if !request.op.is_read() {
@@ -143,6 +143,18 @@ impl<'a> Requests<'a> {
                 Err(Error::deadline("the request's deadline had passed when it arrived"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Whether a request dates a row or an event, or reads windows (rule 55).
+    #[cold]
+    fn needs_time(&self, request: &Request) -> bool {
+        let is_timed = |view: &Arc<MapView>| view.rolling.is_some() || view.map.expiry.ttl_ms.is_some();
+        match &request.op {
+            Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
+            Op::SetTtl { ttl } => ttl.is_some(),
+            Op::Features { .. } => true,
+            Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) => false,
         }
     }
 
@@ -284,6 +296,16 @@ fn evicted(number: u64) -> Error {
         "request {number} was answered before, or may have been: its session was idle, and its answers made room"
     ))
     .hint("it may have taken effect: read the row to find out")
+}
+
+/// The refusal of a primary that will serve in a moment. `unavailable` may also mean that a write has taken effect, so it lets
+/// only a request with an id be retried; `not_primary` says that nothing was done (rule 18).
+#[cold]
+fn not_done(request: &Request, error: Error) -> Error {
+    match request.id {
+        None if !request.op.is_read() => Error { class: Class::NotPrimary, ..error },
+        _ => error,
+    }
 }
 
 fn refuse(request: &Request, error: Error, effects: &mut Vec<Effect>) {

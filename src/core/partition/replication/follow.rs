@@ -8,7 +8,7 @@ use embergrid_base::{
     types::{Epoch, Position, Seq},
 };
 
-use super::{Body, Part, Receiver, Verdict, anti_entropy};
+use super::{Body, FillKind, Part, Receiver, Verdict, anti_entropy, fill::Shipment};
 use crate::partition::{Effect, Entry, context::Context, log::is_unbroken, state::ReplicaState};
 
 /// Follows the primary's log.
@@ -52,8 +52,19 @@ impl Follower {
             Body::Compare { at } => Some(*at),
             _ => None,
         };
+        let is_heartbeat = matches!(body, Body::Beacon { .. });
+        if let (false, Body::Prepare { prev, .. }) = (state.is_verified, &body) {
+            // The primary continues from all that this replica has acknowledged, before its restart too.
+            state.is_verified = has(state, *prev);
+            if !state.is_verified {
+                context.tell_primary(Body::Lacks { seq: prev.seq }, effects);
+            }
+        }
         self.take(body, state);
         self.apply(state, None, effects);
+        if is_heartbeat {
+            state.persistence.note_committed(state.committed().seq);
+        }
         if let Some(at) = compared {
             anti_entropy::answer(at, state, context, effects);
         }
@@ -71,8 +82,7 @@ impl Follower {
 
     /// Appends entries, if the log has the position before them.
     fn append(&mut self, prev: Position, entries: Vec<Arc<Entry>>, committed: Seq, state: &mut ReplicaState) {
-        let is_known = prev.seq <= state.committed().seq || state.tail.position_at(prev.seq) == Some(prev);
-        if !is_known || !is_unbroken(prev.seq, &entries) {
+        if !has(state, prev) || !is_unbroken(prev.seq, &entries) {
             self.has_gap = true;
             return;
         }
@@ -166,19 +176,30 @@ impl Follower {
     }
 }
 
+/// Whether the log has the entry at this position.
+fn has(state: &ReplicaState, position: Position) -> bool {
+    position.seq <= state.committed().seq || state.tail.position_at(position.seq) == Some(position)
+}
+
 /// A replica that is being filled: it receives a copy, and follows the log at the same time.
 #[derive(Debug)]
 pub(in crate::partition) struct Learner {
     pub(in crate::partition) follower: Follower,
     /// None until the primary begins the copy.
     receiver: Option<Receiver>,
-    /// The answer to the last part, until the disk has the copy (rule 38).
+    shipment: Shipment,
+    /// The answer to a page of the log or to the last part, until the disk has it (rule 38).
     withheld: Option<Body>,
 }
 
 impl Learner {
     pub(in crate::partition) fn new() -> Self {
-        Learner { follower: Follower::new(Seq(0)), receiver: None, withheld: None }
+        Learner {
+            follower: Follower::new(Seq(0)),
+            receiver: None,
+            shipment: Shipment::default(),
+            withheld: None,
+        }
     }
 
     /// Whether it has everything that a backup has.
@@ -187,7 +208,7 @@ impl Learner {
         self.receiver.as_ref().is_some_and(is_complete)
     }
 
-    /// Takes the first part of a fill. A learner that has kept a state says so first, and the primary begins again.
+    /// Takes the first part of a fill. A learner with a disk says first what it has, and the primary begins again.
     fn begin(
         &mut self,
         fill: Epoch,
@@ -197,12 +218,26 @@ impl Learner {
         state: &mut ReplicaState,
         effects: &mut Vec<Effect>,
     ) {
-        *self = Learner::new();
+        *self = Learner { shipment: self.shipment, withheld: self.withheld.take(), ..Learner::new() };
         let verdict = if number == 0 && state.persistence.is_consistent() {
             Verdict::Has(state.committed())
+        } else if number == 0 && state.persistence.has_disk() {
+            Verdict::WantsLog
+        } else if let Part::Shipped { after, entries } = part {
+            if !self.shipment.take((fill, number), (after, entries), &context.configuration, state) {
+                return;
+            }
+            // Flow control: pages would pile up in memory before a disk that is full.
+            let answer = Body::Filled { fill, number, verdict: Verdict::Taken };
+            match self.withheld.replace(answer) {
+                Some(_) => Verdict::Saving,
+                None => return,
+            }
         } else {
+            let kind = if matches!(part, Part::Resume { .. }) { FillKind::CatchUp } else { FillKind::Copy };
             let Some(receiver) = Receiver::begin(fill, number, part, state, &context.limits) else { return };
             self.receiver = Some(receiver);
+            effects.push(Effect::Fill(kind));
             Verdict::Taken
         };
         self.follower = Follower { has_gap: false, ..Follower::new(state.committed().seq) };

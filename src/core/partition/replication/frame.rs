@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Part;
+use super::{Part, Standing};
 use crate::partition::Entry;
-use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId, Position, Seq};
+use embergrid_base::types::{Epoch, Generation, JoinId, NodeId, PartitionId, Position, Seq};
 
 /// One message. It may be lost, duplicated or reordered: that costs time and nothing else.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -89,6 +89,23 @@ pub enum Body {
         /// The checksum over all rows.
         checksum: u64,
     },
+    /// From an unverified primary, also to former holders: asks whether their copy has more.
+    Survey {
+        /// The end of the primary's log.
+        end: Position,
+    },
+    /// To the primary: the answer.
+    Surveyed {
+        /// The node with the copy.
+        node: NodeId,
+        /// How the copy compares.
+        standing: Standing,
+    },
+    /// From an unverified backup: its log does not have the entry that the primary's frame follows.
+    Lacks {
+        /// The entry.
+        seq: Seq,
+    },
 }
 
 /// The result of a part of a fill.
@@ -102,8 +119,10 @@ pub enum Verdict {
     Differs,
     /// The learner has the state up to this entry, and has not begun anew.
     Has(Position),
-    /// The copy is complete, and on its way to the disk.
+    /// The part, or the complete copy, is on its way to the disk.
     Saving,
+    /// The learner has a disk and no state: the log is to be shipped first.
+    WantsLog,
 }
 
 impl Frame {

@@ -11,7 +11,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{JoinId, NodeId},
+    types::{JoinId, NodeId, Position},
 };
 
 use super::{PeerState, Phase, peers::Peer};
@@ -48,7 +48,29 @@ pub enum Proposal {
         /// The backup.
         join: JoinId,
     },
-    /// A former holder tells what it has. This alone does not come from a primary.
+    /// The copy on a node has more than this unverified primary, and takes its place.
+    Yield {
+        /// The node.
+        node: NodeId,
+    },
+    /// This unverified primary goes on without the copies that are silent.
+    Waive {
+        /// The end of its log.
+        end: Position,
+    },
+    /// The replica has restarted without entries that it had acknowledged: it is removed.
+    RemoveStale {
+        /// The replica.
+        join: JoinId,
+    },
+    /// A former holder that was waived tells its commit point. It does not come from a primary.
+    Compare {
+        /// The former holder.
+        node: NodeId,
+        /// The last entry that it knows to be committed.
+        committed: Position,
+    },
+    /// A former holder tells what it has. It does not come from a primary.
     Offer {
         /// The former holder.
         node: NodeId,
@@ -65,6 +87,10 @@ impl Proposal {
             Proposal::Remove { join } => Step::Remove { join },
             Proposal::HandOver { join } => Step::HandOver { join },
             Proposal::Expel { join } => Step::Expel { join },
+            Proposal::Yield { node } => Step::Yield { node },
+            Proposal::Waive { end } => Step::Waive { end },
+            Proposal::RemoveStale { join } => Step::RemoveStale { join },
+            Proposal::Compare { node, committed } => Step::Compare { node, committed },
             Proposal::Offer { node, offer } => Step::Offer { node, offer },
         }
     }
@@ -143,7 +169,8 @@ impl Membership<'_> {
         let peer = &mut self.log.peers.all[index];
         let is_full =
             [&context.full, &context.full_disks].iter().any(|nodes| nodes.contains(&peer.replica.node));
-        if matches!(peer.state, PeerState::Filling(_)) && is_full {
+        // A learner that is given up discards its copy, which an unverified primary may need.
+        if matches!(peer.state, PeerState::Filling(_)) && is_full && self.log.state.is_verified {
             return give_up(peer, context, effects);
         }
         if peer.has_failed(context.now.mono_us, &context.timing) {

@@ -9,7 +9,8 @@
 //! - `lease`: the lease without which a primary does not serve;
 //! - `membership`: joins and removals that the primary proposes;
 //! - `fill`: the copy that a learner starts from;
-//! - `anti_entropy`: comparison of checksums.
+//! - `anti_entropy`: comparison of checksums;
+//! - `verification`: comparison of positions after a start from disk.
 //!
 //! Architecture invariants:
 //! - The log of an in-sync replica holds every committed entry, be it that the replica knows it only as
@@ -35,15 +36,17 @@ mod role;
 mod send;
 mod takeover;
 mod timing;
+mod verification;
 
-pub use fill::{Part, Snapshot};
+pub use fill::{FillKind, Part, Snapshot};
 pub use frame::{Body, Frame, Verdict};
 pub use membership::Proposal;
 pub use role::Place;
 pub use timing::Timing;
+pub use verification::Standing;
 
 pub(super) use anti_entropy::{AntiEntropy, Comparison};
-pub(super) use fill::Receiver;
+pub(super) use fill::{Receiver, share_rows, snapshot_at_floor};
 pub(super) use follow::{Follower, Learner};
 pub(super) use lease::Lease;
 pub(super) use membership::Membership;
@@ -51,5 +54,6 @@ pub(super) use peers::{PeerState, Peers};
 pub(super) use role::{Role, not_primary};
 pub(super) use send::Replication;
 pub(super) use takeover::Phase;
+pub(super) use verification::Survey;
 
 use fill::Sender;

@@ -109,6 +109,11 @@ impl Peer {
         matches!(self.state, PeerState::InSync)
     }
 
+    /// Whether it had the entry at `seq` when this epoch began. Later reports of a gap may be overtaken by acknowledgements.
+    pub(in crate::partition) fn should_have(&self, seq: Seq) -> bool {
+        (self.is_in_sync() || self.is_eligible) && !self.is_confirmed && seq <= self.acked
+    }
+
     /// Whether it gets new entries.
     pub(in crate::partition) fn follows(&self) -> bool {
         match &self.state {

@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{Epoch, JoinId, Position, Seq},
 };
 
-use super::{Body, PeerState, Verdict, lease::next_multiple_us, membership::give_up};
+use super::{Body, PeerState, Proposal, Verdict, lease::next_multiple_us, membership::give_up};
 use crate::partition::{Effect, Entry, primary::LogWriter, state::ReplicaState};
 
 /// Entries in one frame at most.
@@ -25,7 +25,8 @@ pub(in crate::partition) struct Replication<'a> {
 impl Replication<'_> {
     /// Sends new entries, entries that were not acknowledged in time, chunks of copies, and heartbeats.
     pub(in crate::partition) fn send_due(&mut self, effects: &mut Vec<Effect>) {
-        for index in 0..self.log.peers.all.len() {
+        let followers = if self.log.state.is_verified { self.log.peers.all.len() } else { 0 };
+        for index in 0..followers {
             self.log.peers.all[index].retransmit(self.log.context.now.mono_us);
             self.send_entries(index, effects);
             self.send_chunk(index, effects);
@@ -60,6 +61,8 @@ impl Replication<'_> {
             let body = Body::Fill { fill: sender.fill(), number: sender.number(), part };
             context.send(peer.replica, body, effects);
         }
+        effects
+            .extend(sender.take_wanted().map(|range| Effect::ReadLog { learner: peer.replica.join, range }));
     }
 
     /// Sends a heartbeat to every replica, which asks it to extend the lease.
@@ -70,7 +73,9 @@ impl Replication<'_> {
             return;
         }
         self.log.peers.heartbeat_at_us = next_multiple_us(now_us, context.timing.beacon_us);
-        let body = Body::Beacon { sent_us: now_us, committed: self.log.state.committed().seq };
+        let committed = self.log.state.committed().seq;
+        self.log.state.persistence.note_committed(committed);
+        let body = Body::Beacon { sent_us: now_us, committed };
         for peer in self.log.peers.all.iter_mut().filter(|peer| peer.follows()) {
             peer.note_heartbeat(now_us);
             context.send(peer.replica, body.clone(), effects);
@@ -99,6 +104,9 @@ impl Replication<'_> {
                     // It has just entered this epoch, and dropped earlier heartbeats as those of a foreign one.
                     self.log.peers.heartbeat_at_us = now_us;
                 }
+            }
+            Body::Lacks { seq } if peer.should_have(seq) && !Mutant::KeepsStaleBackup.is_on() => {
+                context.propose(Proposal::RemoveStale { join: from }, effects);
             }
             Body::Lease { sent_us } if sent_us <= now_us => {
                 let from_us = if Mutant::LeasesFromAnswer.is_on() { now_us } else { sent_us };
@@ -142,6 +150,7 @@ impl Replication<'_> {
             Verdict::Missed => sender.missed(),
             Verdict::Differs => give_up(peer, context, effects),
             Verdict::Saving => sender.keep_waiting(context.now.mono_us),
+            Verdict::WantsLog => sender.ship_log(self.log.state),
             Verdict::Has(has) => {
                 let range = sender.resume(has, self.log.state, context.limits.held_bytes);
                 effects.extend(range.map(|range| Effect::ReadLog { learner: from, range }));

@@ -40,7 +40,10 @@ impl Primary<'_> {
     /// meanwhile.
     pub(in crate::partition) fn take_over(&mut self, effects: &mut Vec<Effect>) {
         let Phase::TakingOver { from_us, upto } = self.primary.phase else { return };
-        if self.context.now.mono_us < from_us {
+        if !self.state.is_verified {
+            self.primary.survey.advance(self.context, self.state, effects);
+        }
+        if !self.state.is_verified || self.context.now.mono_us < from_us {
             return;
         }
         self.log().advance(effects);
@@ -74,6 +77,7 @@ impl Primary<'_> {
     /// Adopts the next configuration, in which this replica is still the primary.
     pub(in crate::partition) fn reconfigure(&mut self, effects: &mut Vec<Effect>) {
         self.primary.peers.reconfigure(self.context, self.state.committed().seq);
+        self.primary.survey.reconfigure();
         if let Phase::HandingOver(_) = self.primary.phase {
             // A proposal from the previous epoch can no longer take effect.
             self.abort_hand_over(effects);

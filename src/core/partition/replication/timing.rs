@@ -17,6 +17,8 @@ pub struct Timing {
     pub proposal_us: u64,
     /// Interval of anti-entropy.
     pub compare_us: u64,
+    /// How long an unverified primary waits for silent nodes that may have a newer copy.
+    pub survey_us: u64,
 }
 
 impl Default for Timing {
@@ -28,6 +30,7 @@ impl Default for Timing {
             failure_us: 400_000,
             proposal_us: 400_000,
             compare_us: 1_000_000,
+            survey_us: 10_000_000,
         }
     }
 }

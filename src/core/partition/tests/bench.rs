@@ -32,6 +32,8 @@ pub(crate) const WALL: i64 = 1_000_000;
 pub(crate) struct Bench {
     pub(crate) core: Core,
     pub(crate) now_us: u64,
+    /// Whether the node knows cluster time.
+    pub(crate) knows_time: bool,
     pub(crate) catalog: Catalog,
     effects: Vec<Effect>,
     tickets: Vec<Ticket>,
@@ -61,6 +63,7 @@ impl Bench {
         let mut bench = Bench {
             core: Core::new(setup),
             now_us: 0,
+            knows_time: true,
             catalog: Catalog::default(),
             effects: Vec::new(),
             tickets: Vec::new(),
@@ -135,7 +138,8 @@ impl Bench {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { mono_us: self.now_us, wall: Timestamp(WALL + self.now_us as i64 / 1_000) }
+        let wall = Timestamp(WALL + self.now_us as i64 / 1_000);
+        Now { mono_us: self.now_us, wall: if self.knows_time { wall } else { Timestamp::UNKNOWN } }
     }
 
     pub(crate) fn input(&mut self, input: Input) -> Vec<String> {
@@ -316,6 +320,7 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
+        Effect::Fill(kind) => kind.name().to_owned(),
         Effect::Untimely(_, how) => how.name().to_owned(),
         Effect::ReadLog { range, .. } => format!("read {range:?}"),
         Effect::Differ(difference) => format!("differ {difference:?}"),
@@ -337,6 +342,9 @@ pub(crate) fn body_line(body: &Body) -> String {
         Body::Filled { fill, number, verdict } => format!("filled {fill}#{number} {verdict:?}"),
         Body::Compare { at: of } => format!("compare {}", at(*of)),
         Body::Checksum { at: of, .. } => format!("checksum {}", at(*of)),
+        Body::Survey { .. } | Body::Surveyed { .. } | Body::Lacks { .. } => {
+            unreachable!("there are no disks")
+        }
     }
 }
 
@@ -347,6 +355,7 @@ fn part_line(part: &Part) -> String {
         Part::Ended(sessions) => format!("{} ended", sessions.len()),
         Part::Sessions(copies) => format!("{} sessions", copies.len()),
         Part::Log { entries, .. } => format!("{} entries", entries.len()),
+        Part::Shipped { entries, .. } => format!("{} shipped", entries.len()),
         Part::Resume { at } => format!("resume {at}"),
         Part::Check { at, .. } => format!("check {}.{}", at.epoch, at.seq),
     }

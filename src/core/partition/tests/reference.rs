@@ -142,6 +142,7 @@ impl Reference {
                 | Effect::Forward { .. }
                 | Effect::Differ(_)
                 | Effect::ReadLog { .. }
+                | Effect::Fill(_)
                 | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }

@@ -1,7 +1,10 @@
 //! Rule 24: only an entry hides a row.
 
 use super::bench::*;
-use crate::partition::{Op, Ttl};
+use crate::{
+    catalog::Command,
+    partition::{Op, Ttl},
+};
 
 const NOTHING: [&str; 0] = [];
 
@@ -87,6 +90,36 @@ fn partition_time_never_goes_back() {
         bench.request(put_ttl(2, "a", "y", 1)),
         ["reply 2 applied v3", "publish 3 [put a=x@2 -> a=y@3 until +9001]"]
     );
+}
+
+#[test]
+fn a_reset_sets_partition_time_back_once() {
+    let mut bench = Bench::new();
+    bench.now_us = 9_000_000;
+    bench.request(put(1, "a", "x"));
+    bench.now_us = 2_000_000;
+    bench.apply(Command::ResetTime);
+    bench.cut_over();
+    assert_eq!(bench.request(put_ttl(2, "b", "y", 1))[1], "publish 4 [put none -> b=y@4 until +2001]");
+    bench.now_us = 1_000_000;
+    bench.bind("risk", "");
+    bench.cut_over();
+    assert_eq!(bench.request(put_ttl(3, "c", "z", 1))[1], "publish 6 [put none -> c=z@6 until +2001]");
+}
+
+#[test]
+fn without_cluster_time_nothing_expires_and_nothing_is_dated() {
+    let mut bench = Bench::new();
+    bench.request(put_ttl(1, "a", "x", 300));
+    bench.knows_time = false;
+    assert_eq!(bench.tick(400_000), NOTHING);
+    for dated in [put_ttl(2, "b", "y", 300), set_ttl(2, "a", Some(9))] {
+        let refusal = bench.request(numbered(1, dated));
+        assert!(refusal.len() == 1 && refusal[0].contains("unavailable"), "{refusal:?}");
+    }
+    assert_eq!(bench.request(put(3, "b", "y"))[0], "reply 3 applied v3");
+    bench.knows_time = true;
+    assert_eq!(bench.tick(400_000), ["publish 4 [expire a=x@2 until +300 -> none]"]);
 }
 
 #[test]

@@ -67,7 +67,9 @@ fn without_a_lease_or_a_map_nothing_is_served() {
     let unknown = Request { map: embergrid_base::types::MapId(9), ..put(1, "a", "x") };
     assert_eq!(bench.request(unknown), ["reply 1 not_found: partition 0 has no map 9 at catalog version 4"]);
     bench.input(Input::Lease { until_us: 0 });
-    assert_eq!(bench.request(put(2, "a", "x")), ["reply 2 unavailable: partition 0 has no lease"]);
+    assert_eq!(bench.request(put(2, "a", "x")), ["reply 2 not_primary: partition 0 has no lease"]);
+    let retried = numbered(1, put(3, "a", "x"));
+    assert_eq!(bench.request(retried), ["reply 3 unavailable: partition 0 has no lease"]);
     assert!(bench.core.reader().read(PLAIN, key("a").packed(), || 0).is_err());
 }
 

@@ -40,7 +40,7 @@ fn a_change_that_is_asked_for_again_is_proposed_once_and_refused_twice() {
     let outcomes = vec![Ok(Epoch(2)), Err(Error::conflict("no")), Ok(Epoch(2))];
     let settled = proposals.settle(batch, Outcome::Applied(Response::Configured(outcomes)));
     let refused = Refused { partition: PartitionId(2), epoch: Epoch(1), join: JoinId(8) };
-    assert_eq!(settled, Settled { refused: vec![refused, refused], removed: 1 });
+    assert_eq!(settled, Settled { refused: vec![refused, refused], removed: 1, stale: 0 });
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn heartbeats_say_whether_the_receiver_is_heard() {
     let hears = |supervision: &mut Supervision| {
         let mut effects = Vec::new();
         supervision.beacon(later, MemoryUse::default(), &mut effects);
-        let [Effect::Send { to: OTHER, message: Message::Beacon(beacon) }] = effects[..] else {
+        let [Effect::Send { to: OTHER, message: Message::Beacon(beacon, _) }] = effects[..] else {
             panic!("{effects:?}")
         };
         beacon.hears_you
@@ -92,9 +92,12 @@ fn heartbeats_say_whether_the_receiver_is_heard() {
         hears_you: true,
         memory: MemoryUse::default(),
     };
-    supervision.handle_message(later, Message::Beacon(beacon), &mut Vec::new());
+    supervision.handle_message(later, Message::Beacon(beacon, Default::default()), &mut Vec::new());
     assert!(hears(&mut supervision));
-    assert!(Message::Beacon(beacon).may_come_from(OTHER) && !Message::Beacon(beacon).may_come_from(ME));
+    assert!(
+        Message::Beacon(beacon, Default::default()).may_come_from(OTHER)
+            && !Message::Beacon(beacon, Default::default()).may_come_from(ME)
+    );
 }
 
 #[test]
@@ -105,7 +108,7 @@ fn workers_are_told_which_nodes_have_no_room_whenever_that_changes() {
         let memory = MemoryUse { room, ..MemoryUse::default() };
         let beacon = Beacon { from, incarnation: Incarnation(1), sent_us: 0, hears_you: true, memory };
         let mut effects = Vec::new();
-        supervision.handle_message(Now::default(), Message::Beacon(beacon), &mut effects);
+        supervision.handle_message(Now::default(), Message::Beacon(beacon, Default::default()), &mut effects);
         let full = effects.into_iter().filter_map(|effect| match effect {
             Effect::Full(nodes) => Some(nodes.iter().copied().collect::<Vec<_>>()),
             _ => None,
@@ -160,7 +163,7 @@ fn a_node_tells_by_itself_which_others_have_failed() {
                 let memory = MemoryUse::default();
                 let beacon =
                     Beacon { from: OTHER, incarnation: Incarnation(1), sent_us: 0, hears_you, memory };
-                supervision.handle_message(now, Message::Beacon(beacon), &mut Vec::new());
+                supervision.handle_message(now, Message::Beacon(beacon, Default::default()), &mut Vec::new());
             }
         }
         supervision.observe(Now { mono_us: until_us, ..Now::default() }).silent

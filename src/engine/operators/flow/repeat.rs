@@ -92,8 +92,7 @@ impl<B: Backend> Repeat<B> {
     fn run(&self, args: &mut Args<'_, '_, B>) -> Result<Vec<Tensor>, Reason> {
         let most = if self.has_count { *one(args.i64(0)?, "number of rounds")? } else { i64::MAX };
         let mut condition = !self.has_condition || condition(args.view(1)?)?;
-        let mut carried =
-            (FIRST..FIRST + self.carried).map(|input| args.take(input)).collect::<Result<Vec<_>, _>>()?;
+        let mut carried = args.take_all(FIRST..FIRST + self.carried)?;
         let mut stacks: Vec<Stack> =
             self.collected.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
         let mut round = 0;

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use super::{
     super::{
         super::{
-            DType, Data, Limits, Tensor, TensorView,
+            DType, Data, Limits, Tensor, TensorView, budget,
             graph::Type,
             plan::{Args, Kernel, Reason, Slot},
             tensor::{Element, each_view},
@@ -110,7 +110,7 @@ struct Scan<B: Backend> {
 
 impl<B: Backend> Scan<B> {
     fn single(&self, args: &mut Args<'_, '_, B>) -> Result<Vec<Tensor>, Reason> {
-        let states = (0..self.states).map(|input| args.take(input)).collect::<Result<_, _>>()?;
+        let states = args.take_all(0..self.states)?;
         let input = |input: usize| args.view(self.states + input);
         let inputs = (0..self.inputs.len()).map(input).collect::<Result<Vec<_>, _>>()?;
         self.sequence(args, states, &inputs)
@@ -128,7 +128,7 @@ impl<B: Backend> Scan<B> {
         let mut stacks: Vec<Stack> =
             self.given.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
         for entry in 0..size {
-            let mut entries: Vec<Tensor> = views.iter().map(|view| slice(*view, 0, entry)).collect();
+            let mut entries = slices(views.iter().map(|view| (*view, 0, entry)))?;
             let inputs = entries.split_off(self.states);
             let inputs: Vec<TensorView<'_>> = inputs.iter().map(Tensor::view).collect();
             for (stack, tensor) in stacks.iter_mut().zip(self.sequence(args, entries, &inputs)?) {
@@ -161,9 +161,10 @@ impl<B: Backend> Scan<B> {
             collected.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
         for round in 0..length {
             args.round(self.limits.steps)?;
-            let slices = inputs.iter().zip(&axes).zip(&self.inputs).map(|((view, at), (_, backwards))| {
-                slice(*view, *at, if *backwards { length - 1 - round } else { round })
-            });
+            let slices =
+                slices(inputs.iter().zip(&axes).zip(&self.inputs).map(|((view, at), (_, backwards))| {
+                    (*view, *at, if *backwards { length - 1 - round } else { round })
+                }))?;
             let given = std::mem::take(&mut states).into_iter().chain(slices).map(Slot::Host);
             let mut outputs = self.inner.run(args, given)?.into_iter();
             states.extend(outputs.by_ref().take(self.states));
@@ -178,10 +179,38 @@ impl<B: Backend> Scan<B> {
     }
 }
 
+/// Copies a slice of each tensor, once the budget has room for all of them.
+fn slices<'a>(
+    of: impl Iterator<Item = (TensorView<'a>, usize, usize)> + Clone,
+) -> Result<Vec<Tensor>, Reason> {
+    budget::room(of.clone().map(|(view, at, place)| slice_bytes(view, at, place)).sum())?;
+    Ok(of.map(|(view, at, place)| slice(view, at, place)).collect())
+}
+
+fn slice_bytes(view: TensorView<'_>, at: usize, place: usize) -> usize {
+    let (before, along, after) = around(view.shape(), at);
+    let blocks = String::of(view).unwrap_or_default().chunks(after.max(1)).skip(place).step_by(along);
+    before * after * view.dtype().size() + blocks.flatten().map(String::len).sum::<usize>()
+}
+
 /// What is at one place of a dimension, without that dimension.
 fn slice(view: TensorView<'_>, at: usize, place: usize) -> Tensor {
     let mut shape = view.shape().to_vec();
     let data = each_view!(view, data => Element::data(pick(data, around(&shape, at), &[place])));
     shape.remove(at);
     Tensor { shape, data }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slices_of_strings_are_asked_for_by_their_length() {
+        let texts = ["", "a", "", "b"].map(|letter| letter.repeat(1_000));
+        let tensor = Tensor::new([2, 2], Data::Str(texts.into()));
+        let _budget = budget::Budget::new(&Limits { memory: 5_000, ..Limits::default() });
+        let copies = |count, place| slices(std::iter::repeat_n((tensor.view(), 1, place), count));
+        assert!(copies(3, 0).is_ok() && copies(2, 1).is_ok() && copies(3, 1).is_err());
+    }
 }

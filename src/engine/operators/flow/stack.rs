@@ -17,12 +17,13 @@ pub(super) struct Stack {
     shape: Option<Vec<usize>>,
     data: Data,
     count: usize,
+    bytes: usize,
     limits: Limits,
 }
 
 impl Stack {
     pub(super) fn new(empty: Data, limits: Limits) -> Stack {
-        Stack { shape: None, data: empty, count: 0, limits }
+        Stack { shape: None, data: empty, count: 0, bytes: 0, limits }
     }
 
     pub(super) fn push(&mut self, tensor: &Tensor) -> Result<(), Reason> {
@@ -32,7 +33,9 @@ impl Stack {
         }
         self.count += 1;
         limited(&[self.count, tensor.data.len()], self.limits.elements)?;
-        budget::hold(tensor.view().bytes())?;
+        let bytes = tensor.view().bytes();
+        budget::hold(bytes)?;
+        self.bytes += bytes;
         each_data!(&mut self.data, held => match tensor.view().like(held) {
             Some(more) => held.extend_from_slice(more),
             None => return Err(format!("a round gives {}", tensor.dtype())),
@@ -49,7 +52,8 @@ impl Stack {
         rank(&shape, &self.limits)?;
         let all = limited(&shape, self.limits.elements)?;
         if reversed || at > 0 {
-            budget::ask(all)?;
+            budget::room(self.bytes)?;
+            budget::work(all)?;
         }
         let (count, size) = (self.count, each.iter().product());
         let mut data = self.data;
@@ -94,5 +98,15 @@ mod tests {
         assert!(stack.push(&Tensor::i64([1], vec![1])).is_err());
         let none = Stack::new(Data::I64(Vec::new()), Limits::default());
         assert!(none.finish(0, false, &[usize::MAX, 2]).is_err());
+    }
+
+    #[test]
+    fn reordering_strings_is_asked_for_by_their_length() {
+        for (reversed, fits) in [(false, true), (true, false)] {
+            let _budget = budget::Budget::new(&Limits { memory: 1_500, ..Limits::default() });
+            let mut stack = Stack::new(Data::Str(Vec::new()), Limits::default());
+            stack.push(&Tensor::new([1], Data::Str(vec!["a".repeat(1_000)]))).unwrap();
+            assert_eq!(stack.finish(0, reversed, &[]).is_ok(), fits);
+        }
     }
 }

@@ -100,7 +100,7 @@ async fn a_node_whose_disk_is_full_says_so_and_the_others_go_on() {
     first.voters(3).await;
 
     is_full.store(true, Ordering::SeqCst);
-    // It needs the disk for the next entry at the latest. If it leads, nobody knows what becomes of that one.
+    // It needs the disk for the next entry at the latest. If it leads, it may refuse that one.
     let create = async {
         while first.create("a").await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -29,6 +29,29 @@ async fn proposals_go_on_when_the_leader_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proposals_that_are_under_way_when_the_leader_stops_take_effect_once() {
+    let mut nodes = found(3).await;
+    all_vote(&nodes, 3).await;
+    let gone = leader(&mut nodes).await;
+    let mut proposers = tokio::task::JoinSet::new();
+    for number in 0..8 {
+        let control = Arc::clone(&nodes[number % 2].control);
+        // A second execution would answer "unchanged", or "not found".
+        proposers.spawn(async move {
+            let name = format!("m{number}");
+            for _ in 0..5 {
+                let created = control.propose(Command::CreateMap(MapFile::plain(&name))).await;
+                assert!(matches!(created, Ok(Response::Map { changed: true, .. })), "{created:?}");
+                control.propose(Command::DropMap { name: name.clone() }).await.unwrap();
+            }
+        });
+    }
+    soon(gone.control.watch().wait_for(|catalog| catalog.maps().count() > 0)).await.unwrap();
+    gone.stop().await;
+    soon(proposers.join_all()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_decided_and_it_is_said() {
     let mut nodes = found(3).await;
     all_vote(&nodes, 3).await;

@@ -208,3 +208,18 @@ async fn a_shutdown_leaves_nothing_behind() {
     };
     soon(bound).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_whose_name_leads_elsewhere_is_dialled_where_it_connected_from() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let other = Node::start(options(3, &[]));
+    for stale in [silent.local_addr().unwrap().to_string(), other.address(), "no address".to_owned()] {
+        let one = Node::start(options(1, &[]));
+        let members = BTreeMap::from([(one.id, one.address()), (NodeId(2), stale.clone())]);
+        one.net.list(&members);
+        let two = Node::start(Options { advertise: Some(stale), ..options(2, &[&one]) });
+        one.sees(two.id).await;
+        one.opens(two.id, Lane::Data, &(0, 0)).await;
+        assert_eq!(one.reaches(two.id), Some(two.net.listening_at()));
+    }
+}

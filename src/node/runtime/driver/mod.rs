@@ -84,7 +84,7 @@ impl Owner for Driver {
 
 impl Driver {
     fn handle_all(&mut self, shared: &Arc<Shared>, messages: &mut Vec<Message>) {
-        let now = shared.clock.now();
+        let now = shared.now();
         if let Some(status) = shared.status.get(self.number) {
             let limit = Input::RowLimit(status.row_limit.load(Ordering::Relaxed));
             self.worker.handle(now, limit, &mut self.effects);
@@ -199,6 +199,7 @@ impl Driver {
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
+            Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);
                 tracing::error!(

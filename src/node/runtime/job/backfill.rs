@@ -69,9 +69,10 @@ impl Backfill {
             rows.extend(shard);
             cursor = next;
         }
-        let (plan, as_of, now) = (self.plan.clone(), barrier.version.unwrap_or_default(), shared.clock.now());
+        let (plan, as_of, now) = (self.plan.clone(), barrier.version.unwrap_or_default(), shared.now());
         reader.check(now.mono_us)?;
-        self.on_pool(move || Replay::new(plan, rows, as_of, now.wall)).await
+        let time = now.wall.known()?;
+        self.on_pool(move || Replay::new(plan, rows, as_of, time)).await
     }
 
     /// Runs work behind everything that a client waits for.

@@ -1,7 +1,7 @@
 //! What users ask of jobs.
 
 use crate::runtime::Grid;
-use embergrid_base::types::{Error, JobId, Result, Timestamp};
+use embergrid_base::types::{Error, JobId, Result};
 use embergrid_core::{
     catalog::{Command, Response},
     filter::RowFilter,
@@ -17,7 +17,7 @@ impl Grid {
         rows: u64,
     ) -> Result<JobId> {
         let catalog = self.catalog();
-        RowFilter::compile_at(catalog.map(map)?, condition, self.time_of_day())?;
+        RowFilter::compile_at(catalog.map(map)?, condition, self.cluster_time())?;
         let command = Command::StartJob {
             map: map.to_owned(),
             binding: binding.to_owned(),
@@ -59,10 +59,5 @@ impl Grid {
     /// Ends a job; what it scored stays.
     pub async fn cancel_job(&self, job: JobId) -> Result<()> {
         self.propose(Command::CancelJob { job, at: self.time_of_day() }).await.map(drop)
-    }
-
-    /// What the node's clock says.
-    pub fn time_of_day(&self) -> Timestamp {
-        self.inner.shared.clock.now().wall
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::runtime::{Grid, connection::answered, shared::Shared};
-use embergrid_base::types::{BindingId, Error, JobId, MapId, PartitionId, Result};
+use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     binding::Compiled,
     catalog::Job,
@@ -41,6 +41,21 @@ impl Target {
             Input::Job(self.partition, JobBatch { origin, map: self.map.clone(), work }),
         );
         answer
+    }
+}
+
+impl Grid {
+    /// Drops the histories of entities in a partition that this node leads, unless they have an event after `idle_since`.
+    /// True if there was any.
+    pub async fn forget_entities(
+        &self,
+        map: MapId,
+        partition: PartitionId,
+        entities: Vec<Key>,
+        idle_since: Option<Timestamp>,
+    ) -> Result<bool> {
+        let answer = Target::new(self, map, partition)?.submit(JobWork::Forget { entities, idle_since });
+        Ok(answered(answer).await?.applied)
     }
 }
 

@@ -1,10 +1,12 @@
 //! Watches the memory of this process, and limits the rows of its workers by it.
 
 mod limit;
+mod models;
 
 use std::sync::atomic::Ordering;
 
 pub use limit::MemoryLimit;
+pub(super) use models::{check_room_for_model, model_limits};
 
 use super::shared::Shared;
 use crate::telemetry::resident_bytes;

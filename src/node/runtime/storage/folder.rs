@@ -62,7 +62,12 @@ impl Disk for Folder {
         for item in fs::read_dir(&self.path)? {
             let item = item?;
             if let Some(file) = item.file_name().to_str().and_then(File::parse) {
-                files.push((file, fs::metadata(item.path())?.len()));
+                match fs::metadata(item.path()) {
+                    Ok(found) => files.push((file, found.len())),
+                    // It has just been removed.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(files)

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc, thread};
 
-use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_base::types::{Error, NodeId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     catalog::{Durability, Integrity, Inventory},
     partition::Limits,
@@ -57,6 +57,7 @@ impl Recovered {
 /// Reads the rows; none if the node keeps none. It blocks for as long as that takes.
 pub(in crate::runtime) fn recover(
     options: &Options,
+    limits: Limits,
     node: NodeId,
     cluster: u64,
 ) -> Result<Option<Recovered>> {
@@ -70,8 +71,9 @@ pub(in crate::runtime) fn recover(
             .hint("give a folder that this user may write to: `--data-dir DIR`")
     })?;
     let clock = Clock::start();
-    let recovery = Recovery::open(Arc::new(folder), settings(options, node, space.total), clock.now().wall)?;
-    let limits = Limits { log_entries: RETAINED_ENTRIES, ..options.partition };
+    let recovery =
+        Recovery::open(Arc::new(folder), settings(options, node, space.total), Timestamp::UNKNOWN)?;
+    let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
     let replayed = replay(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {
         tracing::info!(bytes = recovery.bytes(), ms = clock.mono_us() / 1_000, "the rows are read from disk");

@@ -14,7 +14,7 @@ use std::{
 use embergrid_base::types::{Error, Result};
 use embergrid_core::{
     catalog::supervisor::DiskUse,
-    storage::{Storage, Task},
+    storage::{File, Storage, Task},
     worker::{Input, LogRead},
 };
 use parking_lot::{Condvar, Mutex};
@@ -22,6 +22,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::runtime::{driver::Message, shared::Shared};
 
 const SYNC_EVERY_US: u64 = 1_000_000;
+const REPAIR_EVERY_US: u64 = 500_000;
 /// While a sync takes longer, the disk counts as failed.
 const HANGS_US: u64 = 10_000_000;
 /// The longest sleep of a thread, and the pause after a write that found the disk full.
@@ -155,10 +156,29 @@ impl StorageHandle {
         }
     }
 
+    /// Replaces the files that are gone, and returns them. The log tells of those that were there the last time.
+    fn repair(&self, shared: &Shared, known: &[File]) -> Vec<File> {
+        let lost = self.storage.repair(shared.now().wall);
+        if let Some(file) = lost.iter().find(|file| !known.contains(file)) {
+            tracing::error!(
+                "{} files of the data folder were deleted or truncated, among them `rows/{file}`. Their rows are being saved \
+                 again; exclude the folder from scripts that clean up logs",
+                lost.len()
+            );
+        }
+        lost
+    }
+
     fn upkeep(&self, shared: &Shared) {
-        let mut logged = 0;
+        // The start has told of the files that were missing then.
+        let mut lost = self.storage.repair(shared.now().wall);
+        let (mut logged, mut repair_us) = (0, 0);
         while self.is_running() {
-            let (disk, total) = (self.storage.upkeep(shared.clock.now().wall), self.storage.logged_bytes());
+            if repair_us <= shared.clock.mono_us() {
+                repair_us = shared.clock.mono_us() + REPAIR_EVERY_US;
+                lost = self.repair(shared, &lost);
+            }
+            let (disk, total) = (self.storage.upkeep(shared.now().wall), self.storage.logged_bytes());
             shared.metrics.storage(disk.used, disk.is_full, total - std::mem::replace(&mut logged, total));
             let before = std::mem::replace(&mut *self.disk.lock(), disk);
             match (before.is_full, disk.is_full, self.storage.failure()) {
@@ -211,6 +231,6 @@ impl Drop for DiskThreads {
         handle.is_stopped.store(true, Ordering::Relaxed);
         // They do not panic: their work is guarded.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
-        handle.storage.close(self.shared.clock.now().wall);
+        handle.storage.close(self.shared.now().wall);
     }
 }

@@ -9,7 +9,10 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::server::{http::encode::Cell, inference::tensor::not_deployable};
+use crate::server::{
+    http::{encode::Cell, json::unexpected_string},
+    inference::tensor::not_deployable,
+};
 use embergrid_base::{
     row::{Scalar, special_float},
     types::{self, Error},
@@ -64,7 +67,7 @@ impl<'de, T> DeserializeSeed<'de> for Nested<'_, T> {
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
         if !self.shape.is_empty() {
-            return json.deserialize_seq(self);
+            return json.deserialize_any(self);
         }
         let (text, at): (&RawValue, _) = (de::Deserialize::deserialize(json)?, self.elements.len());
         let misfit =
@@ -79,6 +82,10 @@ impl<'de, T> Visitor<'de> for Nested<'_, T> {
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "an array of the shape {:?}", self.shape)
+    }
+
+    fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
+        Err(unexpected_string(&self))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
 use super::{call::Call, encode::respond};
+use crate::server::receive::FREE_BYTES;
 use crate::server::{
     inference::{metadata, repository, run, select, tensor},
     offload::offload,
@@ -30,9 +31,12 @@ pub(super) async fn infer(call: Call) -> Result<Response> {
     let mut binary = call.batch_body().await?;
     let (bytes, version) = (binary.len(), model.clone());
     let json = binary.split_to(request::json_length(&call.headers, bytes)?);
-    let (inputs, form) = offload(bytes, move || request::decode(&version, &json, &binary)).await?;
+    let memory = call.service.grid.receive_budget().share().with_allowance(FREE_BYTES);
+    let decode = move || Ok((request::decode(&version, &json, &binary, &memory)?, memory));
+    let ((inputs, form), memory) = offload(bytes, decode).await?;
     let outputs = run(&call.service.grid, &model, inputs).await?;
-    offload(tensor::size(&outputs), move || response::encode(&model, &outputs, &form, &call.headers)).await
+    let bytes = tensor::size(&outputs);
+    offload(bytes, move || response::encode(&model, &outputs, &form, &call.headers, memory)).await
 }
 
 pub(super) async fn server(_: Call) -> Result<Response> {

@@ -5,29 +5,31 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::{JSON_LENGTH, data, response::Form};
-use crate::server::inference::{Inputs, requested_outputs, tensor, unsupported_output};
+use crate::server::http::json::{List, Object, Short};
+use crate::server::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 use embergrid_base::{
     row::with_bare_nan,
     types::{Error, Result},
 };
-use embergrid_core::catalog::ModelVersion;
+use embergrid_core::catalog::{MAX_PORTS, ModelVersion};
 use embergrid_engine::Tensor;
+use embergrid_node::runtime::ReceiveShare;
 
 #[derive(Deserialize)]
 struct Request<'a> {
-    id: Option<String>,
-    parameters: Option<Parameters>,
+    id: Option<Short<String>>,
+    parameters: Option<Short<Parameters>>,
     #[serde(borrow)]
-    inputs: Vec<Input<'a>>,
-    outputs: Option<Vec<Output>>,
+    inputs: List<Object<Input<'a>>, MAX_PORTS>,
+    outputs: Option<Short<Vec<Output>>>,
 }
 
 #[derive(Deserialize)]
 struct Input<'a> {
     name: String,
     datatype: String,
-    shape: Vec<i64>,
-    parameters: Option<Parameters>,
+    shape: List<Short<i64>, MAX_RANK>,
+    parameters: Option<Short<Parameters>>,
     #[serde(borrow)]
     data: Option<&'a RawValue>,
 }
@@ -58,19 +60,28 @@ pub(super) fn json_length(headers: &HeaderMap, bytes: usize) -> Result<usize> {
 }
 
 /// The inputs in the model's order, and the form of the response.
-pub(super) fn decode(model: &ModelVersion, json: &[u8], binary: &[u8]) -> Result<(Vec<Tensor>, Form)> {
-    let decode = |request: Request<'_>| Ok((inputs(model, &request.inputs, binary)?, form(model, request)?));
+pub(super) fn decode(
+    model: &ModelVersion,
+    json: &[u8],
+    binary: &[u8],
+    memory: &ReceiveShare,
+) -> Result<(Vec<Tensor>, Form)> {
+    let decode = |Object(request): Object<Request<'_>>| {
+        Ok((inputs(Inputs::new(model, memory), &request.inputs.0, binary)?, form(model, request)?))
+    };
     with_bare_nan(json, |json| serde_json::from_slice(json).map(decode))
         .map_err(|error| Error::invalid(format!("the body is no inference request: {error}")))?
 }
 
-fn inputs(model: &ModelVersion, given: &[Input<'_>], mut binary: &[u8]) -> Result<Vec<Tensor>> {
-    let mut inputs = Inputs::new(model);
+fn inputs(mut inputs: Inputs<'_>, given: &[Object<Input<'_>>], mut binary: &[u8]) -> Result<Vec<Tensor>> {
     let short = || Error::invalid("the body ends before its `binary_data_size`");
-    for Input { name, datatype, shape, parameters, data } in given {
-        let size = parameters.and_then(|parameters| parameters.binary_data_size);
-        inputs.add((name, datatype, shape), |kind, shape| match (size, data) {
-            (Some(size), None) => tensor::from_bytes(kind, binary.split_off(..size).ok_or_else(short)?),
+    for Object(Input { name, datatype, shape: List(shape), parameters, data }) in given {
+        let size = parameters.as_ref().and_then(|Short(parameters)| parameters.binary_data_size);
+        let shape: Vec<i64> = shape.iter().map(|Short(size)| *size).collect();
+        inputs.add((name, datatype, &shape), |kind, shape| match (size, data) {
+            (Some(size), None) => {
+                tensor::from_bytes(kind, shape, binary.split_off(..size).ok_or_else(short)?)
+            }
             (None, Some(json)) => data::decode(kind, shape, json),
             _ => Err(Error::invalid("it needs either `data` or a `binary_data_size`")),
         })?;
@@ -85,14 +96,18 @@ fn inputs(model: &ModelVersion, given: &[Input<'_>], mut binary: &[u8]) -> Resul
 }
 
 fn form(model: &ModelVersion, request: Request<'_>) -> Result<Form> {
-    let named = request.outputs.unwrap_or_default();
+    let named = request.outputs.map_or_else(Vec::new, |Short(outputs)| outputs);
     let mut parameters = named.iter().filter_map(|output| output.parameters);
     if parameters.any(|parameters| parameters.classification.or(parameters.shared_memory_region).is_some()) {
         return Err(unsupported_output());
     }
-    let by_default = request.parameters.and_then(|parameters| parameters.binary_data_output).unwrap_or(false);
+    let by_default =
+        request.parameters.and_then(|Short(parameters)| parameters.binary_data_output).unwrap_or(false);
     let is_binary =
         |at: usize| named.get(at).and_then(|output| output.parameters?.binary_data).unwrap_or(by_default);
     let indices = requested_outputs(model, named.iter().map(|output| output.name.as_str()))?;
-    Ok(Form { id: request.id, outputs: indices.into_iter().zip((0..).map(is_binary)).collect() })
+    Ok(Form {
+        id: request.id.map(|Short(id)| id),
+        outputs: indices.into_iter().zip((0..).map(is_binary)).collect(),
+    })
 }

@@ -13,13 +13,16 @@ use flate2::{Compression, bufread::GzEncoder};
 use serde::Serialize;
 
 use super::{JSON_LENGTH, data::Flat};
-use crate::server::{http::encode, inference::tensor};
+use crate::server::{http::encode, inference::tensor, receive::charged};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::ModelVersion;
 use embergrid_engine::Tensor;
+use embergrid_node::runtime::ReceiveShare;
 
 /// A shorter response fits into one packet as it is.
 const COMPRESS_BYTES: usize = 1 << 10;
+/// About the length of a number as JSON.
+const NUMBER_BYTES: usize = 16;
 
 /// The response that a request asks for.
 pub(super) struct Form {
@@ -54,16 +57,19 @@ enum Contents<'a> {
     Binary { binary_data_size: usize },
 }
 
-/// `tensors` are all outputs of the model.
+/// `tensors` are all outputs of the model. The response holds `memory` until it is sent.
 pub(super) fn encode(
     model: &ModelVersion,
     tensors: &[Tensor],
     form: &Form,
     request: &HeaderMap,
+    memory: ReceiveShare,
 ) -> Result<Response> {
     let (mut outputs, mut binary) = (Vec::new(), Vec::new());
     for &(at, is_binary) in &form.outputs {
         let (output, Tensor { shape, data }) = (&model.outputs[at], &tensors[at]);
+        memory
+            .take(tensor::size(&tensors[at..=at]) + if is_binary { 0 } else { data.len() * NUMBER_BYTES })?;
         let contents = match is_binary {
             true => Contents::Binary { binary_data_size: binary.push_mut(tensor::to_bytes(data)?).len() },
             false => Contents::Json(Flat(data)),
@@ -87,7 +93,7 @@ pub(super) fn encode(
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         body = gzip(&body)?;
     }
-    Ok((headers, encode::response(body.into())).into_response())
+    Ok((headers, encode::response(charged(body, memory).into())).into_response())
 }
 
 fn accepts_gzip(request: &HeaderMap) -> bool {

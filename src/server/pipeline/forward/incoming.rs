@@ -20,6 +20,7 @@ const OPS: u32 = 3;
 
 /// Executes a batch and returns all replies. Nothing is forwarded a second time.
 pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Raw> {
+    let _under_way = grid.delay_goodbye();
     // The sender may know a map that this node has not seen yet.
     grid.adopt(batch.catalog).await?;
     let mut replies = EncodedReplies::with_rows(batch.needs_rows);

@@ -251,7 +251,8 @@ async fn send(
     batch: ForwardedBatch,
     timeout: Duration,
 ) -> std::result::Result<Raw, CallError> {
-    if !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
+    // The call to a node that is down would be given up as soon as it has left.
+    if !grid.catalog().is_up(node) || !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
         return Err(CallError::NotDone(Error::unavailable("the node is not connected")));
     }
     grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)

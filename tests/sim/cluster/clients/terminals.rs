@@ -6,6 +6,7 @@ use embergrid_core::catalog::MapKind;
 use embergrid_core::partition::{Op, Outcome, PutMode, Ttl};
 
 use super::{Deed, Desk, Work};
+use crate::cluster::clock;
 use crate::dice::Dice;
 use crate::grid;
 use crate::payments::{self, LATENESS_MS, Payment};
@@ -28,7 +29,7 @@ pub(super) struct Terminal {
 
 impl Work for Terminal {
     fn next(&mut self, desk: &mut Desk<'_>) -> Option<Deed> {
-        let Desk { dice, view, oracles, .. } = desk;
+        let Desk { dice, view, oracles, span_us } = desk;
         if self.left == 0 {
             let cards = if dice.percent(85) { BUSY_CARDS } else { BUSY_CARDS + QUIET_CARDS };
             (self.slot, self.left) = (dice.below(cards), dice.between(2, 5));
@@ -39,6 +40,7 @@ impl Work for Terminal {
         let key = Key::new(id, Some(card.to_string().as_bytes())).unwrap();
         // Its clock is set by the partition's.
         let now = oracles.of(oracles.partition_of(&key)).timeline().entries.last()?.time;
+        let now = now.known().unwrap_or(clock::elapsed(span_us.0));
         let tip = dice.percent(80).then(|| dice.below(8) as i64);
         let payment = Payment { amount: dice.below(1_000) as i64, card, time: time(dice, now), tip };
         let map = grid::map_id(view, payments::MAP);

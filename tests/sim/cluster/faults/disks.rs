@@ -1,4 +1,4 @@
-//! All nodes are down at once, machines lose power, and disks are damaged, fill up and fail.
+//! All nodes are down at once, machines lose power, and disks are damaged, fill up, hang and fail.
 
 use embergrid_base::types::{NodeId, PartitionId};
 use embergrid_core::catalog::Durability;
@@ -15,14 +15,16 @@ impl World {
     pub(super) fn break_disks(&mut self, dice: &mut Dice) -> Option<String> {
         let node = self.any_node(dice);
         let disk = self.machine(node).disk.clone();
-        // Most runs have no damage, so that nothing excuses a loss in them.
-        let may_damage = !self.plan.rolling && self.seed % 8 < 3;
+        let may_damage = self.plan.damages(self.seed);
         let what = match dice.below(100) {
             0..35 => return Some(self.blackout(dice)),
             35..50 => {
-                disk.0.lock().is_full = true;
-                self.after(dice.between(50_000, 1_500_000), Event::FreeDisk(node));
-                "is full".to_owned()
+                let longest_us = dice.one_of(&[1_500_000, 1_500_000, 8_000_000]);
+                let (hangs, for_us) = (dice.percent(30), dice.between(50_000, longest_us));
+                let mut disk = disk.0.lock();
+                (disk.hangs, disk.is_full) = (hangs, !hangs);
+                self.after(for_us, Event::FreeDisk(node));
+                format!("{} for {for_us} us", if hangs { "hangs" } else { "is full" })
             }
             50..58 if may_damage => {
                 disk.0.lock().fails_sync = true;
@@ -55,10 +57,10 @@ impl World {
         format!("all nodes are killed, and {percent} % of their machines lose power")
     }
 
-    /// The oracle of rolling features knows one generation, so no loss is risked there.
+    /// The oracle of rolling features knows one generation, so no loss is risked there, nor beside a folder that is behind.
     fn cut_power(&mut self, node: NodeId, roll: u64) {
         let may_lose = self.durability == Durability::Async;
-        if !(may_lose && self.plan.rolling) {
+        if !(may_lose && (self.plan.rolling || self.is_one_behind())) {
             self.machine(node).disk.0.lock().lose_power(&mut Dice::new(roll));
             self.machine(node).is_unsynced |= may_lose;
             self.oracles.recoveries.floors.clear();

@@ -4,6 +4,7 @@
 
 mod alone;
 mod control;
+mod copies;
 mod disks;
 mod network;
 mod nodes;
@@ -43,11 +44,15 @@ impl World {
             self.move_something(&mut dice)
         } else if self.plan.durable && dice.percent(22) {
             self.break_disks(&mut dice)
+        } else if self.plan.durable && dice.percent(18) {
+            self.use_copies(&mut dice)
         } else {
             self.break_something(&mut dice)?
         };
         let beside = if self.plan.rolling { self.disturb_payments(&mut dice) } else { None };
-        if let Some(what) = what.into_iter().chain(beside).reduce(|what, beside| format!("{what}; {beside}"))
+        let step = dice.percent(10).then(|| self.step_clock(&mut dice));
+        if let Some(what) =
+            what.into_iter().chain(beside).chain(step).reduce(|what, beside| format!("{what}; {beside}"))
         {
             self.tell_trouble(number, what);
         }

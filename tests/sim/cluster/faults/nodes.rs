@@ -1,9 +1,10 @@
 //! Nodes crash, stand still, join, drain and are stopped; their clocks are set.
 
 use embergrid_base::types::{NodeId, PartitionId};
-use embergrid_core::catalog::Command;
+use embergrid_core::catalog::{Command, Restart};
 
 use crate::cluster::events::Event;
+use crate::cluster::oracle::{Verdict, restarts};
 use crate::cluster::world::{PARTITIONS, World};
 use crate::dice::Dice;
 
@@ -46,11 +47,15 @@ impl World {
         Some(format!("cut from node {node} to node {other}, and soon node {node} crashes"))
     }
 
-    /// The process ends, if it still runs and nobody else's has.
+    /// The process ends, if it still runs and nobody else's has, but for a planned restart.
     pub(in crate::cluster) fn crash_now(&mut self, node: NodeId, back_us: u64) {
-        if self.is_calm || !self.members().all(|machine| machine.is_on) {
+        let catalog = self.control.latest().clone();
+        let is_excused = |other| other != node && catalog.is_restarting(other);
+        if self.is_calm || !self.members().all(|machine| machine.is_on || is_excused(machine.node)) {
             return;
         }
+        self.seen.crashes_amid_restarts +=
+            u64::from(catalog.restart.is_some_and(|restart| restart.node != node));
         self.end(node);
         self.after(back_us, Event::PowerOn(node));
     }
@@ -89,32 +94,63 @@ impl World {
             return None;
         }
         self.seen.draining += 1;
-        self.order(Command::DrainNode { node, incarnation: member.incarnation });
+        let incarnation = member.incarnation;
         let (life, patience_us) = (self.machine(node).life, dice.between(200_000, 4_000_000));
         let back_us = dice.between(50_000, 2_500_000);
         let until_us = self.now_us + patience_us;
         self.after(20_000, Event::Stop { node, life, until_us, back_us });
+        if self.plan.durable && !self.plan.only_moves && dice.percent(70) {
+            let wait_ms = dice.one_of(&[1_000, 300_000, 300_000]);
+            return Some(self.restart(Restart { node, incarnation, wait_ms }, dice));
+        }
+        self.order(Command::DrainNode { node, incarnation });
         Some(format!("node {node} drains, for {patience_us} us at most"))
     }
 
+    /// A planned restart, often with a second failure.
+    fn restart(&mut self, restart: Restart, dice: &mut Dice) -> String {
+        self.order(Command::BeginRestart(restart));
+        let (node, second) = (restart.node, self.any_node(dice));
+        if second == node || dice.percent(40) {
+            return format!("node {node} restarts");
+        }
+        let (after_us, back_us) = (dice.between(10_000, 1_000_000), dice.between(50_000, 2_500_000));
+        self.after(after_us, Event::Crash { node: second, back_us });
+        format!("node {node} restarts, and node {second} crashes after {after_us} us")
+    }
+
     /// The process ends if nobody needs its node, as far as that one knows, or when it has waited for so long.
-    pub(in crate::cluster) fn stop(&mut self, node: NodeId, life: u64, until_us: u64, back_us: u64) {
+    pub(in crate::cluster) fn stop(
+        &mut self,
+        node: NodeId,
+        life: u64,
+        until_us: u64,
+        back_us: u64,
+    ) -> Verdict {
         let machine = &self.machines[node.0 as usize - 1];
         if machine.life != life {
-            return;
+            return Ok(());
         }
         // One that is about to start ends as well, when it has.
         let is_safe = machine.process.as_ref().is_some_and(|process| process.catalog().is_safe_to_stop(node));
         let waits = !is_safe && (self.now_us < until_us || self.plan.only_moves);
         if waits || !machine.is_running(self.now_us) {
-            return self.after(50_000, Event::Stop { node, life, until_us, back_us });
+            self.after(50_000, Event::Stop { node, life, until_us, back_us });
+            return Ok(());
+        }
+        if let Some(process) = machine.process.as_ref().filter(|_| is_safe) {
+            restarts::stops(process.catalog(), node)?;
         }
         self.seen.drained += u64::from(is_safe);
         if self.plan.only_moves {
-            return;
+            return Ok(());
+        }
+        if let Some(restart) = self.control.latest().restart.filter(|restart| restart.node == node) {
+            self.order(Command::FailNode { node, incarnation: restart.incarnation });
         }
         self.end(node);
         self.after(back_us, Event::PowerOn(node));
+        Ok(())
     }
 
     pub(super) fn pause(&mut self, dice: &mut Dice) -> Option<String> {
@@ -135,5 +171,12 @@ impl World {
         let node = self.any_node(dice);
         self.machine(node).clock.jump(dice);
         Some(format!("somebody sets the time of day at node {node}"))
+    }
+
+    /// A wall clock steps. It is the same one throughout a run, so that never two are wrong.
+    pub(in crate::cluster) fn step_clock(&mut self, dice: &mut Dice) -> String {
+        let node = NodeId(1 + self.seed % 3);
+        let wrong_ms = self.machine(node).clock.step(dice);
+        format!("the wall clock of node {node} is wrong by {wrong_ms} ms")
     }
 }

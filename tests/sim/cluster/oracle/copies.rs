@@ -1,6 +1,6 @@
 //! "An acknowledged write is never lost" while one member of the in-sync set survives: whoever may be promoted holds all that is
 //! committed. This looks at every entry when it is committed and at every configuration when it begins, whether or not
-//! anybody is promoted.
+//! anybody is promoted. A restarted replica counts once it takes itself for verified.
 
 use embergrid_base::types::Position;
 use embergrid_core::catalog::{Configuration, Replica};
@@ -17,7 +17,8 @@ pub(crate) fn check<'a>(
     if held.generation != committed.generation {
         return Ok(());
     }
-    let lacks = |replica: &&Replica| core(replica).is_some_and(|core| core.end() < committed);
+    let lacks =
+        |replica: &&Replica| core(replica).is_some_and(|core| core.is_verified() && core.end() < committed);
     let lacking = held.in_sync.iter().chain(&held.eligible).find(lacks);
     ensure(lacking.is_none(), || {
         format!("{committed} is committed, and {lacking:?} does not hold it: {held:?}")

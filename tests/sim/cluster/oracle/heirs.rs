@@ -8,7 +8,7 @@ use super::{Verdict, ensure};
 
 /// Somebody else has become the primary, under this catalog.
 pub(crate) fn check(catalog: &Catalog, held: &Configuration) -> Verdict {
-    let stays = |node: NodeId| catalog.member(node).is_some_and(|member| member.is_up() && !member.draining);
+    let stays = |node: NodeId| catalog.stays(node);
     let other = held.in_sync.iter().find(|replica| stays(replica.node));
     let is_right = held.primary_node().is_none_or(stays) || other.is_none();
     ensure(is_right, || format!("a node that drains is promoted in the place of {other:?}: {held:?}"))

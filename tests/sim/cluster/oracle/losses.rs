@@ -1,7 +1,7 @@
 //! A partition is given up only when everybody who had its rows has restarted without all of them: nothing else waives a promise.
 
 use embergrid_base::types::PartitionId;
-use embergrid_core::catalog::{Configuration, Replica};
+use embergrid_core::catalog::{Configuration, FormerHolder, Replica};
 
 use super::{Oracles, Verdict, ensure};
 
@@ -14,6 +14,9 @@ pub(crate) fn follows(
     after: &Configuration,
     is_alive: impl Fn(&Replica) -> bool,
 ) -> Verdict {
+    ensure(!after.former.iter().any(FormerHolder::has_diverged), || {
+        format!("partition {partition} has diverged: {after:?}")
+    })?;
     if after.is_lost() && !before.is_lost() {
         let alive = before.in_sync.iter().chain(&before.eligible).find(|replica| is_alive(replica));
         ensure(alive.is_none(), || {

@@ -20,16 +20,18 @@ pub(crate) mod once;
 pub(crate) mod reads;
 pub(crate) mod recoveries;
 pub(crate) mod replicas;
+pub(crate) mod restarts;
 mod rolling;
 mod scores;
 pub(crate) mod silence;
 pub(crate) mod steps;
+pub(crate) mod time;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use embergrid_base::topology::partition_of;
-use embergrid_base::types::{CatalogVersion, Generation, Key, PartitionId, RequestId};
+use embergrid_base::types::{CatalogVersion, Generation, Key, PartitionId, RequestId, Timestamp};
 use embergrid_core::partition::{Entry, Request, View};
 
 pub(crate) use history::{History, Timeline};
@@ -46,6 +48,8 @@ pub(crate) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict
 pub(crate) struct Oracles {
     partitions: Vec<History>,
     requests: BTreeMap<RequestId, Request>,
+    /// When each request was first sent.
+    pub(crate) sent: BTreeMap<RequestId, Timestamp>,
     views: BTreeMap<CatalogVersion, Arc<View>>,
     pub(crate) linear: linear::History,
     pub(crate) once: once::Sums,
@@ -61,6 +65,7 @@ impl Oracles {
         Oracles {
             partitions: (0..partitions).map(|_| History::default()).collect(),
             requests: BTreeMap::new(),
+            sent: BTreeMap::new(),
             views: BTreeMap::new(),
             linear: linear::History::default(),
             once: once::Sums::default(),
@@ -89,9 +94,10 @@ impl Oracles {
         self.views.insert(view.version, view.clone());
     }
 
-    pub(crate) fn asked(&mut self, request: &Request) {
+    pub(crate) fn asked(&mut self, request: &Request, now: Timestamp) {
         if let Some(id) = request.id {
             self.requests.insert(id, request.clone());
+            self.sent.entry(id).or_insert(now);
         }
     }
 

@@ -217,9 +217,14 @@ impl Process {
         self.supervision.next_deadline()
     }
 
+    /// Both clocks, with cluster time as the time of day.
+    pub(crate) fn now(&self, clock: &Clock, now_us: u64) -> Now {
+        self.supervision.offset().now(clock.mono_us(now_us))
+    }
+
     /// One tick of the worker.
     pub(crate) fn work(&mut self, clock: &Clock, now_us: u64, out: &mut Vec<Out>) {
-        let now = clock.now(now_us);
+        let now = self.now(clock, now_us);
         let mut tasks = Vec::new();
         for message in std::mem::take(&mut self.mailbox) {
             self.dispatch(now, message, &mut tasks, out);
@@ -339,7 +344,7 @@ impl Process {
                     out.push(Out::Feed { partition, effect });
                 }
                 Effect::Committed(partition, entry) => out.push(Out::Published { partition, entry }),
-                Effect::Untimely(..) => {}
+                Effect::Untimely(..) | Effect::Fill(_) => {}
                 Effect::Free(replica) => drop(replica),
                 Effect::Differ(difference) => out.push(Out::Differ(difference)),
             }
@@ -383,7 +388,7 @@ impl Process {
         message: supervision::Message,
         out: &mut Vec<Out>,
     ) {
-        if let supervision::Message::Beacon(_) = message {
+        if let supervision::Message::Beacon(..) = message {
             self.vigil.note(now_us, self.setup.settings.failure_timeout_us);
         }
         let mut effects = Vec::new();
@@ -412,6 +417,7 @@ impl Process {
                 }
                 supervision::Effect::Full(nodes) => self.post(Input::Full(nodes)),
                 supervision::Effect::FullDisks(nodes) => self.post(Input::FullDisks(nodes)),
+                supervision::Effect::ClockStepped { .. } => {}
                 supervision::Effect::Send { to, message } => out.push(Out::Send { to, message }),
                 supervision::Effect::Propose { proposal, command } => {
                     out.push(Out::Propose { by: Asker::Supervisor(node, incarnation, proposal), command });

@@ -56,6 +56,13 @@ impl Process {
         self.post(Input::Tick);
     }
 
+    /// The disk does nothing, and heartbeats say so.
+    pub(crate) fn note_hang(&mut self) {
+        if let Some(disk) = &mut self.disk {
+            disk.used.is_full = true;
+        }
+    }
+
     pub(crate) fn tend_disk(&mut self, now: Now, dice: &mut Dice, seen: &mut Seen) {
         let Some(disk) = &mut self.disk else { return };
         if disk.synced_us + SYNC_EVERY_US <= now.mono_us {

@@ -105,6 +105,10 @@ impl Trace {
                 self.add(floor);
                 entries.iter().for_each(|entry| self.add_entry(entry));
             }
+            Part::Shipped { after, entries } => {
+                self.add(after);
+                entries.iter().for_each(|entry| self.add_entry(entry));
+            }
             Part::Ended(_) | Part::Sessions(_) | Part::Check { .. } | Part::Resume { .. } => {
                 self.add_text(part)
             }

@@ -119,7 +119,8 @@ impl World {
         let (as_of, now_us) = (barrier.version?, self.now_us);
         let rows = replicas::rows(&pass.reader, pass.map.map.id).ok()?;
         let machine = self.machine(pass.node);
-        let now = machine.clock.now(now_us);
+        let now = machine.process.as_ref()?.now(&machine.clock, now_us);
+        now.wall.known().ok()?;
         pass.reader.check(now.mono_us).ok()?;
         let generation = machine.process.as_ref()?.core(partition)?.position().generation;
         let timeline = self.oracles.timeline_mut(partition, generation);

@@ -5,6 +5,7 @@ use embergrid_base::session::{Answers, Identity, Welcome};
 use embergrid_base::types::{Error, NodeId};
 use embergrid_core::partition::Request;
 
+use super::super::clock;
 use super::super::connection::{CUT_MOST_US, CUT_OFF_MOST, LASTING_US, RECONNECT, TICK_US, Tending, WINDOW};
 use super::super::draft::{Done, Draft, Reply, Sent};
 use super::super::events::{ClientEvent, Event};
@@ -304,7 +305,7 @@ impl World {
 
     /// The oracles hear of a request, by its name.
     fn asked(&mut self, request: &Request, asked_us: Option<u64>) {
-        self.oracles.asked(request);
+        self.oracles.asked(request, clock::elapsed(self.now_us));
         if let Some(asked_us) = asked_us.filter(|_| self.is_ordered(request.map)) {
             self.oracles.linear.asked(request, asked_us);
         }

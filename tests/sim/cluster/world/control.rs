@@ -5,7 +5,7 @@ use embergrid_core::catalog::{Catalog, Command, ConfigurationChange, Response, S
 
 use super::super::control::{Answer, Applied, Asked, Asker};
 use super::super::events::{ControlEvent, Event, Inner};
-use super::super::oracle::{Verdict, balance, heirs, losses, steps};
+use super::super::oracle::{Verdict, balance, heirs, losses, restarts, steps};
 use super::World;
 
 /// How often somebody looks whether the leader is well.
@@ -187,10 +187,16 @@ impl World {
                 self.seen.handed_over_under_fault += u64::from(is_handed_over && is_faulty);
                 self.seen.fills += u64::from(matches!(step, Step::Admit { .. }));
                 self.seen.removals += u64::from(matches!(step, Step::Remove { .. }));
+                self.seen.yielded += u64::from(matches!(step, Step::Yield { .. }));
+                self.seen.waived += u64::from(matches!(step, Step::Waive { .. }));
+                self.seen.stale += u64::from(matches!(step, Step::RemoveStale { .. }));
                 self.seen.retired += u64::from(matches!(step, Step::Retire { .. }));
             }
         }
         self.say(|| format!("applied {command:?}"));
+        self.seen.disk_faults += u64::from(matches!(command, Command::FailDisk { .. }));
+        restarts::applied(before, after)?;
+        self.seen.planned_restarts += u64::from(after.restart.is_some() && after.restart != before.restart);
         let is_damaged = self.machines.iter().any(|machine| machine.disk.0.lock().was_damaged);
         if is_damaged || matches!(command, Command::ResetLost { .. }) {
             self.oracles.recoveries.floors.clear();
@@ -204,8 +210,10 @@ impl World {
             let is_alive = |replica: &embergrid_core::catalog::Replica| {
                 let machine = &machines[replica.node.0 as usize - 1];
                 let core = machine.process.as_ref().and_then(|process| process.core(partition));
-                let is_on_disk =
-                    self.plan.durable && !machine.is_unsynced && !machine.disk.0.lock().was_damaged;
+                let is_on_disk = self.plan.durable
+                    && !machine.is_unsynced
+                    && !machine.is_behind
+                    && !machine.disk.0.lock().was_damaged;
                 is_on_disk || core.is_some_and(|core| core.reader().join() == replica.join)
             };
             losses::follows(&mut self.oracles, self.now_us, partition, was, is, is_alive)?;
@@ -215,7 +223,11 @@ impl World {
             let moved = was.primary != is.primary && !is.is_lost() && was.generation == is.generation;
             if moved && !is.handed_over {
                 self.seen.promotions += 1;
-                heirs::check(after, is)?;
+                // A primary yields to the copy that has more, wherever that is.
+                if !matches!(command, Command::Configure(changes) if changes.iter().any(|change| change.partition == partition && matches!(change.step, Step::Yield { .. })))
+                {
+                    heirs::check(after, is)?;
+                }
             }
         }
         Ok(())

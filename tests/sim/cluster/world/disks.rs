@@ -2,15 +2,20 @@
 
 use std::sync::Arc;
 
-use embergrid_base::types::{NodeId, PartitionId, Position, Result, Timestamp};
+use embergrid_base::types::{NodeId, PartitionId, Position, Result, Seq, Timestamp};
 use embergrid_core::{
-    catalog::{Durability, Replica},
+    catalog::{Configuration, Durability, Replica},
+    partition::LogRange,
     storage::{Options, Recovery, Replayed},
 };
 
-use super::World;
+use super::{PARTITIONS, World};
 use crate::{
-    cluster::{disk::FaultyDisk, events::Inner},
+    cluster::{
+        disk::{FaultyDisk, State},
+        events::Inner,
+        oracle::{Verdict, ensure},
+    },
     dice::Dice,
 };
 
@@ -31,9 +36,16 @@ impl World {
     }
 
     fn recover(&self, node: NodeId, disk: Arc<FaultyDisk>) -> Result<(Recovery, Replayed)> {
-        // Small, so that segments and snapshots come and go all the time.
+        let options = self.storage_options(node, &disk);
+        let recovery = Recovery::open(disk, options, Timestamp(0))?;
+        let replayed = recovery.replay(&|_| true, &self.limits, 0, &mut |_| {})?;
+        Ok((recovery, replayed))
+    }
+
+    /// Small, so that segments and snapshots come and go all the time.
+    fn storage_options(&self, node: NodeId, disk: &FaultyDisk) -> Options {
         let mut dice = Dice::new(self.seed);
-        let options = Options {
+        Options {
             node,
             boot: Some(disk.0.lock().boot.to_string()),
             durability: self.durability,
@@ -42,10 +54,36 @@ impl World {
             retain_ms: i64::MAX,
             retain_bytes: dice.one_of(&[0, 64 << 10, u64::MAX]),
             reserve_bytes: 1,
-        };
-        let recovery = Recovery::open(disk, options, Timestamp(0))?;
-        let replayed = recovery.replay(&|_| true, &self.limits, 0, &mut |_| {})?;
-        Ok((recovery, replayed))
+        }
+    }
+
+    /// Where nothing fails and no segment is deleted, every replica has the whole log on disk, whenever it came (rule 43).
+    pub(super) fn check_retention(&self) -> Verdict {
+        for partition in (0..PARTITIONS).map(PartitionId).filter(|_| self.plan.only_moves) {
+            let held = self.control.latest().configuration(partition).ok_or("lost")?;
+            for Replica { node, .. } in &held.in_sync {
+                let machine = &self.machines[node.0 as usize - 1];
+                let keeps_all = self.storage_options(*node, &machine.disk).retain_bytes == u64::MAX;
+                let process = machine.process.as_ref().filter(|_| keeps_all);
+                let Some((disk, core)) =
+                    process.and_then(|process| process.disk.as_ref().zip(process.core(partition)))
+                else {
+                    continue;
+                };
+                let Seq(upto) = core.position().seq;
+                let range = LogRange {
+                    after: held.first_position(),
+                    upto: Seq(upto),
+                    max_bytes: usize::MAX,
+                    may_skip: false,
+                };
+                let read = disk.storage.read(partition, range).len() as u64;
+                ensure(read == upto, || {
+                    format!("node {node} can read {read} of {upto} entries of partition {partition}")
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// The last committed entry of a partition that the disk of any in-sync replica has.
@@ -67,12 +105,45 @@ impl World {
     pub(super) fn tend_disk(&mut self, node: NodeId) {
         let machine = &mut self.machines[node.0 as usize - 1];
         let Some(process) = &mut machine.process else { return };
-        process.tend_disk(machine.clock.now(self.now_us), &mut self.dice, &mut self.seen);
+        if machine.disk.0.lock().hangs {
+            process.note_hang();
+        } else {
+            process.tend_disk(process.now(&machine.clock, self.now_us), &mut self.dice, &mut self.seen);
+        }
         if process.disk.as_ref().is_some_and(|disk| disk.storage.failure().is_some()) {
             return self.abort_process(node);
         }
         let pause_us = self.dice.between(2_000, 60_000);
         self.within_after(node, pause_us, Inner::Disk);
+    }
+
+    /// A disk has room and answers again, unless the storm has ended: then it stays as it is for [`World::outlast_disk`].
+    pub(super) fn free_disk(&mut self, node: NodeId) {
+        if !self.is_calm {
+            self.machine(node).disk.0.lock().mend();
+        }
+    }
+
+    /// A disk that is full or hangs stays so until it holds up no partition with other replicas (protocol rule 49).
+    pub(super) fn outlast_disk(&mut self, patience_us: u64) -> Verdict {
+        let is_faulty = |disk: &State| disk.is_full || disk.hangs;
+        let faulty =
+            self.members().find(|machine| is_faulty(&machine.disk.0.lock())).map(|machine| machine.node);
+        for machine in self.machines.iter().filter(|machine| Some(machine.node) != faulty) {
+            machine.disk.0.lock().mend();
+        }
+        let Some(node) = faulty else { return Ok(()) };
+        let has_room = self.members().count() > self.control.latest().replicas_wanted();
+        let holds_up = |held: &Configuration| {
+            held.in_sync.len() > 1 && held.in_sync.iter().any(|replica| replica.node == node)
+        };
+        let until_us = self.now_us + patience_us;
+        while has_room && self.control.latest().configurations().iter().any(holds_up) {
+            ensure(self.now_us < until_us, || format!("node {node} stays in sync with a faulty disk"))?;
+            self.step()?;
+        }
+        self.machine(node).disk.0.lock().mend();
+        Ok(())
     }
 
     /// Begins the sync that a worker waits for. Now and then it takes long.

@@ -20,7 +20,7 @@ impl World {
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
             let mut disk = machine.disk.0.lock();
-            (disk.fuse, disk.fails_sync, disk.is_full) = (None, false, false);
+            (disk.fuse, disk.fails_sync) = (None, false);
             drop(disk);
             machine.paused_until_us = machine.paused_until_us.min(self.now_us);
             if !machine.is_on && machine.is_member {
@@ -28,10 +28,12 @@ impl World {
                 self.after(1, super::Event::PowerOn(node));
             }
         }
+        self.outlast_disk(PATIENCE_US)?;
         self.get_well()?;
         self.let_expire()?;
         // A goodbye may have come meanwhile.
         self.get_well()?;
+        self.check_retention()?;
         self.check_end()
     }
 
@@ -60,8 +62,9 @@ impl World {
         for partition in (0..PARTITIONS).map(PartitionId) {
             let node = self.control.latest().configuration(partition).and_then(|held| held.primary_node());
             let machine = &self.machines[node.ok_or("lost")?.0 as usize - 1];
-            let said =
-                expiry::check(self.oracles.of(partition).timeline(), machine.clock.now(self.now_us).wall);
+            let Some(process) = &machine.process else { continue };
+            let Ok(now) = process.now(&machine.clock, self.now_us).wall.known() else { continue };
+            let said = expiry::check(self.oracles.of(partition).timeline(), now);
             said.map_err(|broken| format!("partition {partition}: {broken}"))?;
         }
         Ok(())
@@ -95,6 +98,9 @@ impl World {
         }
         if catalog.up().len() < self.members().count() {
             return Some("nodes are down".into());
+        }
+        if catalog.members().any(|member| member.has_disk_fault) {
+            return Some("nodes do not return after a fault of their disks".into());
         }
         if let Some(uneven) = balance::uneven(catalog) {
             return Some(uneven);

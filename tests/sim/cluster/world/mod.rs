@@ -128,6 +128,17 @@ impl Plan {
         text
     }
 
+    /// Whether disks are damaged in this run. Most runs have no damage, so that nothing excuses a loss in them.
+    pub(super) fn damages(&self, seed: u64) -> bool {
+        !self.rolling && seed % 8 < 3
+    }
+
+    /// Whether folders are put back from copies in this run. Then restarted replicas wait for silent ones as long as it takes, and no
+    /// disk is damaged.
+    pub(super) fn puts_back(&self, seed: u64) -> bool {
+        self.durable && (3..7).contains(&(seed % 8))
+    }
+
     /// Whether the trouble of that number comes to pass.
     pub(super) fn has(&self, number: u32) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(&number))
@@ -215,6 +226,8 @@ impl World {
         let settings = if dice.percent(50) { patient } else { Settings::default() };
         // With few moves at a time, all of them may wait for one another.
         let settings = Settings {
+            disk_fault_us: 700_000,
+            disk_recovery_us: 700_000,
             moves: dice.one_of(&[16, 16, 2, 1]),
             fills_per_node: dice.one_of(&[8, 8, 2, 1]),
             ..settings
@@ -253,7 +266,10 @@ impl World {
             view,
             limits,
             durability,
-            timing: Timing::default(),
+            timing: Timing {
+                survey_us: if plan.puts_back(seed) { u64::MAX } else { 300_000 },
+                ..Timing::default()
+            },
             settings,
             seen: Seen::default(),
             trace: Trace::default(),
@@ -271,6 +287,10 @@ impl World {
         if self.plan.only_moves && self.dice.percent(50) {
             // Nothing is lost, but some of it takes its time.
             self.network.weather.slow_us = 20_000;
+        }
+        if self.seed % 5 == 2 {
+            let what = self.step_clock(&mut Dice::fork(self.seed, CHANCES - 1));
+            self.say(|| what);
         }
         let index = self.control.index();
         for node in (1..=self.founders).map(NodeId) {
@@ -400,14 +420,14 @@ impl World {
             Event::Trouble(number) => return self.trouble(number),
             Event::Swap(swap) => self.swap(swap),
             Event::Crash { node, back_us } => self.crash_now(node, back_us),
-            Event::Stop { node, life, until_us, back_us } => self.stop(node, life, until_us, back_us),
+            Event::Stop { node, life, until_us, back_us } => return self.stop(node, life, until_us, back_us),
             Event::Strand { node, roll, for_us } => self.leave_alone(node, roll, for_us),
             Event::Part { a, b, for_us } => {
                 if !self.is_calm {
                     self.cut_link(a.into(), b.into(), for_us);
                 }
             }
-            Event::FreeDisk(node) => self.machine(node).disk.0.lock().is_full = false,
+            Event::FreeDisk(node) => self.free_disk(node),
             Event::Mend => {
                 self.network.mend(self.now_us);
                 self.flow_again();

@@ -9,10 +9,11 @@ use embergrid_core::partition::{Entry, Frame};
 use embergrid_core::worker;
 use embergrid_core::worker::supervision::{self, BEACON_EVERY_US};
 
+use super::super::clock;
 use super::super::control::{Answer, Asked, Asker};
 use super::super::events::{Arrival, ControlEvent, Event, Inner};
 use super::super::models;
-use super::super::oracle::{Verdict, copies, leases};
+use super::super::oracle::{Verdict, copies, leases, restarts, time};
 use super::super::process::{Message, Out, Process, Setup};
 use super::backfills::JOBS;
 use super::{PARTITIONS, World};
@@ -78,6 +79,8 @@ impl World {
             }
             Inner::Beat => {
                 process.beacon(&machine.clock, now_us, &mut out);
+                let taken = process.now(&machine.clock, now_us).wall;
+                time::check_node(taken, clock::elapsed(now_us), machine.clock.right(now_us))?;
                 self.within_after(node, BEACON_EVERY_US, Inner::Beat);
             }
             Inner::Bookmark => {
@@ -85,6 +88,7 @@ impl World {
                 self.within_after(node, BOOKMARK_EVERY_US, Inner::Bookmark);
             }
             Inner::Disk => self.tend_disk(node),
+            Inner::Synced if machine.disk.0.lock().hangs => self.within_after(node, 50_000, Inner::Synced),
             Inner::Synced => process.end_sync(),
             Inner::Post(message) => process.post(message),
             Inner::Look { read, reader } => self.look(node, read, reader),
@@ -160,6 +164,9 @@ impl World {
                 if let (Command::FailNode { .. }, Some(process)) = (&*command, &self.machine(node).process) {
                     process.vigil.check(process.setup.settings.failure_timeout_us)?;
                 }
+                if let Some(process) = &self.machine(node).process {
+                    restarts::proposed(process.catalog(), &command)?;
+                }
                 self.propose(Asked { by, command: *command });
             }
             Out::Confirm { round } => {
@@ -176,6 +183,8 @@ impl World {
     /// A replica has committed an entry.
     fn committed(&mut self, partition: PartitionId, entry: &Arc<Entry>) -> Verdict {
         let before = self.oracles.of(partition).last();
+        let sent = entry.answered.as_ref().and_then(|answered| self.oracles.sent.get(&answered.id));
+        time::check(entry, sent.copied(), self.machines[0].clock.right(self.now_us))?;
         self.oracles.published(partition, entry)?;
         if before.is_some_and(|before| before >= entry.position) {
             return Ok(());

@@ -139,7 +139,7 @@ fn what_cannot_be_scored_is_not_started() {
     );
     assert_eq!(
         refused(&mut catalog, &wrong(&|map, _, _| *map = "notes".into())),
-        "invalid: the binding `screen` scores the map `screening`, not `notes`"
+        "invalid: the binding `screen` does not score the map `notes`"
     );
     let long = "x".repeat(MAX_CONDITION_BYTES + 1);
     assert_eq!(

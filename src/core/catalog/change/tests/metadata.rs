@@ -115,6 +115,7 @@ pub(super) fn refused(catalog: &mut Catalog, command: &Command) -> String {
     let before = catalog.clone();
     let error = catalog.apply(command).unwrap_err();
     assert_eq!(*catalog, before);
+    let error = catalog.disclose(error, None);
     format!("{}: {error}", error.class.name())
 }
 
@@ -298,7 +299,7 @@ fn what_is_in_use_stays() {
         catalog.apply(&command).unwrap();
     }
     let remove = Command::RemoveModel { model: "cancer".into(), version: 1 };
-    assert!(refused(&mut catalog, &remove).contains("is named by the binding `fixed`"));
+    assert!(refused(&mut catalog, &remove).contains("is named by a binding"));
     for name in ["fixed", "screen"] {
         catalog.apply(&Command::DeleteBinding { name: name.into() }).unwrap();
     }

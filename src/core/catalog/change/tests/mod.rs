@@ -1,10 +1,14 @@
 mod authorities;
 mod departure;
+mod divergence;
+mod forget;
 mod jobs;
 mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod regroup;
+mod restore;
 mod stored;
 mod upgrades;
 mod users;

@@ -21,6 +21,7 @@ enum Proposal {
     HandOver(u16),
     Retire(u16, usize),
     Drain(u64),
+    Forget(u64),
     Stale(u16, u64),
     Reset(bool),
 }
@@ -40,6 +41,7 @@ fn proposals() -> impl Strategy<Value = Proposal> {
         4 => partition.clone().prop_map(Proposal::HandOver),
         4 => (partition.clone(), nth).prop_map(|(partition, nth)| Proposal::Retire(partition, nth)),
         1 => node.clone().prop_map(Proposal::Drain),
+        1 => node.clone().prop_map(Proposal::Forget),
         1 => (partition, node).prop_map(|(partition, node)| Proposal::Stale(partition, node)),
         1 => any::<bool>().prop_map(Proposal::Reset),
     ]
@@ -85,6 +87,7 @@ fn command(catalog: &Catalog, proposal: &Proposal) -> Command {
             join: nth(&mut held.in_sync.iter().map(|replica| replica.join), n),
         }),
         Proposal::Drain(id) => Command::DrainNode { node: NodeId(id), incarnation: incarnation(id) },
+        Proposal::Forget(id) => Command::ForgetNode { node: NodeId(id) },
         Proposal::Stale(partition, id) => Command::Configure(vec![ConfigurationChange {
             partition: PartitionId(partition),
             generation: Generation(1),

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::catalog::{
-    Catalog, Command, Configuration, ConfigurationChange, Step, invariants::check_step, supervisor::Room,
+    Catalog, Command, Configuration, ConfigurationChange, Node, Step, invariants::check_step,
+    supervisor::Room,
 };
 use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
-fn drain(id: u64) -> Command {
+pub(super) fn drain(id: u64) -> Command {
     Command::DrainNode { node: NodeId(id), incarnation: Incarnation(1) }
 }
 
@@ -24,7 +25,7 @@ fn answer(held: &Configuration) -> Option<Step> {
 }
 
 /// The primaries do as they are asked.
-fn answer_all(bench: &mut Bench) -> usize {
+pub(super) fn answer_all(bench: &mut Bench) -> usize {
     let partitions = (0..).map(PartitionId).zip(bench.catalog.configurations());
     let changes = partitions.filter_map(|(partition, held)| {
         let step = answer(held)?;
@@ -89,7 +90,7 @@ fn counts(catalog: &Catalog, of: impl Fn(&Configuration, NodeId) -> bool) -> Vec
     nodes.map(|node| catalog.configurations().iter().filter(|held| of(held, node)).count()).collect()
 }
 
-fn assert_even(catalog: &Catalog) {
+pub(super) fn assert_even(catalog: &Catalog) {
     let is_at = |held: &Configuration, node| held.in_sync.iter().any(|replica| replica.node == node);
     for counts in [counts(catalog, is_at), counts(catalog, |held, node| held.primary_node() == Some(node))] {
         assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
@@ -262,4 +263,23 @@ fn a_role_goes_to_nobody_who_is_silent() {
         held.in_sync.iter().find(|replica| replica.join == join).unwrap().node
     });
     assert_eq!(to.collect::<Vec<_>>(), [NodeId(2)], "the other one is for later");
+}
+
+#[test]
+fn replicas_share_a_zone_only_while_no_other_is_up() {
+    let mut bench = Bench::leading(cluster(1, 24, 1, 1));
+    for (id, zone) in [(1, "a"), (2, "a"), (3, "b"), (4, "b")] {
+        let node = Node { zone: Some(zone.to_owned()), ..node(id) };
+        bench.elsewhere(&Command::StartNode { node, after: None, found: None });
+    }
+    bench.effects();
+    bench.pass(1_100, &[2, 3, 4]);
+    let sharing = |bench: &mut Bench, heard: &[u64]| {
+        super::restarts::run(bench, 10_000, heard);
+        assert_even(&bench.catalog);
+        bench.catalog.configurations().iter().filter_map(|held| bench.catalog.shared_zone(held)).count()
+    };
+    assert_eq!(sharing(&mut bench, &[2, 3, 4]), 0);
+    assert_eq!(sharing(&mut bench, &[2]), 24);
+    assert_eq!(sharing(&mut bench, &[2, 3, 4]), 0);
 }

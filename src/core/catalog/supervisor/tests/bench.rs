@@ -1,10 +1,13 @@
 //! One supervisor, that of node 1, and the catalog that its proposals are applied to.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::catalog::{
-    Catalog, Command, Founding, Node, Response,
-    supervisor::{Beacon, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
+    Catalog, Command, Durability, Founding, Node, Response,
+    supervisor::{Beacon, DiskUse, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
@@ -28,6 +31,20 @@ pub(super) fn cluster(nodes: u64, partition_count: u16, backup_count: u8, min_in
     catalog
 }
 
+/// A node that keeps its rows on disk.
+pub(super) fn durable(id: u64) -> Node {
+    Node { durability: Durability::Async, ..node(id) }
+}
+
+/// A cluster of such nodes, with twelve partitions.
+pub(super) fn durable_cluster(nodes: u64, backup_count: u8, min_in_sync: u8) -> Catalog {
+    let mut catalog = Catalog::default();
+    let others = (2..=nodes).map(durable).collect();
+    let founding = Founding { backup_count, min_in_sync, others, ..Founding::alone(7, 12, durable(1)) };
+    catalog.apply(&Command::Found(founding)).unwrap();
+    catalog
+}
+
 pub(super) fn fail(node: u64) -> Command {
     Command::FailNode { node: NodeId(node), incarnation: Incarnation(1) }
 }
@@ -42,6 +59,10 @@ pub(super) struct Bench {
     pub(super) now_ms: u64,
     /// What nodes say that they have room for; others have for everything.
     pub(super) room: BTreeMap<u64, Room>,
+    /// The nodes that say that their disks are full.
+    pub(super) full_disks: BTreeSet<u64>,
+    /// The incarnations of nodes that have restarted.
+    pub(super) started: BTreeMap<u64, u64>,
     effects: Vec<Effect>,
 }
 
@@ -50,7 +71,15 @@ impl Bench {
     pub(super) fn new(catalog: Catalog) -> Self {
         let supervisor = Supervisor::new(NodeId(1), Settings::default());
         let room = BTreeMap::new();
-        let mut bench = Bench { supervisor, catalog, now_ms: 10_000, room, effects: Vec::new() };
+        let mut bench = Bench {
+            supervisor,
+            catalog,
+            now_ms: 10_000,
+            room,
+            full_disks: BTreeSet::new(),
+            started: BTreeMap::new(),
+            effects: Vec::new(),
+        };
         bench.publish();
         bench
     }
@@ -97,7 +126,7 @@ impl Bench {
     }
 
     pub(super) fn beacon(&mut self, node: u64) {
-        self.beacon_of(node, 1);
+        self.beacon_of(node, self.started.get(&node).copied().unwrap_or(1));
     }
 
     /// A beacon that took 5 ms, by the clock of its sender, which is a second ahead.
@@ -105,7 +134,8 @@ impl Bench {
         let sent_us = sent_us(self.now_ms);
         let incarnation = Incarnation(incarnation);
         let room = self.room.get(&node).copied().unwrap_or_default();
-        let memory = MemoryUse { room, ..MemoryUse::default() };
+        let disk = DiskUse { used: 0, is_full: self.full_disks.contains(&node) };
+        let memory = MemoryUse { room, disk, ..MemoryUse::default() };
         let beacon = Beacon { from: NodeId(node), incarnation, sent_us, hears_you: true, memory };
         self.input(Input::Beacon(beacon));
     }

@@ -1,7 +1,9 @@
 mod balance;
 mod bench;
 mod detection;
+mod disks;
 mod fills;
 mod grants;
 mod moves;
+mod restarts;
 mod world;

@@ -13,30 +13,55 @@
 //! A learner that has kept an older state answers the first part with its position. If the primary's log reaches back that
 //! far, in memory or on disk, nothing is copied: the entries follow, then the checksum.
 //!
+//! A learner with a disk that is copied gets the older log first, onto its disk: see [`shipping`].
+//!
 //! There is one fill for a join id and a tenure of the primary. A learner that cannot go on is proposed for
 //! removal, and its successor has another join id. A new primary starts the fill from the beginning.
 
 mod receive;
+mod rewind;
 mod send;
+mod shipping;
 mod snapshot;
 
 use std::sync::Arc;
 
 pub(in crate::partition) use receive::Receiver;
+pub(in crate::partition) use rewind::{share_rows, snapshot_at_floor};
 pub(super) use send::Sender;
+pub(super) use shipping::Shipment;
 pub use snapshot::Snapshot;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    partition::{Cutover, Definitions, Entry, SessionCopy},
+    partition::{Cutover, Definitions, Entry, SessionCopy, state::ReplicaState},
     store::Record,
 };
-use embergrid_base::types::{MapId, Position, SessionId, Timestamp};
+use embergrid_base::types::{MapId, Position, Seq, SessionId, Timestamp};
 
 /// About how many bytes of rows, answers or entries one part holds. While a node handles a part, its other
 /// work waits.
 const PART_BYTES: usize = 128 << 10;
+
+/// The two ways to fill a learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FillKind {
+    /// It gets a copy of the whole partition.
+    Copy,
+    /// It keeps its state, and gets the entries that it has missed (rule 40).
+    CatchUp,
+}
+
+impl FillKind {
+    /// The name used in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            FillKind::Copy => "copy",
+            FillKind::CatchUp => "catch_up",
+        }
+    }
+}
 
 /// One part of a fill.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,13 +107,28 @@ pub enum Part {
         /// The last entry that the learner has committed.
         at: Position,
     },
+    /// Committed entries for the learner's disk, before [`Part::Begin`]. The oldest part comes first.
+    Shipped {
+        /// The seq before the first of them.
+        after: Seq,
+        /// The entries, oldest first.
+        entries: Vec<Arc<Entry>>,
+    },
 }
 
 impl Part {
+    /// The part that pins the last committed entry.
+    fn begin(state: &ReplicaState) -> Part {
+        let (catalog, definitions) = (Arc::new(state.catalog()), state.histories.definitions.clone());
+        Part::Begin { at: state.committed(), time: state.time, catalog, definitions }
+    }
+
     /// About how many bytes its rows and entries take.
     pub fn payload(&self) -> usize {
         match self {
-            Part::Log { entries, .. } => entries.iter().map(|entry| entry.payload()).sum(),
+            Part::Log { entries, .. } | Part::Shipped { entries, .. } => {
+                entries.iter().map(|entry| entry.payload()).sum()
+            }
             Part::Rows { rows, .. } => rows.iter().map(Record::size).sum(),
             _ => 0,
         }

@@ -66,7 +66,7 @@ impl Receiver {
             state.histories.end_copy(&mut state.store);
         }
         match part {
-            Part::Begin { .. } | Part::Resume { .. } => return None,
+            Part::Begin { .. } | Part::Resume { .. } | Part::Shipped { .. } => return None,
             Part::Rows { map, rows } => self.install(map, rows, state),
             Part::Ended(_) if Mutant::CopyLacksEnded.is_on() => {}
             Part::Sessions(_) if Mutant::CopyLacksAnswers.is_on() => {}

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, vec};
 
-use super::{PART_BYTES, Part};
+use super::{PART_BYTES, Part, shipping::Shipper};
 use crate::{
     partition::{Entry, LogRange, sessions, state::ReplicaState},
     store::Record,
@@ -34,6 +34,8 @@ pub(in crate::partition) struct Sender {
     retransmissions: u32,
     /// The next part is not sent before.
     paused_until_us: u64,
+    /// The learner has the retained log on its disk, and needs none in memory.
+    has_shipped: bool,
     /// The pinned entry, once the learner follows the log from there.
     pub(in crate::partition) pinned: Option<Position>,
 }
@@ -46,6 +48,8 @@ enum Stage {
     Reading(Position),
     /// The log has these entries. Only the check follows.
     Resume(Position),
+    /// In place of these two: the log goes to the disk of a learner that is copied.
+    Shipping(Box<Shipper>),
     Rows(Rows),
     Ended,
     Sessions(sessions::Cursor),
@@ -75,6 +79,7 @@ impl Sender {
             retransmit_at_us: 0,
             retransmissions: 0,
             paused_until_us: 0,
+            has_shipped: false,
             pinned: None,
         }
     }
@@ -143,16 +148,8 @@ impl Sender {
     fn next(&mut self, state: &ReplicaState, sent: Seq) -> Option<Part> {
         loop {
             match &mut self.stage {
-                Stage::Begin => {
-                    let (catalog, definitions) =
-                        (Arc::new(state.catalog()), state.histories.definitions.clone());
-                    return Some(Part::Begin {
-                        at: state.committed(),
-                        time: state.time,
-                        catalog,
-                        definitions,
-                    });
-                }
+                Stage::Begin => return Some(Part::begin(state)),
+                Stage::Shipping(shipper) => return shipper.next(state),
                 Stage::Reading(_) => return None,
                 Stage::Resume(at) => return Some(Part::Resume { at: *at }),
                 Stage::Rows(rows) => match rows.next(state) {
@@ -168,7 +165,8 @@ impl Sender {
                     if !copies.is_empty() {
                         return Some(Part::Sessions(copies));
                     }
-                    self.stage = Stage::Log(self.pinned.unwrap_or_default().seq);
+                    let pinned = self.pinned.unwrap_or_default().seq;
+                    self.stage = if self.has_shipped { Stage::Check } else { Stage::Log(pinned) };
                 }
                 Stage::Log(upto) => match log_part(state, *upto) {
                     Some((before, part)) => {
@@ -188,8 +186,10 @@ impl Sender {
     /// The learner has taken the part in flight. True if it was the last one.
     pub(in crate::partition) fn taken(&mut self, state: &ReplicaState, now_us: u64) -> bool {
         let round_trip_us = now_us.saturating_sub(self.sent_us);
-        self.paused_until_us =
-            now_us.saturating_add(round_trip_us.saturating_mul(PAUSE_ROUND_TRIPS).min(MAX_PAUSE_US));
+        if !matches!(&self.stage, Stage::Shipping(shipper) if shipper.is_catching_up()) {
+            self.paused_until_us =
+                now_us.saturating_add(round_trip_us.saturating_mul(PAUSE_ROUND_TRIPS).min(MAX_PAUSE_US));
+        }
         self.number += 1;
         match self.in_flight.take() {
             Some(Part::Begin { at, .. }) => {
@@ -211,8 +211,7 @@ impl Sender {
         }
     }
 
-    /// The learner has kept the state up to `has`. Returns what has to be read from disk for it. It is copied anew if it has
-    /// missed more entries than there are rows.
+    /// The learner has kept the state up to `has`. Returns what has to be read from disk for it.
     pub(in crate::partition) fn resume(
         &mut self,
         has: Position,
@@ -225,21 +224,44 @@ impl Sender {
             self.stage = Stage::Resume(has);
             return None;
         }
-        let rows: usize = state.store.tables().map(|map| state.store.len(map)).sum();
-        let range = state
-            .log
-            .missing_after(has, max_bytes)
-            .filter(|range| range.upto.0 - has.seq.0 <= rows as u64)?;
-        self.stage = Stage::Reading(has);
-        Some(range)
+        let range = state.log.missing_after(has, max_bytes);
+        match range {
+            Some(_) => self.stage = Stage::Reading(has),
+            None => self.begin_shipping(state),
+        }
+        range
+    }
+
+    /// The learner has a disk and no state, and has not taken the first part.
+    pub(in crate::partition) fn ship_log(&mut self, state: &ReplicaState) {
+        self.number += 1;
+        self.in_flight = None;
+        self.begin_shipping(state);
+    }
+
+    fn begin_shipping(&mut self, state: &ReplicaState) {
+        (self.stage, self.has_shipped) = (Stage::Shipping(Box::new(Shipper::new(state))), true);
+    }
+
+    /// The page of the log that has to be read from disk now.
+    pub(in crate::partition) fn take_wanted(&mut self) -> Option<LogRange> {
+        let Stage::Shipping(shipper) = &mut self.stage else { return None };
+        shipper.take_wanted()
     }
 
     /// Takes the entries that were read for the learner. If they do not close the gap, it is copied anew.
     pub(in crate::partition) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
-        let Stage::Reading(has) = self.stage else { return };
+        let has = match &mut self.stage {
+            Stage::Reading(has) => *has,
+            Stage::Shipping(shipper) => return shipper.take_read(entries),
+            _ => return,
+        };
         let missing = entries.partition_point(|entry| entry.position.seq <= state.log.floor().seq);
         state.log.prepend(has, &entries[..missing]);
-        self.stage = if state.log.after(has).is_ok() { Stage::Resume(has) } else { Stage::Begin };
+        match state.log.after(has).is_ok() {
+            true => self.stage = Stage::Resume(has),
+            false => self.begin_shipping(state),
+        }
     }
 
     /// The learner is alive, and waits for its disk.
@@ -267,6 +289,7 @@ impl Sender {
     pub(in crate::partition) fn needs_after(&self) -> Option<Seq> {
         match (&self.stage, &self.in_flight) {
             (Stage::Reading(at) | Stage::Resume(at), _) | (_, Some(Part::Begin { at, .. })) => Some(at.seq),
+            (Stage::Shipping(shipper), _) => shipper.needs_after(),
             _ => None,
         }
     }

@@ -153,3 +153,37 @@ fn a_map_with_rows_gets_its_first_features_in_several_steps() {
     assert_eq!(map.integer("a0", CREATED), Some(first.0 as i64));
     assert_eq!(map.pay("a600", 0), ["a600 sum=600"]);
 }
+
+#[test]
+fn a_retired_feature_stays_in_its_rows_and_is_backfilled_when_it_returns() {
+    let mut map = extended();
+    map.backfill();
+    map.apply(payments(&rolling(&[COUNT])));
+    assert_eq!(map.pay("a3", 0), ["a3 n=2 sum=null"]);
+    assert_eq!(map.pay("a2", 0), ["a2 n=1 sum=1"], "an overwrite keeps it");
+    assert!(map.bench.catalog.apply(&payments(&rolling(&[COUNT, &SUM.replace("10s", "9s")]))).is_err());
+
+    let before = map.bench.catalog.map("payments").unwrap().clone();
+    map.add_sum();
+    assert_eq!(map.bench.catalog.map("payments").unwrap().features_added(Some(&before)), ["sum"]);
+    assert_eq!(map.pay("a4", 0), ["a4 n=3 sum=null"]);
+    map.backfill();
+    assert_eq!([map.row("a3"), map.row("a4")], ["a3 n=2 sum=2", "a4 n=3 sum=3"]);
+    assert_eq!(map.pay("a5", 0), ["a5 n=4 sum=4"]);
+}
+
+#[test]
+fn a_feature_that_refuses_every_write_can_be_retired() {
+    let wrong = SUM.replace("amount", "cast(card as double)");
+    // The count shares the series of the sum.
+    let mut map = Payments::of(1, &rolling(&[COUNT, &wrong]));
+    assert_eq!(map.pay("a1", 0), ["invalid"]);
+    map.apply(payments(&rolling(&[COUNT])));
+    assert_eq!([map.pay("a1", 0), map.pay("a2", 0)].concat(), ["a1 n=0 sum=null", "a2 n=1 sum=null"]);
+
+    map.apply(payments(&rolling(&[COUNT, &wrong])));
+    assert_eq!(map.pay("a3", 0), ["invalid"]);
+    map.apply(payments(""));
+    assert_eq!(map.pay("a3", 999_999), ["a3 n=null sum=null"], "it is no event");
+    assert!(map.step(BackfillStep::Barrier).unwrap().applied, "nothing awaits a backfill");
+}

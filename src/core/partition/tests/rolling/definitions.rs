@@ -1,10 +1,10 @@
-//! Rolling features are added and never changed (protocol rule 36).
+//! Rolling features are added and retired, and never changed (protocol rules 36 and 52).
 
-use embergrid_base::types::{Class, JobId, Timestamp};
+use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,
-    catalog::{Catalog, Command, JobState, JobTask, Response},
+    catalog::{Catalog, Command, JobPart, JobState, JobTally, JobTask, Response},
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},
@@ -24,8 +24,7 @@ fn backfill(feature: &str) -> Command {
 fn a_definition_never_changes_in_place() {
     let mut catalog = Payments::new().bench.catalog;
     let (before, file) = (catalog.clone(), rolling(&[COUNT]));
-    let changed =
-        [("10s", "11s"), ("'2s'", "'3s'"), ("over", "where = 'amount > 1', over"), (COUNT, SUM), (&file, "")];
+    let changed = [("10s", "11s"), ("'2s'", "'3s'"), ("over", "where = 'amount > 1', over")];
     for (from, to) in changed {
         let error = catalog.apply(&payments(&file.replace(from, to))).unwrap_err();
         assert_eq!(error.class, Class::Conflict, "{to}: {error}");
@@ -80,4 +79,29 @@ fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
     assert_eq!(serde_json::from_slice::<Catalog>(&stored).unwrap(), bench.catalog);
     bench.apply(Command::DropMap { name: "payments".into() });
     assert_eq!(job(&bench, 2).state, JobState::Failed);
+}
+
+#[test]
+fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
+    let mut bench = Payments::new().bench;
+    bench.apply(payments(&rolling(&[COUNT, SUM])));
+    for (id, done, expected) in [(1, 0, JobState::Failed), (2, 1, JobState::Done)] {
+        bench.apply(backfill("sum"));
+        let tally = JobTally { done, refused: 5, passed: 0 };
+        let part = |partition| JobPart { partition: PartitionId(partition), tally, refusal: None };
+        let finished = (0..bench.catalog.partition_count).map(part).collect();
+        bench.apply(Command::JobProgress { job: JobId(id), finished, at: Timestamp(0) });
+        assert_eq!(bench.catalog.job(JobId(id)).unwrap().state, expected);
+    }
+    bench.apply(backfill("sum"));
+    bench.apply(payments(&rolling(&[COUNT])));
+    assert_eq!(bench.catalog.job(JobId(3)).unwrap().state, JobState::Failed);
+}
+
+#[test]
+fn a_feature_that_a_binding_reads_is_not_retired() {
+    let mut bench = Payments::new().bench;
+    bench.apply(binding("on_deadline = 'store_unscored'\n[features]\namount = 'n + 1'"));
+    let error = admit(&bench.catalog, &payments(&rolling(&[SUM]))).unwrap_err();
+    assert!(error.message.contains("reads the rolling feature `n`"), "{error}");
 }

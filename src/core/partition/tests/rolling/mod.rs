@@ -3,6 +3,7 @@
 mod backfill;
 mod definitions;
 mod events;
+mod forget;
 mod order;
 mod reads;
 

@@ -84,7 +84,11 @@ impl Control {
                 }
                 self.remove(&mut next, join);
             }
-            Proposal::Offer { .. } => unreachable!("there are no disks"),
+            Proposal::Offer { .. }
+            | Proposal::Yield { .. }
+            | Proposal::Waive { .. }
+            | Proposal::RemoveStale { .. }
+            | Proposal::Compare { .. } => unreachable!("there are no disks"),
             Proposal::Expel { join } => {
                 assert!(join != next.primary);
                 next.in_sync.retain(|replica| replica.join != join);

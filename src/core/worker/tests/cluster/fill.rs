@@ -1,7 +1,7 @@
 //! Rule 17's copy.
 
 use super::*;
-use crate::partition::{Part, Verdict};
+use crate::partition::{Change, Part, Verdict};
 
 fn is_part(letter: &Letter) -> bool {
     matches!(letter.frame.body, Body::Fill { .. })
@@ -54,6 +54,44 @@ fn a_learner_gets_rows_answers_and_the_log() {
     cluster.live(700_000);
     cluster.request(2, numbered(1, put(9, "a", "x")));
     assert_eq!(cluster.replied(), ["reply 9 applied v2"], "the first answer");
+}
+
+/// Over a network, every part brings rows of its own.
+fn copy_rows(letter: &mut Letter) {
+    let copy = |row: &mut Record| *row = Record::new(&row.parts());
+    match &mut letter.frame.body {
+        Body::Fill { part: Part::Rows { rows, .. }, .. } => rows.iter_mut().for_each(copy),
+        Body::Fill { part: Part::Log { entries, .. }, .. } => {
+            for change in entries.iter_mut().flat_map(|entry| &mut Arc::make_mut(entry).changes) {
+                if let Change::Put { old, new, .. } = change {
+                    old.iter_mut().chain([new]).for_each(copy);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+#[test]
+fn a_learner_keeps_each_version_of_a_row_once() {
+    let mut cluster = with_rows(&["a", "b", "a", "a"]);
+    while cluster.proposed.is_empty() {
+        cluster.bag.iter_mut().for_each(copy_rows);
+        cluster.deliver_if(|_| true);
+        cluster.grant(1);
+        cluster.pass(10_000);
+    }
+    let learner = cluster.core(2);
+    let entries = learner.log().after(learner.log().floor()).unwrap();
+    let logged = entries.flat_map(|entry| &entry.changes).filter_map(|change| change.row());
+    let mut rows: Vec<Record> = logged.flat_map(|(_, old, new)| [old, new]).flatten().cloned().collect();
+    for part in learner.snapshot().parts {
+        if let Part::Rows { rows: stored, .. } = part {
+            rows.extend(stored);
+        }
+    }
+    assert_eq!(rows.len(), 8);
+    assert!(rows.iter().all(|row| rows.iter().all(|other| row != other || row.same(other))));
 }
 
 #[test]

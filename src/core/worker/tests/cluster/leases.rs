@@ -15,7 +15,7 @@ fn a_primary_is_read_while_everybody_in_sync_agrees() {
     }
     assert_eq!(cluster.read(1, PLAIN, "a"), Err(NotServing::NoLease), "one has not agreed for a second");
     cluster.request(1, put(1, "a", "x"));
-    assert_eq!(cluster.replied(), ["reply 1 unavailable: partition 0 has no lease"]);
+    assert_eq!(cluster.replied(), ["reply 1 not_primary: partition 0 has no lease"]);
     cluster.settle();
     assert_eq!(cluster.read(1, PLAIN, "a"), Ok(None));
 }

@@ -36,7 +36,7 @@ fn it_waits_for_the_lease_that_it_granted() {
     cluster.request(heir, put(2, "a", "y"));
     assert_eq!(
         cluster.replied()[1..],
-        ["reply 2 unavailable: partition 0 has a new primary that does not serve yet"]
+        ["reply 2 not_primary: partition 0 has a new primary that does not serve yet"]
     );
     cluster.live(549_999);
     assert!(!cluster.is_serving(heir));

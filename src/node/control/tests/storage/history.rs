@@ -203,7 +203,7 @@ impl Script {
         let voters = (1..=3).map(|id| (id, BasicNode::new("127.0.0.1:2"))).collect::<BTreeMap<u64, _>>();
         let membership = Membership::new(vec![voters.keys().copied().collect()], voters);
         let founding = Command::Found(Founding::alone(7, 4, node(ME)));
-        let payloads = [EntryPayload::Membership(membership), EntryPayload::Normal(founding)];
+        let payloads = [EntryPayload::Membership(membership), EntryPayload::Normal(founding.into())];
         let entries = payloads.into_iter().enumerate().map(|(index, payload)| {
             let log_id = log_id(self.term, self.leader, index as u64);
             Entry { log_id, payload }
@@ -224,15 +224,15 @@ impl Script {
         let entries = (next..next + count).map(|index| {
             let payload = match self.dice.below(8) {
                 0 => EntryPayload::Blank,
-                1..4 => {
-                    EntryPayload::Normal(Command::GrantSessions { count: self.dice.between(1, 9) as u32 })
-                }
+                1..4 => EntryPayload::Normal(
+                    Command::GrantSessions { count: self.dice.between(1, 9) as u32 }.into(),
+                ),
                 // Long enough for pages of its own.
                 4 if self.dice.chance(40) => {
                     let features = (0..self.dice.between(20, 90)).map(|number| format!("{number:0200}"));
-                    EntryPayload::Normal(model(&format!("m{index}"), b"", features.collect()))
+                    EntryPayload::Normal(model(&format!("m{index}"), b"", features.collect()).into())
                 }
-                _ => EntryPayload::Normal(Command::CreateMap(MapFile::plain(format!("map-{index}")))),
+                _ => EntryPayload::Normal(Command::CreateMap(MapFile::plain(format!("map-{index}"))).into()),
             };
             Entry { log_id: log_id(self.term, self.leader, index), payload }
         });

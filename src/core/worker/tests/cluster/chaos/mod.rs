@@ -258,7 +258,11 @@ impl Chaos {
                 }
             }
             Proposal::Remove { .. } => self.seen.removed += usize::from(is_applied),
-            Proposal::Offer { .. } => unreachable!("there are no disks"),
+            Proposal::Offer { .. }
+            | Proposal::Yield { .. }
+            | Proposal::Waive { .. }
+            | Proposal::RemoveStale { .. }
+            | Proposal::Compare { .. } => unreachable!("there are no disks"),
             Proposal::Expel { join } => panic!("replica {join} holds other rows than most"),
             Proposal::HandOver { join } => {
                 self.seen.handed_over += usize::from(is_applied);

@@ -1,0 +1,65 @@
+//! `embergrid cluster force-new`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::{
+    context::Context,
+    failure::{Failure, Result},
+};
+use embergrid_base::types::Error;
+use embergrid_node::control::Survivor;
+
+/// Go on with one node's data folder as a new cluster, after most others are gone for good.
+///
+/// Run it on the machine of that node, while the node is stopped; then start the node as always, and let empty nodes join.
+/// It keeps its rows, maps, models and users. The cluster gets a new id, so its former members are refused if they return.
+/// Without `--give-up` it changes nothing, and tells how many partitions this folder has.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid cluster force-new --data-dir /var/lib/embergrid")]
+pub(super) struct ForceNew {
+    /// The data folder of the node that is left.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The id of the old cluster, as a confirmation. So the same command line takes effect only once.
+    #[arg(long, value_name = "CLUSTER")]
+    give_up: Option<String>,
+}
+
+impl ForceNew {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let survivor = Survivor::open(&self.data_dir).await?;
+        let (old, new) = (survivor.old_catalog(), survivor.new_catalog());
+        let (old_id, new_id) = (format!("{:016x}", old.cluster), format!("{:016x}", new.cluster));
+        let total = new.configurations().len();
+        let lost = new.configurations().iter().filter(|held| held.is_lost()).count();
+        let rows = format!("this folder has a current replica of {} of {total} partitions", total - lost);
+        match self.give_up {
+            Some(named) if named == old_id => {}
+            Some(named) => {
+                let other =
+                    format!("this folder belongs to the cluster {old_id}, not {named}: nothing was done");
+                return Err(Error::conflict(other)
+                    .hint("if the command has run before, start the node")
+                    .into());
+            }
+            None => {
+                let others = old.members().count() - 1;
+                let loss =
+                    format!("this gives up {others} other nodes for good, and {rows}: nothing was done");
+                let hint = format!("make sure that none of them runs, then add `--give-up {old_id}`");
+                return Err(Failure::Usage(Error::invalid(loss).hint(hint)));
+            }
+        }
+        survivor.force_new_cluster().await?;
+        let mut text =
+            format!("the node is the only member of the new cluster {new_id}; {rows}. Start it now");
+        if lost > 0 {
+            text += "; the other partitions are lost until `embergrid cluster reset-lost`";
+        }
+        let object = json!({ "cluster": new_id, "partitions": { "total": total, "lost": lost } });
+        Ok(context.output.answer(&object, text)?)
+    }
+}

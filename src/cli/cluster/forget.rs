@@ -1,0 +1,25 @@
+//! `embergrid cluster forget`
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::{context::Context, failure::Result};
+
+/// Remove a node that is down and will not come back, so that status and alerts show it no more.
+///
+/// Refused while the node may have the last copy of a partition. If it is started again all the same, it joins as an empty
+/// node.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid cluster forget embergrid-2")]
+pub(super) struct Forget {
+    /// The node, by its id or its name.
+    #[arg(value_name = "NODE")]
+    node: String,
+}
+
+impl Forget {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let id = context.connect().await?.forget_node(&self.node).await?;
+        Ok(context.output.answer(&json!({ "id": id }), format!("the node {id} is no member any more"))?)
+    }
+}

@@ -1,0 +1,31 @@
+//! `embergrid user recover`
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::show;
+use crate::cli::{context::Context, failure::Result};
+use embergrid_core::catalog::FIRST_ADMINISTRATOR;
+use embergrid_node::runtime::TokenRequest;
+
+/// Get a new administrator's token after it was lost, and print it.
+///
+/// Run it on the machine of a running node, as a user who may write to its data folder; it needs no token. The administrator's
+/// present token ends at once. The node notes it in its audit log.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid user recover --data-dir /var/lib/embergrid")]
+pub(super) struct Recover {
+    /// The administrator's name. If there is no such user, it is added with the grant `all`.
+    #[arg(default_value = FIRST_ADMINISTRATOR)]
+    name: String,
+    /// The node's data folder.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+}
+
+impl Recover {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        show(context, &self.name, &TokenRequest::send(&self.data_dir, &self.name).await?)
+    }
+}

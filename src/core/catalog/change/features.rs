@@ -1,0 +1,65 @@
+//! The evolution of a map's rolling features: they are added and retired, and never changed (protocol rules 36 and 52).
+
+use embergrid_base::{
+    row::{
+        Schema,
+        rolling_file::{Feature, MAX_FEATURES, Rolling},
+    },
+    types::{Error, Result, SchemaId},
+};
+
+/// The most features that a map has ever had. Each retired one takes a byte or two of every history and event.
+const MAX_EVER_ADDED: usize = 4 * MAX_FEATURES;
+
+/// The features after a file: those that it lacks are retired, and its new ones appended. `next` is the id of the next schema.
+pub(super) fn evolve(
+    present: Option<&Rolling>,
+    asked: Option<&Rolling>,
+    next: SchemaId,
+) -> Result<Option<Rolling>> {
+    let Some(present) = present else { return Ok(asked.cloned()) };
+    let none = Rolling { features: Vec::new(), ..present.clone() };
+    let asked = asked.unwrap_or(&none);
+    if (&asked.time, asked.lateness_ms) != (&present.time, present.lateness_ms) {
+        return Err(Error::conflict(format!(
+            "[rolling] has the time `{}` and a lateness of {} ms, which cannot change",
+            present.time, present.lateness_ms
+        ))
+        .hint("drop the map to define it anew"));
+    }
+    let mut features = present.features.clone();
+    for feature in &mut features {
+        feature.is_retired |= asked.features.iter().all(|kept| kept.name != feature.name);
+    }
+    for feature in &asked.features {
+        match present.features.iter().rfind(|known| known.name == feature.name) {
+            None => features.push(feature.clone()),
+            Some(known) if !known.is_defined_as(feature) => return Err(redefined(known)),
+            Some(known) if known.is_retired => {
+                features.push(Feature { revived_at: Some(next), ..feature.clone() })
+            }
+            Some(_) => {}
+        }
+    }
+    if features.len() > MAX_EVER_ADDED {
+        return Err(Error::invalid(format!(
+            "it may have {MAX_EVER_ADDED} rolling features, retired ones included"
+        ))
+        .hint("load its rows into a new map"));
+    }
+    Ok(Some(Rolling { features, ..asked.clone() }))
+}
+
+fn redefined(known: &Feature) -> Error {
+    Error::conflict(format!("the rolling feature `{}` has another definition", known.name))
+        .hint("stored rows may hold its values: give the new definition a new name")
+}
+
+/// The columns of a file, with those that the grid has filled for features which the file lacks.
+pub(super) fn with_retired_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
+    let retired =
+        present.columns().iter().filter(|column| column.is_rolling && asked.column(&column.name).is_none());
+    let mut columns: Vec<_> = asked.columns().iter().chain(retired).cloned().collect();
+    columns.sort_by_key(|column| (column.is_score, column.is_rolling));
+    Schema::new(asked.id(), columns)
+}

@@ -1,0 +1,40 @@
+//! The startup check, which holds a rollout until the next node can be stopped.
+
+use super::{Catalog, ClusterHealth, Configuration, NodeState};
+use embergrid_base::types::NodeId;
+
+/// The reason why a node that has started holds up a rollout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holdup {
+    /// So many of its replicas are not complete.
+    Incomplete(usize),
+    /// So many partitions have fewer copies than the nodes that are up allow.
+    UnderReplicated(usize),
+}
+
+impl ClusterHealth {
+    /// The holdup of a rollout at a node, if there is one. Partitions of which no node that is up has a current copy do not
+    /// count: no wait would give them one. Lack of memory is no excuse, because the next stop would lose rows.
+    pub fn holdup(&self, catalog: &Catalog, node: NodeId) -> Option<Holdup> {
+        let is_up = |node: NodeId| self.node(node).is_up();
+        let has_copy = |held: &&Configuration| {
+            held.in_sync.iter().chain(&held.eligible).any(|replica| is_up(replica.node))
+        };
+        let partitions = || catalog.configurations().iter().filter(has_copy);
+        let is_incomplete = |held: &&Configuration| {
+            let is_meant = held.replica_at(node).is_some() || held.former_holder(node).is_some();
+            is_meant && !held.protects_copy(node) && !held.in_sync.iter().any(|replica| replica.node == node)
+        };
+        let offers =
+            catalog.configurations().iter().filter(|held| held.is_recovering && held.awaits_offer(node));
+        let incomplete = partitions().filter(is_incomplete).count() + offers.count();
+        let hosts = catalog.members().filter(|member| self.node(member.node.id) == NodeState::Up).count();
+        let allowed = catalog.replicas_wanted().min(hosts);
+        let copies = |held: &Configuration| held.in_sync.iter().filter(|replica| is_up(replica.node)).count();
+        match (incomplete, partitions().filter(|held| copies(held) < allowed).count()) {
+            (0, 0) => None,
+            (0, short) => Some(Holdup::UnderReplicated(short)),
+            _ => Some(Holdup::Incomplete(incomplete)),
+        }
+    }
+}

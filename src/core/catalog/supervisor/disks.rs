@@ -1,0 +1,45 @@
+//! Disk faults (protocol rule 49): a node whose disk stays full or hangs leaves its partitions until the disk is well.
+
+use super::Context;
+use crate::catalog::{Command, Configuration, Member};
+use embergrid_base::{mutant::Mutant, types::NodeId};
+
+/// The command that is due for the disk of some node.
+pub(super) fn due(context: &Context<'_>) -> Option<Command> {
+    context
+        .placement
+        .catalog()
+        .members()
+        .filter(|member| member.is_up())
+        .find_map(|member| due_for(context, member))
+}
+
+fn due_for(context: &Context<'_>, member: &Member) -> Option<Command> {
+    let (node, incarnation) = (member.node.id, member.incarnation);
+    let (disk, for_us) = context.detector.disk(context.now_us, member)?;
+    if !disk.is_full {
+        let is_due = member.has_disk_fault && for_us >= context.settings.disk_recovery_us;
+        return is_due.then_some(Command::RestoreDisk { node, incarnation });
+    }
+    let is_due = match member.has_disk_fault {
+        true => blocks_others(context, node),
+        false => for_us >= context.settings.disk_fault_us && have_others_room(context, node),
+    };
+    (is_due && !Mutant::KeepsFaultyDisk.is_on()).then_some(Command::FailDisk { node, incarnation })
+}
+
+/// Whether a partition that the node held alone has got another in-sync replica since.
+fn blocks_others(context: &Context<'_>, node: NodeId) -> bool {
+    let blocks = |held: &Configuration| {
+        held.in_sync.len() > 1 && held.in_sync.iter().any(|replica| replica.node == node)
+    };
+    context.placement.catalog().configurations().iter().any(blocks)
+}
+
+/// Whether enough other nodes can take replicas. Disks of one size fill up together, and must not all leave in turn.
+fn have_others_room(context: &Context<'_>, node: NodeId) -> bool {
+    let catalog = context.placement.catalog();
+    let others = || context.present.iter().filter(|other| **other != node);
+    let with_room = others().filter(|other| catalog.stays(**other) && context.placement.has_room(**other));
+    with_room.count() >= catalog.replicas_wanted().min(others().count()).max(usize::from(catalog.min_in_sync))
+}

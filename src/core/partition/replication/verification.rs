@@ -1,0 +1,123 @@
+//! Verification of a restarted replica (protocol rule 46). Checksums find damage, but a disk may be well-formed and behind: only
+//! the other copies can tell.
+//!
+//! An unverified primary neither commits nor sends entries. It asks every node that may have the newest copy whether it has more,
+//! and yields its role to one that does. An unverified backup is verified by the first entries that its log continues with.
+
+use std::collections::BTreeSet;
+
+use embergrid_base::{
+    mutant::Mutant,
+    types::{JoinId, NodeId, Position},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Body, Proposal};
+use crate::{
+    catalog::Replica,
+    partition::{Effect, context::Context, state::ReplicaState},
+};
+
+/// How a copy compares with the log of an unverified primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It has entries that the primary lacks, and that may be committed.
+    Ahead,
+    /// It has none, but may be behind itself.
+    NotAhead,
+    /// It has none, and is known to have every committed entry. So the primary has them too.
+    Vouches,
+}
+
+impl Standing {
+    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they are committed: the
+    /// primary may have committed others in their place.
+    pub(in crate::partition) fn of(copy: &ReplicaState, end: Position) -> Self {
+        let extends = copy.end() > end && copy.position_at(end.seq) == Some(end);
+        if extends || copy.committed() > end { Standing::Ahead } else { Standing::NotAhead }
+    }
+}
+
+/// The survey of the other copies by an unverified primary.
+#[derive(Debug)]
+pub(in crate::partition) struct Survey {
+    /// The nodes that are not ahead. Their logs do not change while this primary sends nothing.
+    answered: BTreeSet<NodeId>,
+    /// The node that the primary yields to. Once that is proposed, the primary must not serve in this epoch.
+    ahead: Option<NodeId>,
+    /// The end of the wait for silent nodes.
+    until_us: u64,
+    /// When questions and proposals are repeated.
+    pub(in crate::partition) due_us: u64,
+}
+
+impl Survey {
+    pub(in crate::partition) fn new(context: &Context) -> Self {
+        let until_us = context.now.mono_us.saturating_add(context.timing.survey_us);
+        Survey { answered: BTreeSet::new(), ahead: None, until_us, due_us: 0 }
+    }
+
+    /// The epoch has moved on, so no earlier proposal can take effect.
+    pub(in crate::partition) fn reconfigure(&mut self) {
+        (self.ahead, self.due_us) = (None, 0);
+    }
+
+    /// Takes an answer.
+    pub(in crate::partition) fn record(
+        &mut self,
+        node: NodeId,
+        standing: Standing,
+        state: &mut ReplicaState,
+    ) {
+        match standing {
+            _ if self.ahead.is_some() => {}
+            Standing::Ahead => (self.ahead, self.due_us) = (Some(node), 0),
+            Standing::NotAhead => drop(self.answered.insert(node)),
+            Standing::Vouches => state.is_verified = true,
+        }
+    }
+
+    /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
+    /// this replica has granted, so it is proposed only after they end, at `granted_until_us`.
+    pub(in crate::partition) fn advance(
+        &mut self,
+        context: &Context,
+        state: &mut ReplicaState,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (now_us, end) = (context.now.mono_us, state.end());
+        let silent = self.silent(context);
+        state.is_verified = self.ahead.is_none() && silent.is_empty();
+        if state.is_verified || now_us < self.due_us {
+            return;
+        }
+        self.due_us = now_us.saturating_add(context.timing.retry_us);
+        if let Some(node) = self.ahead {
+            if context.granted_until_us <= now_us {
+                context.propose(Proposal::Yield { node }, effects);
+            }
+            return;
+        }
+        silent.iter().for_each(|copy| context.send(*copy, Body::Survey { end }, effects));
+        // A silent backup is removed first, like any other (rule 3).
+        let is_in_sync = |copy: &Replica| context.configuration.in_sync.contains(copy);
+        if self.until_us <= now_us && !silent.iter().any(is_in_sync) {
+            context.propose(Proposal::Waive { end }, effects);
+        }
+    }
+
+    /// The copies that may be the newest and have not answered. A former holder without a replica has no join id.
+    fn silent(&self, context: &Context) -> BTreeSet<Replica> {
+        let held = &context.configuration;
+        let is_awaited = !Mutant::VerifiesWithoutSilent.is_on();
+        let former = held
+            .former
+            .iter()
+            .filter(|former| former.is_awaited && former.divergence.is_none() && is_awaited);
+        let former = former.map(|former| {
+            held.replica_at(former.node).unwrap_or(Replica { join: JoinId::NOBODY, node: former.node })
+        });
+        let copies = held.in_sync.iter().chain(&held.eligible).copied().chain(former);
+        copies.filter(|copy| copy.join != context.me && !self.answered.contains(&copy.node)).collect()
+    }
+}

@@ -1,0 +1,37 @@
+//! Rule 33: histories are dropped on request.
+
+use super::*;
+use crate::partition::{JobBatch, JobWork, Origin, histories::entity_of};
+
+impl Payments {
+    fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
+        let entities = rows.iter().map(|row| entity_of(&remove(row).key).unwrap()).collect();
+        let work = JobWork::Forget { entities, idle_since: idle_since_ms.map(|ms| Timestamp(WALL + ms)) };
+        let map = self.view().maps[&PAYMENTS].clone();
+        self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
+    }
+}
+
+#[test]
+fn only_entities_without_a_later_event_are_forgotten_and_their_rows_stay() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("b1", 1);
+    assert_eq!(map.forget(&["a0", "b0"], Some(0)), ["applied"]);
+    assert_eq!(map.forget(&["a0", "c0"], None), ["not applied"]);
+    assert_eq!([map.pay("a2", 2), map.pay("b2", 2)].concat(), ["a2 n=0", "b2 n=1"]);
+    assert_eq!(map.row("a1"), "a1 n=0");
+}
+
+#[test]
+fn an_event_that_waits_for_its_score_begins_the_next_history() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    let mut map = map.bound();
+    assert_eq!(map.pay("a2", 0), ["score 1: a2 n=1"]);
+    assert_eq!(map.forget(&["a0"], None), ["applied"]);
+    assert_eq!(map.pay("a3", 0), ["score 2: a3 n=1"]);
+    map.score(1, Ok(0.5));
+    map.score(2, Ok(0.5));
+    assert_eq!(map.pay("a4", 0), ["score 3: a4 n=2"], "the committed history is what was foreseen");
+}

@@ -1,0 +1,42 @@
+//! A counting semaphore for the large runs and loads of the process.
+//!
+//! A thread holds one permit at most, and waits for nothing else while it does, so waiting cannot deadlock. It also makes the
+//! outcome of a run independent of what else runs.
+
+use std::{
+    cell::RefCell,
+    sync::{Condvar, Mutex, PoisonError},
+};
+
+static TAKEN: Mutex<usize> = Mutex::new(0);
+static RELEASED: Condvar = Condvar::new();
+
+thread_local! {
+    static HELD: RefCell<Option<Permit>> = const { RefCell::new(None) };
+}
+
+struct Permit;
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        RELEASED.notify_all();
+    }
+}
+
+/// Blocks until fewer than `permits` other threads hold one, unless this thread does.
+pub(super) fn acquire(permits: usize) {
+    HELD.with_borrow_mut(|held| {
+        held.get_or_insert_with(|| {
+            let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let taken = RELEASED.wait_while(taken, |taken| *taken >= permits.max(1));
+            *taken.unwrap_or_else(PoisonError::into_inner) += 1;
+            Permit
+        });
+    });
+}
+
+/// Releases this thread's permit, if it has one.
+pub(super) fn release() {
+    HELD.take();
+}

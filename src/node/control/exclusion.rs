@@ -1,0 +1,72 @@
+//! Reasons for which this process must not act as its node (protocol rule 47): another process does, or its log has entries that
+//! the group has gone on without.
+
+use std::future::pending;
+
+use openraft::raft::AppendEntriesRequest;
+
+use super::{
+    group::Group,
+    raft::{LogId, Types},
+};
+use embergrid_base::types::{Error, Incarnation, Result};
+
+const ONE_FOLDER: &str = "a data folder belongs to one process: to add a node, start it with an empty folder";
+
+impl Group {
+    /// Returns when this process is excluded, with the reason. `incarnation` is its start, once that is recorded.
+    pub(super) async fn excluded(&self, incarnation: Option<Incarnation>) -> Error {
+        let (mut catalog, mut diverged) = (self.catalog.clone(), self.has_diverged.subscribe());
+        let is_replaced = |at: Option<Incarnation>| incarnation.is_some() && at > incarnation;
+        let refused = async {
+            match &self.net {
+                Some(net) => net.refused_as_duplicate().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            why = refused => Error::conflict(why).hint(ONE_FOLDER),
+            Ok(_) = catalog.wait_for(|catalog| is_replaced(catalog.member(self.me.id).map(|me| me.incarnation))) => {
+                Error::conflict(format!("another process has started as the node {}, with a copy of its data folder", self.me.id))
+                    .hint(ONE_FOLDER)
+            }
+            Ok(_) = diverged.wait_for(|has_diverged| *has_diverged) => diverged_error(),
+        }
+    }
+
+    /// Refuses the entries of a leader whose log lacks what this node has applied. The node ends then, with its files unchanged.
+    pub(super) fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
+        let Some(applied) = self.raft.metrics().borrow().last_applied else { return Ok(()) };
+        let mut sent = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+        if sent.any(|sent| replaces(sent, &applied)) {
+            self.has_diverged.send_replace(true);
+            return Err(diverged_error());
+        }
+        Ok(())
+    }
+}
+
+/// Whether an entry takes the place of a committed one. Terms never decrease along a log.
+fn replaces(entry: &LogId, committed: &LogId) -> bool {
+    entry.index <= committed.index && entry.leader_id > committed.leader_id
+}
+
+fn diverged_error() -> Error {
+    Error::conflict("this node has committed changes of the metadata that the cluster lacks: a data folder was put back from a copy")
+        .hint("the files are kept. To go on with the cluster as it is, move this folder away and start the node with an empty one; the runbook tells how to read its rows")
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    #[test]
+    fn only_a_later_term_within_the_committed_log_replaces_it() {
+        let id = |term, index| LogId::new(CommittedLeaderId::new(term, 1), index);
+        let replaced =
+            [id(2, 5), id(3, 7), id(4, 8), id(4, 7), id(4, 3)].map(|sent| replaces(&sent, &id(3, 7)));
+        assert_eq!(replaced, [false, false, false, true, true]);
+    }
+}

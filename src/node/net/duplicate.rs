@@ -1,0 +1,34 @@
+//! Detection of a second process with the id of a running node: one that was started from a copy of its data folder.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{
+    dial::{PeerConnection, close_with},
+    hello::Purpose,
+    refusal::{Reason, Refusal},
+    shared::Shared,
+};
+
+/// The time in which the connected process must answer. A node that restarts at another address waits so long at most.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(750);
+
+impl Shared {
+    /// Refuses a process while another one of the same node, and of the same or a later start, still answers.
+    pub(super) async fn refuse_duplicate(&self, newcomer: &PeerConnection) -> Result<(), Refusal> {
+        let (peer, process) = (newcomer.hello.peer, newcomer.hello.process);
+        let known = self.links.find(peer.node).and_then(|link| link.other_process(process));
+        // Two processes cannot listen at one address.
+        let Some(at) = known.filter(|at| *at != newcomer.connection.remote_address()) else { return Ok(()) };
+        let Ok(Ok(other)) = timeout(PROBE_TIMEOUT, self.dial_at(at, Some(peer.node), Purpose::Probe)).await
+        else {
+            return Ok(());
+        };
+        close_with(&other.connection, Refusal::new(Reason::Done, "the node is known"));
+        if other.hello.process == process || other.hello.peer.incarnation < peer.incarnation {
+            return Ok(());
+        }
+        Err(Refusal::duplicate(peer.node, &other.hello.address))
+    }
+}

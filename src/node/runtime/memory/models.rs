@@ -1,0 +1,59 @@
+//! The part of the memory limit that runs and loads of models share.
+
+use super::within;
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::supervisor::MemoryUse;
+use embergrid_engine::Limits;
+
+/// Large runs and loads together take one part of the limit in so many.
+const LARGE_PART: u64 = 4;
+/// So do the small ones of all threads.
+const SMALL_PART: u64 = 16;
+/// The least that counts as small: a batch that runs between other operations is not to wait.
+const MIN_SMALL_BYTES: usize = 4 << 20;
+/// A loaded model may take so many times its file.
+const FILE_COPIES: u64 = 4;
+/// Deploys may take a node beyond its limit by one part in so many: a node with a cache is always full.
+const DEPLOY_PART: u64 = 16;
+
+/// The engine's limits on a node where so many threads run models.
+pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threads: usize) -> Limits {
+    let large = within(limit, LARGE_PART, usize::MAX);
+    let memory = wanted.memory.min(large);
+    let small_memory = within(limit, SMALL_PART * threads as u64, usize::MAX).max(MIN_SMALL_BYTES);
+    Limits { memory, small_memory, large_runs: large / memory.max(1), ..wanted }
+}
+
+/// Refuses a model whose files a node has no room to load. Loaded models stay in memory.
+pub(in crate::runtime) fn check_room_for_model(memory: MemoryUse, file_bytes: u64) -> Result<()> {
+    let (MemoryUse { used, limit, .. }, needed) = (memory, FILE_COPIES * file_bytes);
+    match limit {
+        Some(limit) if used + needed > limit.saturating_add(limit / DEPLOY_PART) => Err(Error::overloaded(format!(
+            "loading the model may take {needed} bytes, and the node uses {used} of its memory limit of {limit}"
+        ))
+        .hint("remove rows or versions of models (`embergrid model remove`), or raise `node.memory_limit`")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_runs_share_a_quarter_of_the_limit() {
+        let shared = |limit| {
+            let Limits { memory, small_memory, large_runs, .. } = model_limits(Limits::default(), limit, 4);
+            (memory >> 20, small_memory >> 20, large_runs)
+        };
+        assert_eq!(shared(Some(200 << 20)), (50, 4, 1));
+        assert_eq!(shared(Some(16 << 30)), (1024, 256, 4));
+        assert_eq!(model_limits(Limits::default(), None, 4).small_memory, usize::MAX);
+    }
+
+    #[test]
+    fn a_full_node_takes_a_small_model_and_no_large_one() {
+        let full = MemoryUse { used: 1_600, limit: Some(1_600), ..MemoryUse::default() };
+        assert!(check_room_for_model(full, 25).is_ok() && check_room_for_model(full, 26).is_err());
+    }
+}

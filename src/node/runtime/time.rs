@@ -1,0 +1,159 @@
+//! Cluster time on this node (protocol rules 55 and 56): who reads it, what the log says of it, and its reset.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
+
+use super::{grid::Grid, shared::Shared};
+use embergrid_base::types::{Error, NodeId, Now, Result, Timestamp, rough_duration};
+use embergrid_core::{
+    catalog::Command,
+    worker::{ClockStatus, Offset},
+};
+
+/// How often partition time is compared with cluster time.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// What the supervision, which keeps the time, shares with the rest of the node.
+#[derive(Debug)]
+pub(super) struct ClusterTime {
+    offset: AtomicI64,
+    clocks: ArcSwap<BTreeMap<NodeId, ClockStatus>>,
+    /// The latest partition time among the partitions that are led here.
+    partition_time: AtomicI64,
+    /// True from when an operator vouches for the wall clock until the supervision has taken it.
+    is_vouched: watch::Sender<bool>,
+}
+
+impl ClusterTime {
+    pub(super) fn unknown() -> Self {
+        ClusterTime {
+            offset: AtomicI64::new(Offset::UNKNOWN.0),
+            clocks: ArcSwap::default(),
+            partition_time: AtomicI64::new(Timestamp::UNKNOWN.0),
+            is_vouched: watch::Sender::new(false),
+        }
+    }
+
+    pub(super) fn set(&self, offset: Offset, clocks: BTreeMap<NodeId, ClockStatus>) {
+        self.clocks.store(Arc::new(clocks));
+        self.offset.store(offset.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn partition_time(&self) -> Timestamp {
+        Timestamp(self.partition_time.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn is_vouched(&self) -> bool {
+        *self.is_vouched.borrow()
+    }
+
+    pub(super) fn end_vouching(&self) {
+        self.is_vouched.send_replace(false);
+    }
+}
+
+impl Shared {
+    /// Both clocks, with cluster time as the time of day.
+    #[inline]
+    pub(super) fn now(&self) -> Now {
+        Offset(self.time.offset.load(Ordering::Relaxed)).now(self.clock.mono_us())
+    }
+}
+
+impl Grid {
+    /// Cluster time, for whatever decides over rows. It is [`Timestamp::UNKNOWN`] while no other clock has confirmed this node's.
+    pub fn cluster_time(&self) -> Timestamp {
+        self.inner.shared.now().wall
+    }
+
+    /// The time for records and displays: cluster time, or the wall clock while that is unknown.
+    pub fn time_of_day(&self) -> Timestamp {
+        self.cluster_time().known().unwrap_or_else(|_| self.inner.shared.clock.now().wall)
+    }
+
+    /// The state of each member's time, as its last heartbeat told.
+    pub fn clocks(&self) -> Arc<BTreeMap<NodeId, ClockStatus>> {
+        self.inner.shared.time.clocks.load_full()
+    }
+
+    /// Sets partition time back to cluster time in all partitions, and returns that time. Where no majority of clocks decides,
+    /// this node's wall clock becomes cluster time first.
+    pub async fn reset_time(&self) -> Result<Timestamp> {
+        let is_vouched = &self.inner.shared.time.is_vouched;
+        is_vouched.send_replace(true);
+        let taken = is_vouched.subscribe().wait_for(|is_vouched| !is_vouched).await.map(drop);
+        taken.map_err(|_| Error::unavailable("the node is shutting down"))?;
+        self.propose(Command::ResetTime).await?;
+        self.cluster_time().known()
+    }
+}
+
+/// Measures partition time, and logs every change of this node's [`ClockStatus`], until the node ends.
+pub(super) async fn watch(grid: Grid) {
+    let mut ticks = interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Every start is without cluster time for a moment, which is no news.
+    ticks.reset_after(2 * LOOK_EVERY);
+    let mut told = ClockStatus { skew_ms: Some(0), partitions_ahead_ms: None };
+    loop {
+        ticks.tick().await;
+        let latest = grid.accounts().await.iter().map(|account| account.time).max();
+        grid.inner
+            .shared
+            .time
+            .partition_time
+            .store(latest.unwrap_or(Timestamp::UNKNOWN).0, Ordering::Relaxed);
+        if let Some(&status) = grid.clocks().get(&grid.me()) {
+            tell(std::mem::replace(&mut told, status), status);
+        }
+    }
+}
+
+fn tell(before: ClockStatus, status: ClockStatus) {
+    match (before.skew_ms, status.skew_ms) {
+        (Some(_), None) => tracing::warn!(
+            "this node does not know the time, because no other clock confirms its own: no row expires, and writes with a \
+             time to live and events are refused; start the other nodes, or set the clocks right. If this clock is right \
+             and the others are gone, run `embergrid cluster reset-time` at this node"
+        ),
+        (None, Some(_)) => tracing::info!("this node knows the time now"),
+        _ => {}
+    }
+    match (before.wrong_by_ms(), status.wrong_by_ms()) {
+        (None, Some(ms)) => tracing::warn!(
+            "the clock of this machine is {} {} cluster time, and is not used: set it right",
+            rough_duration(ms.unsigned_abs()),
+            if ms > 0 { "ahead of" } else { "behind" }
+        ),
+        (Some(_), None) => tracing::info!("the clock of this machine agrees with cluster time again"),
+        _ => {}
+    }
+    if let (None, Some(ms)) = (before.partitions_ahead_ms, status.partitions_ahead_ms) {
+        tracing::warn!(
+            "partition time is {} ahead of the clock: rows expire late, and windows read empty; if the clock is right now, \
+             run `embergrid cluster reset-time`",
+            rough_duration(ms)
+        );
+    }
+}
+
+/// Logs a step of the wall clock against the monotonic one.
+pub(super) fn tell_step(ms: i64) {
+    let direction = if ms > 0 { "forward" } else { "back" };
+    tracing::warn!(
+        "the clock of this machine has stepped {direction} by {}",
+        rough_duration(ms.unsigned_abs())
+    );
+}

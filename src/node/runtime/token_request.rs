@@ -1,0 +1,118 @@
+//! A new administrator's token for a user who can write to a running node's data folder.
+//!
+//! The command leaves a request in the folder, and the node answers in a file that only its own user can read. So the file
+//! system decides who may ask, and the client port has no call that works without a token.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Clock, Grid};
+use crate::control::write_whole;
+use embergrid_base::types::{AccessToken, Error, Result, Timestamp, check_name};
+use embergrid_core::catalog::Grant;
+
+const REQUEST: &str = "token.request";
+const ANSWER: &str = "token.answer";
+/// Interval at which both sides look for the other's file.
+const POLL: Duration = Duration::from_millis(250);
+/// The time within which a node takes a request up. An older one was left by a command that has ended.
+const VALID_MS: i64 = 10_000;
+/// The time limit for the answer, which waits for the control group.
+const TIMEOUT: Duration = Duration::from_secs(40);
+
+/// A request for the token of an administrator.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TokenRequest {
+    /// The administrator, who is added if there is no such user.
+    pub user: String,
+    expires_at: Timestamp,
+}
+
+impl TokenRequest {
+    /// Asks the node that runs with this data folder. The user's present token ends at once.
+    pub async fn send(data_dir: &Path, user: &str) -> Result<AccessToken> {
+        check_name("user", user)?;
+        let clock = Clock::start();
+        let request =
+            TokenRequest { user: user.to_owned(), expires_at: Timestamp(clock.now().wall.0 + VALID_MS) };
+        let refuse = |error| {
+            Error::invalid(format!("the data folder `{}` cannot be used: {error}", data_dir.display()))
+                .hint("run this on the node's machine, as the user that runs the node")
+        };
+        request.write(data_dir).map_err(refuse)?;
+        while Duration::from_micros(clock.mono_us()) < TIMEOUT {
+            tokio::time::sleep(POLL).await;
+            if let Some(answer) = take(&data_dir.join(ANSWER)).map_err(refuse)? {
+                let answer = serde_json::from_slice::<Result<String>>(&answer);
+                return answer.map_err(|error| refuse(error.into()))??.parse();
+            }
+            if clock.now().wall > request.expires_at
+                && take(&data_dir.join(REQUEST)).map_err(refuse)?.is_some()
+            {
+                break;
+            }
+        }
+        Err(Error::unavailable(format!("no node with the data folder `{}` has answered", data_dir.display()))
+            .hint("start the node, and wait until it has joined its cluster"))
+    }
+
+    fn write(&self, data_dir: &Path) -> io::Result<()> {
+        take(&data_dir.join(ANSWER))?;
+        let partial = data_dir.join(REQUEST).with_extension("part");
+        fs::write(&partial, serde_json::to_vec(self)?)?;
+        // It holds no secret, and the node must be able to read what root has written.
+        fs::set_permissions(&partial, fs::Permissions::from_mode(0o644))?;
+        fs::rename(partial, data_dir.join(REQUEST))
+    }
+}
+
+/// Reads a file and removes it; none if it is not there.
+fn take(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Ok(bytes) => fs::remove_file(path).map(|()| Some(bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+impl Grid {
+    /// Answers the requests in this node's data folder, for ever. `audit` gets each outcome before the requester does.
+    pub async fn serve_token_requests<F: Future>(self, audit: impl Fn(TokenRequest, Option<Error>) -> F) {
+        let Some(data_dir) = self.inner.options.data_dir.clone() else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(POLL).await;
+            let Some(request) = self.next_token_request(data_dir.join(REQUEST)).await else { continue };
+            let answer = self.issue_token(&request.user).await.map(|token| token.reveal());
+            audit(request, answer.clone().err()).await;
+            let data_dir = data_dir.clone();
+            let write = move || write_whole(&data_dir, ANSWER, &serde_json::to_vec(&answer)?);
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+                tracing::error!(%error, "`{ANSWER}` cannot be written to the data folder");
+            }
+        }
+    }
+
+    async fn next_token_request(&self, path: PathBuf) -> Option<TokenRequest> {
+        let bytes = tokio::task::spawn_blocking(move || take(&path)).await.ok()?.ok()??;
+        let request: TokenRequest = serde_json::from_slice(&bytes).ok()?;
+        // The command has used this machine's clock, however wrong that is.
+        (self.inner.shared.clock.now().wall <= request.expires_at).then_some(request)
+    }
+
+    async fn issue_token(&self, name: &str) -> Result<AccessToken> {
+        let user = self.catalog().users().find(|user| user.name == name).cloned();
+        match user {
+            None => self.add_user(name, [Grant::All].into()).await,
+            Some(user) if user.is_administrator() => self.rotate_token(name, Duration::ZERO).await,
+            Some(_) => Err(Error::conflict(format!("the user `{name}` is no administrator"))
+                .hint("name an administrator, or a user that is to be added as one")),
+        }
+    }
+}

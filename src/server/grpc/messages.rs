@@ -1,0 +1,119 @@
+//! Admission of the messages of gRPC requests: the memory that they take when they are decompressed and decoded counts against
+//! the budget before tonic gets them.
+
+use std::sync::Arc;
+
+use axum::{
+    body::{Body, BodyDataStream},
+    extract::Request,
+    http::HeaderValue,
+};
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::{TryStreamExt, stream::try_unfold};
+use tonic::Status;
+
+use super::footprint::Descriptors;
+use crate::server::{inflate::inflate, offload::offload, receive::FREE_BYTES};
+use embergrid_base::types::{Error, Result};
+use embergrid_client::wire::to_status;
+use embergrid_node::runtime::ReceiveShare;
+
+/// The prefix of a message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+/// A message of this length is small, whatever it holds.
+const SMALL_BYTES: usize = 1 << 10;
+
+/// Admits the messages of calls that take one. The default knows no calls.
+#[derive(Debug, Default)]
+pub(in crate::server) struct MessageAdmission {
+    descriptors: Descriptors,
+    max_bytes: usize,
+}
+
+impl MessageAdmission {
+    /// For messages of at most so many bytes.
+    pub(in crate::server) fn new(max_bytes: usize) -> Result<Arc<Self>> {
+        Ok(Arc::new(MessageAdmission { descriptors: Descriptors::new()?, max_bytes }))
+    }
+
+    /// Has `share` pay for each message of the request as it is read. Other requests pass as they are.
+    pub(in crate::server) fn guard(self: &Arc<Self>, request: Request, share: &Arc<ReceiveShare>) -> Request {
+        let Some(name) = self.descriptors.request(request.uri().path()) else { return request };
+        let encoding = request.headers().get("grpc-encoding").cloned();
+        let call = Call { admission: self.clone(), name: name.into(), encoding, share: share.clone() };
+        request.map(|body| {
+            let messages = Messages { call, pieces: body.into_data_stream(), buffer: BytesMut::new() };
+            Body::from_stream(try_unfold(messages, Messages::next))
+        })
+    }
+}
+
+struct Call {
+    admission: Arc<MessageAdmission>,
+    /// The type of its request.
+    name: Arc<str>,
+    encoding: Option<HeaderValue>,
+    share: Arc<ReceiveShare>,
+}
+
+/// Splits a body into its messages.
+struct Messages {
+    call: Call,
+    pieces: BodyDataStream,
+    buffer: BytesMut,
+}
+
+impl Messages {
+    async fn next(mut self) -> std::result::Result<Option<(Bytes, Self)>, Status> {
+        loop {
+            if let Some([_, length @ ..]) = self.buffer.first_chunk::<PREFIX_BYTES>() {
+                let length = u32::from_be_bytes(*length) as usize;
+                self.call.check_length(length).map_err(to_status)?;
+                if self.buffer.len() >= PREFIX_BYTES + length {
+                    let framed = self.buffer.split_to(PREFIX_BYTES + length).freeze();
+                    return Ok(Some((self.call.admit(framed).await.map_err(to_status)?, self)));
+                }
+            }
+            match self.pieces.try_next().await.map_err(|error| Status::from_error(error.into_inner()))? {
+                Some(piece) => self.buffer.extend_from_slice(&piece),
+                None if self.buffer.is_empty() => return Ok(None),
+                None => return Err(to_status(Error::invalid("the request ends within a message"))),
+            }
+        }
+    }
+}
+
+impl Call {
+    /// Takes the memory for a message with its prefix, and returns it uncompressed.
+    async fn admit(&self, mut framed: Bytes) -> Result<Bytes> {
+        if let (1, Some(encoding)) = (framed[0], &self.encoding) {
+            let (compressed, most) = (framed.slice(PREFIX_BYTES..), self.admission.max_bytes);
+            let message = inflate(encoding.as_bytes(), compressed, most, self.share.clone()).await?;
+            self.check_length(message.len())?;
+            let mut plain = BytesMut::with_capacity(PREFIX_BYTES + message.len());
+            plain.put_u8(0);
+            plain.put_u32(message.len() as u32);
+            plain.put_slice(&message);
+            framed = plain.freeze();
+        }
+        if framed.len() > SMALL_BYTES {
+            let (admission, name, message) =
+                (self.admission.clone(), self.name.clone(), framed.slice(PREFIX_BYTES..));
+            let estimate = move || {
+                let bytes = admission.descriptors.footprint(&name, &message);
+                bytes.map_err(|error| Error::invalid(format!("the request is malformed: {error}")))
+            };
+            self.share.take(offload(framed.len(), estimate).await?.saturating_sub(FREE_BYTES))?;
+        }
+        Ok(framed)
+    }
+
+    fn check_length(&self, length: usize) -> Result<()> {
+        let most = self.admission.max_bytes;
+        if length <= most {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("the message has more than the {most} bytes allowed"))
+            .hint("send less at a time; the limit is `server.frame_bytes`"))
+    }
+}

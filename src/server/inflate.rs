@@ -1,0 +1,41 @@
+//! Decompression of requests. The result counts against the budget while it grows.
+
+use std::{io::Read, sync::Arc};
+
+use bytes::Bytes;
+use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+
+use super::offload::offload;
+use embergrid_base::types::{Error, Result};
+use embergrid_node::runtime::ReceiveShare;
+
+/// The highest compression ratio of DEFLATE.
+const MAX_RATIO: usize = 1_032;
+/// Bytes that are decompressed between two requests to the budget.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// Undoes an encoding. Stops once the result is longer than `most`, which the caller refuses.
+pub(super) async fn inflate(
+    encoding: &[u8],
+    compressed: Bytes,
+    most: usize,
+    share: Arc<ReceiveShare>,
+) -> Result<Vec<u8>> {
+    let bytes = compressed.len().saturating_mul(MAX_RATIO);
+    match encoding {
+        b"gzip" => offload(bytes, move || read(MultiGzDecoder::new(&compressed[..]), most, &share)).await,
+        b"deflate" => offload(bytes, move || read(ZlibDecoder::new(&compressed[..]), most, &share)).await,
+        _ => Err(Error::invalid("the `content-encoding` is unknown").hint("send `gzip`, `deflate` or none")),
+    }
+}
+
+fn read(decoder: impl Read, most: usize, share: &ReceiveShare) -> Result<Vec<u8>> {
+    let (mut decoder, mut bytes) = (decoder.take(most as u64 + 1), Vec::new());
+    loop {
+        match decoder.by_ref().take(STEP_BYTES).read_to_end(&mut bytes) {
+            Ok(0) => return Ok(bytes),
+            Ok(read) => share.take(read)?,
+            Err(error) => return Err(Error::invalid(format!("the body cannot be decompressed: {error}"))),
+        }
+    }
+}

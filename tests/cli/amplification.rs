@@ -1,0 +1,67 @@
+//! Small requests that would take much memory.
+
+use std::io::{Read, Write};
+
+use embergrid_client::wire::{
+    inference::{ModelInferRequest, grpc_inference_service_client::GrpcInferenceServiceClient},
+    v1::{PredictRequest, grid_client::GridClient},
+};
+use tonic::{Code, codec::CompressionEncoding, transport::Channel};
+
+use crate::process::Node;
+
+const LIMIT: (&str, &str) = ("EMBERGRID_NODE__MEMORY_LIMIT", "300MiB");
+
+/// The status of an HTTP request.
+fn status(node: &Node, method: &str, path: &str, body: &str) -> u16 {
+    let mut stream = std::net::TcpStream::connect(&node.address).unwrap();
+    let head =
+        format!("{method} {path} HTTP/1.0\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.write_all([&head, body].concat().as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn no_route_builds_a_tree_of_its_json() {
+    let node = Node::start_with(&[], &[LIMIT]);
+    let columns =
+        r#"{"key": {"name": "id", "type": "i64"}, "columns": [{"name": "v", "type": "vector<f32,2>"}]}"#;
+    assert_eq!(status(&node, "PUT", "/v1/maps/typed", columns), 200);
+    assert_eq!(status(&node, "PUT", "/v1/maps/plain", ""), 200);
+    // As a tree, each takes about 100 MB.
+    let (json, toml) = (r#"{"":0},"#.repeat(140_000), "{a=0},".repeat(140_000));
+    let before = node.running.peak_bytes();
+    for (method, path, body, expected) in [
+        ("PUT", "plain/rows/1", format!("[{json}0]"), 400),
+        ("PUT", "typed/rows/1", format!(r#"{{"v": [[{json}0]]}}"#), 400),
+        ("POST", "plain/rows", format!(r#"[{{"__key": 1, "__value": [{json}0]}}]"#), 207),
+        ("POST", "typed/rows", format!(r#"[{{"id": [{json}0]}}]"#), 207),
+        ("POST", "plain/get", format!("[[{json}0]]"), 200),
+        ("POST", "typed/rows/1/execute", format!(r#"{{"update": [{json}0]}}"#), 400),
+        ("PUT", "other", format!(r#"{{"columns": [{json}0]}}"#), 400),
+        ("PUT", "other", format!("columns = [{toml}]"), 400),
+    ] {
+        assert_eq!(status(&node, method, &format!("/v1/maps/{path}"), &body), expected, "{path}");
+        let grown = node.running.peak_bytes() - before;
+        assert!(grown < 50 << 20, "{path}: {grown} bytes");
+    }
+}
+
+#[tokio::test]
+async fn a_grpc_message_counts_as_it_would_be_decoded() {
+    let node = Node::start_with(&[], &[LIMIT]);
+    let channel = Channel::from_shared(format!("http://{}", node.address)).unwrap().connect().await.unwrap();
+    let request = PredictRequest { schemas: vec![Default::default(); 500_000], ..Default::default() };
+    let refusal = GridClient::new(channel.clone()).predict(request).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+
+    let mut client = GrpcInferenceServiceClient::new(channel).send_compressed(CompressionEncoding::Gzip);
+    for (inputs, expected) in [(500_000, Code::ResourceExhausted), (1_000, Code::NotFound)] {
+        let request = ModelInferRequest { inputs: vec![Default::default(); inputs], ..Default::default() };
+        let refusal = client.model_infer(request).await.unwrap_err();
+        assert_eq!(refusal.code(), expected, "{refusal}");
+    }
+}

@@ -1,0 +1,148 @@
+//! Rollouts: planned restarts, and the startup check that paces them.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use embergrid_client::{Client, Map};
+use embergrid_core::catalog::{Health, NodeState};
+use embergrid_node::runtime::{Burden, Durability, Options};
+use serde_json::{Value, json};
+
+use crate::{
+    drain::{Load, leave},
+    http::json_of,
+    node::PAYMENTS,
+    nodes::{Cluster, options, soon},
+};
+
+/// Three nodes with a backup of each partition.
+async fn cluster(options: Options) -> (Cluster, Client, Map) {
+    let cluster = Cluster::found_with(3, Options { backup_count: 1, ..options }).await;
+    let client = cluster.client_of_all().await;
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    (cluster, client, map)
+}
+
+async fn set(map: &Map, id: i64) {
+    map.set(id, &json!({"amount": id as f64, "country": "DE"})).await.unwrap();
+}
+
+/// Writes a new row after the other; says how many. Nothing may be refused.
+fn append(map: Map) -> Load<i64> {
+    Load::start(async move |enough| {
+        let mut written = 0;
+        while !enough.load(Ordering::Relaxed) {
+            set(&map, written).await;
+            written += 1;
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        written
+    })
+}
+
+async fn assert_all_there(map: &Map, written: i64) {
+    assert!(written > 0);
+    for id in 0..written {
+        let row: Value = soon(map.get(id)).await.unwrap().unwrap_or_else(|| panic!("row {id} is lost"));
+        assert_eq!(row["amount"], json!(id as f64));
+    }
+}
+
+async fn until_started(cluster: &Cluster, node: usize) {
+    while json_of(&cluster.nodes[node].address, "GET", "/health/started", "").await.0 != 200 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn fills(cluster: &Cluster, node: usize, kind: &str) -> u64 {
+    cluster.grid(node).metrics().fills(kind).value()
+}
+
+/// Restarts each node as soon as the one before has passed its check. Returns the number of whole copies.
+async fn roll(cluster: &mut Cluster) -> u64 {
+    let mut copies = 0;
+    for node in 0..3 {
+        copies += fills(cluster, node, "copy");
+        leave(cluster, node).await;
+        cluster.restart(node).await;
+        soon(until_started(cluster, node)).await;
+    }
+    copies + (0..3).map(|node| fills(cluster, node, "copy")).sum::<u64>()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_refuses_nothing_and_copies_no_replica() {
+    let (mut cluster, _client, map) = cluster(options()).await;
+    let writing = append(map.clone());
+    assert_eq!(roll(&mut cluster).await, 0);
+    assert!((0..3).all(|node| fills(&cluster, node, "catch_up") >= 8));
+    assert_all_there(&map, writing.end().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_refuses_nothing_where_every_replica_is_needed() {
+    let (mut cluster, _client, map) = cluster(Options { min_in_sync: 2, ..options() }).await;
+    let writing = append(map.clone());
+    assert!(roll(&mut cluster).await > 0);
+    assert_all_there(&map, writing.end().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_lost_when_a_second_node_is_killed_during_a_restart() {
+    let (mut cluster, _client, map) = cluster(options()).await;
+    let first = cluster.grid(0).me();
+    leave(&mut cluster, 0).await;
+    cluster.wait_until("it is waited for", |grid| grid.health().node(first) == NodeState::Restarting).await;
+    for id in 0..100 {
+        soon(set(&map, id)).await;
+    }
+    assert!(cluster.grid(2).health().count(Health::UnderReplicated) > 0);
+    let (code, check) = json_of(&cluster.nodes[2].address, "GET", "/health/started", "").await;
+    assert_eq!((code, &check["started"]), (503, &json!(false)));
+    cluster.kill(1);
+    cluster.restart_together(&[0, 1]).await;
+    cluster.wait_until_healthy().await;
+    assert_all_there(&map, 100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
+    let options = Options { backup_count: 1, durability: Durability::Off, ..options() };
+    let mut cluster = Cluster::found_with(2, options).await;
+    let client = cluster.client_of_all().await;
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    for id in 0..50 {
+        set(&map, id).await;
+    }
+    leave(&mut cluster, 0).await;
+    let last = cluster.grid(1).clone();
+    let leaving = async {
+        last.leave(Duration::from_secs(60), |_| {}).await;
+        Burden::of(last.me(), &last.catalog()).primaries
+    };
+    let (primaries, ()) = tokio::join!(biased; soon(leaving), cluster.restart(0));
+    assert_eq!(primaries, 0);
+    drop(last);
+    cluster.kill(1);
+    assert_all_there(&map, 50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_node_that_starts_again_joins_as_an_empty_one() {
+    let (mut cluster, _client, map) = cluster(options()).await;
+    let gone = (0..3).find(|node| cluster.grid(*node).leader() != Some(cluster.grid(*node).me())).unwrap();
+    let (id, client) = (cluster.grid(gone).me(), cluster.client((gone + 1) % 3).await);
+    for id in 0..50 {
+        set(&map, id).await;
+    }
+    leave(&mut cluster, gone).await;
+    cluster.wait_until("it is down", |grid| !grid.catalog().is_up(id)).await;
+    assert_eq!(client.forget_node(&id.to_string()).await.unwrap(), id.to_string());
+    cluster.wait_until("it is forgotten", |grid| grid.catalog().members().len() == 2).await;
+    cluster.wait_until_healthy().await;
+    cluster.restart(gone).await;
+    cluster.wait_until("it has its share", |grid| Burden::of(id, &grid.catalog()).primaries >= 4).await;
+    assert_eq!(fills(&cluster, gone, "catch_up"), 0);
+    assert_all_there(&map, 50).await;
+}

@@ -1,0 +1,113 @@
+//! Nodes that start from an old copy of their data folder, or from the copy of a node that runs.
+
+use std::{fs, path::Path, time::Duration};
+
+use embergrid_client::{Client, Map};
+use embergrid_core::catalog::{Catalog, Durability};
+use embergrid_node::runtime::{Grid, Node, Options};
+
+use crate::{
+    nodes::{Cluster, options, soon},
+    rolling::{CARDS, pay, schema},
+};
+
+/// Three nodes with two copies of each row.
+async fn found(wait_for_copies: Duration) -> Cluster {
+    let options = Options { backup_count: 1, durability: Durability::Sync, wait_for_copies, ..options() };
+    let cluster =
+        Cluster::found_with(3, Options { failure_timeout: Duration::from_secs(1), ..options }).await;
+    cluster.client_of_all().await.create_map("payments", Some(&schema(""))).await.unwrap();
+    write(&cluster, 0).await;
+    cluster
+}
+
+async fn payments(cluster: &Cluster) -> (Client, Map) {
+    let living = cluster.nodes.iter().position(|node| node.living().is_some()).unwrap();
+    let client = cluster.client(living).await;
+    let map = client.map("payments").await.unwrap();
+    (client, map)
+}
+
+/// Writes five payments of each card.
+async fn write(cluster: &Cluster, round: i64) {
+    let now = cluster.nodes.iter().find_map(|node| node.living()).unwrap().time_of_day();
+    pay(&payments(cluster).await.1, round..round + 1, now).await;
+}
+
+async fn rounds_stored(cluster: &Cluster) -> f64 {
+    let rows = soon(payments(cluster).await.1.query("", None).await.unwrap().all()).await.unwrap();
+    rows.len() as f64 / (5 * CARDS) as f64
+}
+
+fn copy(from: &Path, to: &Path) {
+    drop(fs::remove_dir_all(to));
+    fs::create_dir_all(to).unwrap();
+    for item in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        match item.file_type().unwrap().is_dir() {
+            true => copy(&item.path(), &to.join(item.file_name())),
+            // A temporary file may be gone by now.
+            false => drop(fs::copy(item.path(), to.join(item.file_name()))),
+        }
+    }
+}
+
+/// Copies a node's folder, writes another round and another map, kills all nodes, and puts the copy back.
+async fn put_back(cluster: &mut Cluster, node: usize) {
+    let aside = cluster.folder(9);
+    copy(&cluster.folder(node), &aside);
+    write(cluster, 1).await;
+    payments(cluster).await.0.create_map("later", None).await.unwrap();
+    let version = cluster.nodes.iter().filter_map(|node| node.living()).map(Grid::adopted).max();
+    cluster.wait_until("all have the map", |grid| Some(grid.adopted()) >= version).await;
+    (0..3).for_each(|node| cluster.kill(node));
+    copy(&aside, &cluster.folder(node));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_with_an_old_folder_rolls_back_neither_rows_nor_metadata() {
+    let mut cluster = found(Duration::from_secs(600)).await;
+    let leader = (0..3).find(|node| cluster.grid(0).leader() == Some(cluster.grid(*node).me())).unwrap_or(0);
+    put_back(&mut cluster, leader).await;
+    cluster.restart_together(&[0, 1, 2]).await;
+    cluster.wait_until_healthy().await;
+    assert_eq!(rounds_stored(&cluster).await, 2.0);
+    assert!((0..3).all(|node| cluster.grid(node).catalog().maps().count() == 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
+    let mut cluster = found(Duration::from_millis(300)).await;
+    // Of each partition that the two share, the old copy of node 0 is served before node 1 is back.
+    put_back(&mut cluster, 0).await;
+    cluster.restart_together(&[0, 2]).await;
+    assert!(rounds_stored(&cluster).await < 2.0);
+    cluster.restart(1).await;
+    let is_compared = |catalog: &Catalog| {
+        let mut former = catalog.configurations().iter().flat_map(|held| &held.former);
+        !catalog.diverged().is_empty()
+            && former.all(|former| former.divergence.is_none() || former.has_diverged())
+    };
+    cluster.wait_until("the copies are compared", |grid| is_compared(&grid.catalog())).await;
+    let client = cluster.client(0).await;
+    assert!(client.status(false).await.unwrap().nodes.iter().any(|node| node.diverged > 0));
+
+    assert!(client.resolve(true).await.unwrap() > 0);
+    cluster.wait_until("it is resolved", |grid| grid.catalog().diverged().is_empty()).await;
+    cluster.wait_until_healthy().await;
+    assert_eq!(rounds_stored(&cluster).await, 2.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clone_of_a_running_node_is_refused() {
+    let cluster = found(Duration::from_secs(600)).await;
+    copy(&cluster.folder(1), &cluster.folder(9));
+    let seeds =
+        vec![cluster.grid(0).catalog().member(cluster.grid(0).me()).unwrap().node.peer_address.clone()];
+    let clone =
+        Options { data_dir: Some(cluster.folder(9)), durability: Durability::Sync, seeds, ..options() };
+    let refusal = soon(Node::start(clone)).await.err().unwrap();
+    assert!(refusal.message.contains("runs already"), "{refusal}");
+    assert!(cluster.grid(0).catalog().members().all(|member| member.incarnation.0 == 1));
+    write(&cluster, 1).await;
+    assert_eq!(rounds_stored(&cluster).await, 2.0);
+}
