@@ -151,3 +151,49 @@ impl Shipment {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::types::JoinId;
+
+    use super::*;
+    use crate::partition::{
+        Limits,
+        persistence::{Mode, Persistence},
+        tests::bench::{Bench, put},
+    };
+
+    #[test]
+    fn shipping_ends_although_rows_are_written_during_every_round_trip() {
+        let mut bench = Bench::of(1, Limits { log_entries: 8, ..Limits::default() });
+        // What a disk has: the entries from the first on.
+        let mut disk: Vec<_> = bench.core.state.log.after_seq(Seq(0)).unwrap().cloned().collect();
+        let mut write = |bench: &mut Bench, rows| {
+            for _ in 0..rows {
+                let before = bench.core.state.committed().seq;
+                bench.request(put(1, "a", "b"));
+                disk.extend(bench.core.state.log.after_seq(before).unwrap().cloned());
+            }
+            disk.clone()
+        };
+        write(&mut bench, 100);
+        let state = &mut bench.core.state;
+        state.persistence = Persistence::new(Mode::Logging, JoinId(1), state.end().seq);
+        let (mut shipper, mut shipped) = (Shipper::new(state), 0);
+        for _ in 0..20 {
+            match shipper.next(&bench.core.state) {
+                Some(Part::Shipped { after, entries }) => {
+                    assert_eq!(after.0, shipped);
+                    shipped += entries.len() as u64;
+                }
+                Some(_) => return assert!(shipped > 100),
+                None => {}
+            }
+            let disk = write(&mut bench, 2);
+            if let Some(range) = shipper.take_wanted() {
+                shipper.take_read(&disk[range.after.seq.0 as usize..range.upto.0 as usize]);
+            }
+        }
+        panic!("still shipping at {shipped}");
+    }
+}
