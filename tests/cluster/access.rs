@@ -182,6 +182,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/CancelJob", v1::CancelJobRequest { job: 1 }.encode_to_vec(), "definer"),
         ("Admin/Status", v1::StatusRequest::default().encode_to_vec(), "monitor operator"),
         ("Admin/ResetLost", v1::ResetLostRequest::default().encode_to_vec(), "operator"),
+        ("Admin/Resolve", v1::ResolveRequest::default().encode_to_vec(), "operator"),
         ("Admin/ResetTime", v1::ResetTimeRequest {}.encode_to_vec(), "operator"),
         ("Admin/Backup", v1::BackupRequest::default().encode_to_vec(), "operator"),
         ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),

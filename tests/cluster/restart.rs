@@ -129,7 +129,7 @@ async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forgotten_node_that_starts_again_joins_as_an_empty_one() {
+async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_missed() {
     let (mut cluster, _client, map) = cluster(options()).await;
     let gone = (0..3).find(|node| cluster.grid(*node).leader() != Some(cluster.grid(*node).me())).unwrap();
     let (id, client) = (cluster.grid(gone).me(), cluster.client((gone + 1) % 3).await);
@@ -141,8 +141,10 @@ async fn a_forgotten_node_that_starts_again_joins_as_an_empty_one() {
     assert_eq!(client.forget_node(&id.to_string()).await.unwrap(), id.to_string());
     cluster.wait_until("it is forgotten", |grid| grid.catalog().members().len() == 2).await;
     cluster.wait_until_healthy().await;
+    for id in 50..100 {
+        set(&map, id).await;
+    }
     cluster.restart(gone).await;
     cluster.wait_until("it has its share", |grid| Burden::of(id, &grid.catalog()).primaries >= 4).await;
-    assert_eq!(fills(&cluster, gone, "catch_up"), 0);
-    assert_all_there(&map, 50).await;
+    assert_all_there(&map, 100).await;
 }

@@ -7,8 +7,8 @@ use crate::cli::{context::Context, failure::Result};
 
 /// Remove a node that is down and will not come back, so that status and alerts show it no more.
 ///
-/// Refused while the node may have the last copy of a partition. If it is started again all the same, it joins as an empty
-/// node.
+/// Refused while the node may have the last copy of a partition. If it is started again all the same, it joins as a new
+/// member.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster forget embergrid-2")]
 pub(super) struct Forget {
