@@ -25,7 +25,7 @@ use tonic::codegen::Service;
 use super::{
     connections::{ActiveRequest, Connection},
     cross_site,
-    grpc::MessageAdmission,
+    grpc::{MessageAdmission, detach_body},
     hosts::Hosts,
     http,
     receive::Receiving,
@@ -33,7 +33,7 @@ use super::{
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{Clock, ReceiveBudget};
 
-/// A session's client may be silent for as long as it likes, and what it sends is bounded by the session's credit.
+/// A session's client may be silent for as long as it likes, and the session reserves memory for each frame.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
 /// A restore is as long as its backup, and is read only as fast as it is stored.
 const RESTORE: &str = "/embergrid.v1.Admin/Restore";
@@ -116,14 +116,15 @@ impl Admission {
     async fn answer(&self, request: Request) -> Result<Response> {
         let (refuse, refused) = oneshot::channel();
         let share = Arc::new(self.budget.share());
-        let request =
-            match [SESSION, RESTORE].contains(&request.uri().path()) || request.body().is_end_stream() {
-                true => request,
-                false => {
-                    let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
-                    self.messages.guard(request.map(|body| receiving.pass_on(body)), &share)
-                }
-            };
+        let request = match request.uri().path() {
+            SESSION => detach_body(request),
+            RESTORE => request,
+            _ if request.body().is_end_stream() => request,
+            _ => {
+                let receiving = Receiving { clock: self.clock, share: share.clone(), refuse };
+                self.messages.guard(request.map(|body| receiving.pass_on(body)), &share)
+            }
+        };
         let answering = AssertUnwindSafe(self.routes.clone().call(request)).catch_unwind();
         tokio::select! {
             answered = answering => answered.map(|Ok(response)| response).map_err(|_| fault()),

@@ -2,19 +2,23 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use axum::body::{Body, BodyDataStream, Bytes};
+use axum::{
+    body::{Body, BodyDataStream, Bytes},
+    http::Extensions,
+};
 use futures_util::stream::unfold;
 use tokio::{sync::oneshot, time::timeout};
 use tokio_stream::StreamExt;
 
+use super::connections::Connection;
 use embergrid_base::types::{Error, Result};
-use embergrid_node::runtime::{Clock, ReceiveShare};
+use embergrid_node::runtime::{Clock, ReceiveBudget, ReceiveShare};
 
 /// The longest pause between two pieces of a body.
 const PAUSE_US: u64 = 10_000_000;
 /// The slowest body. One that comes a byte at a time would hold its memory for ever.
 const LEAST_BYTES_PER_S: u64 = 8 << 10;
-/// The longest time for which a finished body holds its share of the budget.
+/// The longest time for which memory that waits for a client holds its share of the budget.
 const LONGEST_HOLD: Duration = Duration::from_secs(30);
 /// Bytes of each request that do not count: rows of the usual size get in, whoever uploads what.
 pub(super) const FREE_BYTES: usize = 16 << 10;
@@ -74,6 +78,41 @@ impl State {
         let before = self.bytes.max(FREE_BYTES);
         self.bytes += bytes;
         self.receiving.share.take(self.bytes.max(FREE_BYTES) - before)
+    }
+}
+
+/// Reserves memory for what a client has sent on a connection.
+#[derive(Clone, Debug)]
+pub(super) struct Reserver {
+    budget: ReceiveBudget,
+    connection: Option<Connection>,
+}
+
+/// Memory that counts against the budget until this is dropped. If that takes longer than [`LONGEST_HOLD`], as it does for a
+/// client that sends and does not read, the connection is closed, which frees the memory.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    _share: ReceiveShare,
+    _dropped: oneshot::Sender<()>,
+}
+
+impl Reserver {
+    /// For the connection of the request that has these extensions.
+    pub(super) fn new(budget: ReceiveBudget, extensions: &Extensions) -> Self {
+        Reserver { budget, connection: extensions.get().cloned() }
+    }
+
+    /// Fails with `overloaded` if the budget lacks so many bytes.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation> {
+        let share = self.budget.share();
+        share.take(bytes)?;
+        let (connection, (dropped, is_dropped)) = (self.connection.clone(), oneshot::channel());
+        tokio::spawn(async move {
+            if let (Err(_), Some(connection)) = (timeout(LONGEST_HOLD, is_dropped).await, connection) {
+                connection.close();
+            }
+        });
+        Ok(Reservation { _share: share, _dropped: dropped })
     }
 }
 

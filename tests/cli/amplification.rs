@@ -3,9 +3,11 @@
 use std::io::{Read, Write};
 
 use embergrid_client::wire::{
+    ClientFrame,
     inference::{ModelInferRequest, grpc_inference_service_client::GrpcInferenceServiceClient},
-    v1::{PredictRequest, grid_client::GridClient},
+    v1::{self, PredictRequest, grid_client::GridClient},
 };
+use futures_util::{StreamExt, future::join_all, stream};
 use tonic::{Code, codec::CompressionEncoding, transport::Channel};
 
 use crate::process::Node;
@@ -64,4 +66,29 @@ async fn a_grpc_message_counts_as_it_would_be_decoded() {
         let refusal = client.model_infer(request).await.unwrap_err();
         assert_eq!(refusal.code(), expected, "{refusal}");
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn long_frames_of_many_sessions_share_the_budget_and_leave_nothing_behind() {
+    let node = Node::start_with(&[], &[LIMIT]);
+    let channel = Channel::from_shared(format!("http://{}", node.address)).unwrap().connect().await.unwrap();
+    let mut long = ClientFrame::default();
+    long.ops.push(&v1::Op { key: vec![0; 3 << 20].into(), ..Default::default() });
+    let frames = [ClientFrame { hello: Some(v1::Hello::default()), ..Default::default() }, long];
+    let before = node.running.peak_bytes();
+    let mut open = Vec::new();
+    for _ in 0..16 {
+        let sessions = (0..4).map(async |_| {
+            let frames = stream::iter(frames.clone()).chain(stream::pending());
+            let mut replies = GridClient::new(channel.clone()).session(frames).await.unwrap().into_inner();
+            assert!(replies.message().await.unwrap().unwrap().welcome.is_some());
+            assert!(!replies.message().await.unwrap().unwrap().replies.is_empty());
+            replies
+        });
+        open.extend(join_all(sessions).await);
+    }
+    // Together they have sent 192 MiB.
+    let grown = node.running.peak_bytes() - before;
+    assert!(grown < 100 << 20, "{grown} bytes");
 }

@@ -11,7 +11,7 @@ use embergrid_client::wire::{from_status, v1::BackupPiece};
 use embergrid_core::catalog::{Command, RestoreStep};
 use embergrid_node::{
     net::codec,
-    runtime::{Block, Grid},
+    runtime::{Block, Grid, ReceiveShare},
 };
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
@@ -58,6 +58,9 @@ pub(in crate::server) struct Restore {
     /// The file that is arriving, and what is left of it.
     file: String,
     buffer: BytesMut,
+    /// Pays for the most that the buffer has held.
+    memory: ReceiveShare,
+    paid_bytes: usize,
     /// The backup's id, once the restore is open.
     backup: Option<u64>,
     /// The records that the metadata has announced.
@@ -69,6 +72,8 @@ pub(in crate::server) struct Restore {
 impl Restore {
     pub(in crate::server) fn new(grid: Grid, model_bytes: usize) -> Self {
         Restore {
+            memory: grid.receive_budget().share(),
+            paid_bytes: 0,
             grid,
             model_bytes,
             file: String::new(),
@@ -108,9 +113,12 @@ impl Restore {
             self.end_file().await?;
             self.file = piece.file;
         }
-        if self.buffer.len() + piece.data.len() > self.model_bytes.max(MAX_BYTES) {
+        let bytes = self.buffer.len() + piece.data.len();
+        if bytes > self.model_bytes.max(MAX_BYTES) {
             return Err(self.invalid("is too long").hint("the limit of a model is `server.model_bytes`"));
         }
+        self.memory.take(bytes.saturating_sub(self.paid_bytes))?;
+        self.paid_bytes = self.paid_bytes.max(bytes);
         self.buffer.extend_from_slice(&piece.data);
         while self.backup.is_some()
             && let Some(block) = self.next_block()?

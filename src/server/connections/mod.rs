@@ -74,6 +74,11 @@ impl Connection {
         ActiveRequest { slot: self.slot.clone(), has_room }
     }
 
+    /// Closes the connection, whatever is under way on it.
+    pub(super) fn close(&self) {
+        self.slot.all.0.lock().close(self.slot.id);
+    }
+
     /// Whether nobody on the network can read what is sent: it is encrypted, or comes from the node's own machine.
     pub(super) fn is_private(&self) -> bool {
         self.is_encrypted || self.address.is_some_and(|address| address.is_loopback())
@@ -124,8 +129,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let Slot { id, all, .. } = &*self.connection.slot;
-        all.0.lock().close(*id);
+        self.connection.close();
     }
 }
 

@@ -1,4 +1,4 @@
-//! A client's connection, which the node can close while it is idle.
+//! A client's connection, which the node can close.
 
 use std::{
     io::{self, ErrorKind, IoSlice},

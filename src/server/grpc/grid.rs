@@ -2,9 +2,10 @@
 
 use tonic::{Request, Streaming, codegen::BoxStream};
 
-use super::{predict, query, response::Reply, session, subscription, topology};
+use super::{frames, predict, query, response::Reply, session, subscription, topology};
 use crate::server::{
     forget,
+    receive::Reserver,
     rows::{self, named_scores},
     service::Service,
     size,
@@ -24,7 +25,10 @@ impl Grid for Service {
     type WatchTopologyStream = BoxStream<v1::Topology>;
 
     async fn session(&self, request: Request<Streaming<ClientFrame>>) -> Reply<Self::SessionStream> {
-        self.respond(request, async |frames, caller| session::open(self.clone(), caller, frames).await).await
+        let reserver = Reserver::new(self.grid.receive_budget().clone(), request.extensions());
+        let frames = frames::read(request.extensions(), reserver.clone(), self.limits.frame_bytes);
+        self.respond(request, async |_, caller| session::open(self.clone(), caller, frames, reserver).await)
+            .await
     }
 
     async fn put(&self, request: Request<v1::PutRequest>) -> Reply<v1::PutReply> {

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::response::Reply;
-use crate::server::receive::FREE_BYTES;
 use crate::server::{
     http,
     inference::{Inputs, metadata, repository, requested_outputs, run, select, tensor, unsupported_output},
+    receive::FREE_BYTES,
     service::Service,
 };
 use embergrid_base::types::{Error, Result};

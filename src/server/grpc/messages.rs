@@ -19,7 +19,7 @@ use embergrid_client::wire::to_status;
 use embergrid_node::runtime::ReceiveShare;
 
 /// The prefix of a message: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 /// A message of this length is small, whatever it holds.
 const SMALL_BYTES: usize = 1 << 10;
 

@@ -4,6 +4,7 @@ mod admin;
 mod deploy;
 mod describe;
 mod footprint;
+mod frames;
 mod grid;
 mod inference;
 mod jobs;
@@ -19,7 +20,7 @@ use futures_util::{Stream, TryStreamExt};
 use tonic::{codec::CompressionEncoding, codegen::BoxStream, service::Routes};
 use tonic_reflection::server::Builder as Reflection;
 
-pub(super) use self::messages::MessageAdmission;
+pub(super) use self::{frames::detach_body, messages::MessageAdmission};
 use super::{service::Service, stream};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{

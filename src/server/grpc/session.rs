@@ -13,21 +13,20 @@ use std::{
 
 use prost::DecodeError;
 
-use tokio_stream::Stream;
-use tonic::{Code, Status, Streaming};
+use tokio_stream::{Stream, StreamExt};
+use tonic::Status;
 
+use super::frames::Frames;
 use crate::server::{
-    Limits,
     access::Caller,
     busy_poll::BusyPoll,
     pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
+    receive::{Reservation, Reserver},
     service::Service,
     turn::Pause,
 };
 use embergrid_base::types::{Error, Result, SessionId};
-use embergrid_client::wire::{
-    ClientFrame, Elements, MAX_OUTSTANDING, ServerFrame, from_status, to_status, v1,
-};
+use embergrid_client::wire::{ClientFrame, Elements, MAX_OUTSTANDING, ServerFrame, to_status, v1};
 use embergrid_node::runtime::Grid;
 
 /// Timeout for the client's `hello`.
@@ -36,19 +35,23 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 const TURN: usize = 4 << 10;
 /// What an operation counts beside the text of its update.
 const OPERATION: usize = 4;
+/// About the memory of an operation under way, beside its key and value.
+const OPERATION_BYTES: usize = 256;
+/// Operations under way that take no more memory than this do not count against the budget.
+const FREE_BYTES: usize = 256 << 10;
 
 /// Opens a session, or resumes one, and answers its frames.
 pub(super) async fn open(
     service: Service,
     caller: Caller,
-    mut frames: Streaming<ClientFrame>,
+    mut frames: Frames,
+    reserver: Reserver,
 ) -> Result<Session> {
     let Service { grid, limits, .. } = service;
-    let first = tokio::time::timeout(HELLO_TIMEOUT, frames.message())
+    let first = tokio::time::timeout(HELLO_TIMEOUT, frames.try_next())
         .await
-        .map_err(|_| Error::invalid("the client sent no `hello` in time"))?
-        .map_err(from_status)?;
-    let hello = first.and_then(|frame| frame.hello).ok_or_else(|| {
+        .map_err(|_| Error::invalid("the client sent no `hello` in time"))??;
+    let hello = first.and_then(|(frame, _)| frame.hello).ok_or_else(|| {
         Error::invalid("a session begins with a frame that has `hello`").hint("is it an Embergrid client?")
     })?;
     let asked = hello.session.map(SessionId).filter(|_| hello.cluster == Some(grid.cluster()));
@@ -72,12 +75,14 @@ pub(super) async fn open(
     };
     Ok(Session {
         id,
-        limits,
         pipeline: Pipeline::open(grid.clone(), limits, id, &caller, EncodedReplies::default()),
         grid,
         frames: Some(frames),
         welcome: Some(welcome),
         ops: Elements::default(),
+        reserver,
+        reservations: Vec::new(),
+        has_new_frame: false,
         spent: 0,
         pause: Pause::default(),
         busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
@@ -90,14 +95,18 @@ pub(super) async fn open(
 /// One stream of a client's session.
 pub(in crate::server) struct Session {
     id: SessionId,
-    limits: Limits,
     grid: Grid,
     pipeline: Pipeline<EncodedReplies>,
     /// `None` once the client has sent its last frame.
-    frames: Option<Streaming<ClientFrame>>,
+    frames: Option<Frames>,
     welcome: Option<v1::Welcome>,
     /// The operations of the last frame that wait for credit.
     ops: Elements,
+    reserver: Reserver,
+    /// The memory of the operations that were under way before the last frame, and of that frame.
+    reservations: Vec<Reservation>,
+    /// Whether a frame was taken since the operations under way were reserved for.
+    has_new_frame: bool,
     /// What was done in this turn.
     spent: usize,
     pause: Pause,
@@ -150,15 +159,18 @@ impl Stream for Session {
             if this.has_operations() {
                 continue;
             }
+            if !this.reserve_under_way() {
+                return Poll::Pending;
+            }
             let Some(frames) = &mut this.frames else {
                 let is_done = this.pipeline.under_way() == 0;
                 return if is_done { Poll::Ready(None) } else { Poll::Pending };
             };
             match Pin::new(frames).poll_next(cx) {
-                Poll::Ready(Some(Ok(frame))) => this.take_frame(frame),
-                Poll::Ready(Some(Err(status))) => {
+                Poll::Ready(Some(Ok((frame, memory)))) => this.take_frame(frame, memory),
+                Poll::Ready(Some(Err(error))) => {
                     this.frames = None;
-                    return Poll::Ready(Some(Err(read_error(status, this.limits))));
+                    return Poll::Ready(Some(Err(to_status(error))));
                 }
                 Poll::Ready(None) => this.frames = None,
                 Poll::Pending => {
@@ -178,8 +190,25 @@ impl Session {
         }
     }
 
-    fn take_frame(&mut self, frame: ClientFrame) {
+    /// Moves the reservation from a frame that is used up to the operations under way. False if there is no memory for them:
+    /// the next frame has to wait for their answers.
+    fn reserve_under_way(&mut self) -> bool {
+        self.ops = Elements::default();
+        let bytes = self.pipeline.bytes() + self.pipeline.under_way() * OPERATION_BYTES;
+        if bytes <= FREE_BYTES {
+            self.reservations.clear();
+        } else if self.has_new_frame {
+            let Ok(reservation) = self.reserver.reserve(bytes) else { return false };
+            self.reservations = vec![reservation];
+        }
+        self.has_new_frame = false;
+        true
+    }
+
+    fn take_frame(&mut self, frame: ClientFrame, memory: Option<Reservation>) {
         self.busy_poll.end_wait();
+        self.reservations.extend(memory);
+        self.has_new_frame = true;
         self.pipeline.refresh();
         self.pipeline.acknowledge(frame.acknowledged_below);
         self.ops = frame.ops.elements();
@@ -213,18 +242,6 @@ impl Session {
         }
         batch.submit();
         Ok(())
-    }
-}
-
-/// Why the stream cannot be read any further.
-fn read_error(status: Status, limits: Limits) -> Status {
-    let max = limits.frame_bytes;
-    match status.code() {
-        Code::OutOfRange => to_status(
-            Error::invalid(format!("a frame has more than the {max} bytes allowed"))
-                .hint("send fewer operations at a time"),
-        ),
-        _ => status,
     }
 }
 

@@ -16,10 +16,10 @@ use super::{
     error,
     rows::{Written, put_options},
 };
-use crate::server::receive::FREE_BYTES;
 use crate::server::{
     offload::offload,
     pipeline::{ANSWER_BYTES, Bulk, Done},
+    receive::{FREE_BYTES, charged},
 };
 use embergrid_base::types::{Error, Key, Result};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -72,7 +72,7 @@ struct Decoded {
     /// The others, each with the number of operations before it.
     malformed: VecDeque<(usize, Error)>,
     /// Packed rows may be longer than their text: null columns take room.
-    _memory: ReceiveShare,
+    memory: ReceiveShare,
 }
 
 impl Decoded {
@@ -96,7 +96,7 @@ impl Decoded {
                 }
             }
         }
-        Ok(Decoded { operations, malformed, _memory: memory })
+        Ok(Decoded { operations, malformed, memory })
     }
 }
 
@@ -141,8 +141,8 @@ impl Batch {
         let page = self.next_page(usize::MAX).await?;
         let head = format!(r#"{{"failed":{},"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
-        Ok((status, encode::response([head.as_bytes(), page.as_first(), b"]}"].concat().into()))
-            .into_response())
+        let body = charged([head.as_bytes(), page.as_first(), b"]}"].concat(), self.decoded.memory);
+        Ok((status, encode::response(body.into())).into_response())
     }
 
     /// The next answers, of about so many bytes; none at the end.

@@ -120,8 +120,12 @@ impl<S: AnswerSink> Pipeline<S> {
 
     /// Whether the client may have more operations and bytes under way.
     pub(super) fn has_credit(&self) -> bool {
-        self.under_way() < self.limits.session_operations
-            && self.local.bytes() + self.forwarder.bytes() < self.limits.session_bytes
+        self.under_way() < self.limits.session_operations && self.bytes() < self.limits.session_bytes
+    }
+
+    /// The bytes of the operations without an answer.
+    pub(super) fn bytes(&self) -> usize {
+        self.local.bytes() + self.forwarder.bytes()
     }
 
     /// The number of operations without an answer.
