@@ -118,6 +118,18 @@ fn a_missing_file_can_be_put_back() {
 }
 
 #[test]
+fn a_file_that_was_put_back_is_read_by_every_later_start() {
+    let folder = Folder::killed("async");
+    fs::rename(folder.log(), folder.path("aside")).unwrap();
+    assert_eq!(partitions(&folder.node("async"), "lost"), 1);
+    fs::rename(folder.path("aside"), folder.log()).unwrap();
+    assert_eq!(partitions(&folder.node("async"), "lost"), 1);
+    let node = folder.node("async");
+    reset_lost(&node);
+    assert_eq!(size(&node), 2);
+}
+
+#[test]
 fn a_missing_folder_can_be_put_back() {
     let folder = Folder::killed("async");
     fs::rename(folder.path("data/rows"), folder.path("aside")).unwrap();
@@ -208,6 +220,27 @@ fn a_log_that_is_deleted_under_a_running_node_is_replaced() {
     eventually(|| fs::exists(folder.path("data/rows/0000.snapshot")).unwrap());
     drop(node);
     assert_eq!(size(&folder.node("sync")), 3);
+}
+
+#[test]
+fn a_file_that_loses_bytes_under_a_running_node_is_replaced() {
+    let folder = Folder::killed("sync");
+    let (node, snapshot) = (folder.node("sync"), folder.path("data/rows/0000.snapshot"));
+    let open = |path: &str| fs::File::options().write(true).open(path).unwrap();
+    let length = |path: &str| fs::metadata(path).map_or(0, |file| file.len());
+    put(&node, "third");
+    fs::remove_file(folder.log()).unwrap();
+    eventually(|| length(&snapshot) > 0);
+    let whole = length(&snapshot);
+    open(&snapshot).set_len(whole / 2).unwrap();
+    eventually(|| length(&snapshot) >= whole);
+
+    // As after a truncation and a write: the length is right, and there are zeros.
+    let segment = folder.path("data/rows/0000000002.log");
+    let (file, written) = (open(&segment), length(&segment));
+    file.set_len(written - 40).and_then(|()| file.set_len(written)).unwrap();
+    eventually(|| length(&folder.path("data/rows/0000000003.log")) > 0);
+    assert_eq!(size(&node), 3);
 }
 
 #[test]

@@ -179,6 +179,9 @@ impl Recovery {
         }
         manifest.segments.insert(segment, None);
         manifest.held = held_by(&log.slots);
+        // A partition that was repaired needs the segments that were held for it.
+        let pins = log.slots.iter().filter_map(|slot| slot.pin);
+        manifest.replay_from = pins.map(Lsn::segment).fold(manifest.replay_from, u32::min);
         (manifest.boot, manifest.is_synced) = (options.boot.clone(), options.durability == Durability::Sync);
         self.make_room()
             .and_then(|()| create_segment(&**disk, segment, options.node))

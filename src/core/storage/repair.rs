@@ -3,9 +3,16 @@
 
 use std::{collections::BTreeMap, io};
 
-use embergrid_base::types::Timestamp;
+use embergrid_base::types::{PartitionId, Timestamp};
 
-use super::{File, Storage, manifest};
+use super::{
+    File, Storage,
+    manifest::{self, Saved},
+    record::Lsn,
+};
+
+/// The bytes at the end of the open segment that are compared from one look to the next.
+const END_BYTES: u64 = 4 << 10;
 
 impl Storage {
     /// Looks for the files that a start would need, and returns those that are gone. Their partitions become
@@ -31,21 +38,45 @@ impl Storage {
         let sealed = manifest.segments.range(manifest.replay_from..written.segment());
         let sealed =
             sealed.map(|(number, sealed)| (File::Segment(*number), sealed.map_or(0, |sealed| sealed.bytes)));
-        let snapshots = manifest.snapshots.keys().map(|partition| (File::Snapshot(*partition), 1));
-        let expected = sealed.chain(snapshots).chain([(File::Manifest, 1)]);
+        let expected = sealed.chain([(File::Manifest, 1)]);
         let mut lost: Vec<File> =
             expected.filter(|(file, bytes)| !has(*file, *bytes)).map(|(file, _)| file).collect();
+        let mut short = manifest.snapshots.clone();
         drop(manifest);
+        short.retain(|partition, saved| !has(File::Snapshot(*partition), saved.bytes));
+        lost.extend(self.not_replaced(short).map(File::Snapshot));
         // The next write brings a truncated segment back to its length, with zeros.
         let open = File::Segment(written.segment());
-        if !has(open, written.offset()) || manifest::preamble(&*self.disk, open)?.is_none() {
+        if !has(open, written.offset())
+            || manifest::preamble(&*self.disk, open)?.is_none()
+            || !self.has_kept_end(written)
+        {
             lost.push(open);
         }
-        let mut log = self.log.lock();
-        lost.retain(
-            |file| !matches!(file, File::Snapshot(partition) if log.slot(*partition).chain.is_none()),
-        );
         Ok(lost)
+    }
+
+    /// Those of these snapshots that are still wanted and current. A new one, which may be shorter, gets its name before the
+    /// manifest knows of it.
+    fn not_replaced(&self, mut snapshots: BTreeMap<PartitionId, Saved>) -> impl Iterator<Item = PartitionId> {
+        let mut log = self.log.lock();
+        snapshots
+            .retain(|partition, _| log.slot(*partition).chain.is_some() && log.slot(*partition).saving == 0);
+        drop(log);
+        let manifest = self.manifest.lock();
+        snapshots.retain(|partition, saved| manifest.snapshots.get(partition) == Some(saved));
+        snapshots.into_keys()
+    }
+
+    /// Whether the open segment still has the bytes with which it ended at the last look.
+    fn has_kept_end(&self, written: Lsn) -> bool {
+        let read = |end: Lsn| {
+            let length = end.offset().min(END_BYTES);
+            self.disk.read(File::Segment(end.segment()), end.offset() - length, length as usize).ok()
+        };
+        let Some(bytes) = read(written) else { return false };
+        let before = self.last_end.lock().replace((written, bytes));
+        before.is_none_or(|(end, bytes)| end.segment() != written.segment() || read(end) == Some(bytes))
     }
 
     fn replace(&self, file: File, now: Timestamp) -> io::Result<()> {

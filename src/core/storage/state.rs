@@ -37,6 +37,8 @@ pub struct Storage {
     /// The records before this may be acknowledged.
     durable: AtomicU64,
     failure: OnceLock<Error>,
+    /// The end of the log at the last [repair](Storage::repair), and the bytes before it.
+    pub(super) last_end: Mutex<Option<(Lsn, Vec<u8>)>>,
 }
 
 impl Storage {
@@ -52,6 +54,7 @@ impl Storage {
             recorded: AtomicU64::new(0),
             durable,
             failure: OnceLock::new(),
+            last_end: Mutex::default(),
         }
     }
 
