@@ -43,8 +43,11 @@ impl Standing {
 pub(in crate::partition) struct Survey {
     /// The nodes that are not ahead. Their logs do not change while this primary sends nothing.
     answered: BTreeSet<NodeId>,
-    /// The node that the primary yields to. Once that is proposed, the primary must not serve in this epoch.
-    ahead: Option<NodeId>,
+    /// The nodes that are ahead. The primary yields to one of them, and must not serve in this epoch.
+    ahead: BTreeSet<NodeId>,
+    /// Whether it has proposed to go on without the silent nodes. Then it must not serve in this epoch either: a learner would
+    /// get entries beyond the end that the proposal names, and seem to have diverged.
+    is_waiving: bool,
     /// The end of the wait for silent nodes.
     until_us: u64,
     /// When questions and proposals are repeated.
@@ -54,12 +57,12 @@ pub(in crate::partition) struct Survey {
 impl Survey {
     pub(in crate::partition) fn new(context: &Context) -> Self {
         let until_us = context.now.mono_us.saturating_add(context.timing.survey_us);
-        Survey { answered: BTreeSet::new(), ahead: None, until_us, due_us: 0 }
+        Survey { answered: BTreeSet::new(), ahead: BTreeSet::new(), is_waiving: false, until_us, due_us: 0 }
     }
 
     /// The epoch has moved on, so no earlier proposal can take effect.
     pub(in crate::partition) fn reconfigure(&mut self) {
-        (self.ahead, self.due_us) = (None, 0);
+        (self.ahead, self.is_waiving, self.due_us) = (BTreeSet::new(), false, 0);
     }
 
     /// Takes an answer.
@@ -70,10 +73,10 @@ impl Survey {
         state: &mut ReplicaState,
     ) {
         match standing {
-            _ if self.ahead.is_some() => {}
-            Standing::Ahead => (self.ahead, self.due_us) = (Some(node), 0),
-            Standing::NotAhead => drop(self.answered.insert(node)),
-            Standing::Vouches => state.is_verified = true,
+            Standing::Ahead if self.ahead.insert(node) => self.due_us = 0,
+            Standing::Ahead => {}
+            Standing::Vouches if !self.has_decided() => state.is_verified = true,
+            Standing::NotAhead | Standing::Vouches => drop(self.answered.insert(node)),
         }
     }
 
@@ -87,12 +90,12 @@ impl Survey {
     ) {
         let (now_us, end) = (context.now.mono_us, state.end());
         let silent = self.silent(context);
-        state.is_verified = self.ahead.is_none() && silent.is_empty();
+        state.is_verified = !self.has_decided() && silent.is_empty();
         if state.is_verified || now_us < self.due_us {
             return;
         }
         self.due_us = now_us.saturating_add(context.timing.retry_us);
-        if let Some(node) = self.ahead {
+        if let Some(node) = self.successor(context, &silent) {
             if context.granted_until_us <= now_us {
                 context.propose(Proposal::Yield { node }, effects);
             }
@@ -102,8 +105,29 @@ impl Survey {
         // A silent backup is removed first, like any other (rule 3).
         let is_in_sync = |copy: &Replica| context.configuration.in_sync.contains(copy);
         if self.until_us <= now_us && !silent.iter().any(is_in_sync) {
+            self.is_waiving = true;
             context.propose(Proposal::Waive { end }, effects);
         }
+    }
+
+    /// Whether only the next epoch can end the survey.
+    fn has_decided(&self) -> bool {
+        self.is_waiving || !self.ahead.is_empty()
+    }
+
+    /// The node to yield to. Of the former holders it is the last to have left, for which the others wait: the uncommitted entries
+    /// of an earlier one may have been replaced, which a comparison of the logs cannot tell.
+    fn successor(&self, context: &Context, silent: &BTreeSet<Replica>) -> Option<NodeId> {
+        let held = &context.configuration;
+        let holders = || held.in_sync.iter().chain(&held.eligible).map(|replica| replica.node);
+        let is_ahead = |node: &NodeId| self.ahead.contains(node);
+        let is_awaited = |node: &NodeId| {
+            context.now.mono_us < self.until_us && silent.iter().any(|copy| copy.node == *node)
+        };
+        let mut newest_first = holders().chain(held.former.iter().rev().map(|former| former.node));
+        holders()
+            .find(is_ahead)
+            .or_else(|| newest_first.find(|node| is_ahead(node) || is_awaited(node)).filter(is_ahead))
     }
 
     /// The copies that may be the newest and have not answered. A former holder without a replica has no join id.
@@ -118,6 +142,7 @@ impl Survey {
             held.replica_at(former.node).unwrap_or(Replica { join: JoinId::NOBODY, node: former.node })
         });
         let copies = held.in_sync.iter().chain(&held.eligible).copied().chain(former);
-        copies.filter(|copy| copy.join != context.me && !self.answered.contains(&copy.node)).collect()
+        let has_answered = |node| self.answered.contains(&node) || self.ahead.contains(&node);
+        copies.filter(|copy| copy.join != context.me && !has_answered(copy.node)).collect()
     }
 }
