@@ -149,9 +149,11 @@ impl Timekeeper {
         held.or(of_pair).unwrap_or(Offset::UNKNOWN)
     }
 
-    /// An operator vouches for the wall clock. A majority still overrules it.
+    /// An operator vouches for the wall clock. A majority still overrules it, and a time that is known never moves forward by
+    /// it: that would expire rows.
     pub(super) fn trust(&mut self, now: Now) {
-        self.offset = Offset::of(now.wall, now.mono_us);
+        let own = Offset::of(now.wall, now.mono_us);
+        self.offset = if self.offset == Offset::UNKNOWN { own } else { self.offset.min(own) };
     }
 
     pub(super) fn note_partition_time(&mut self, latest: Timestamp) {
@@ -270,6 +272,17 @@ mod tests {
         assert_eq!(nodes.run()[1], [None]);
         nodes.down = vec![2];
         assert_eq!(nodes.run()[..2], [[None], [None]]);
+        let now = nodes.now(0);
+        nodes.keepers[0].trust(now);
+        assert_eq!(nodes.run()[..2], [[Some(0)], [Some(0)]]);
+    }
+
+    #[test]
+    fn an_operator_cannot_move_a_known_time_forward() {
+        let mut nodes = Nodes::new(&[DAYS_MS, 0, 0]);
+        nodes.run();
+        nodes.down = vec![2];
+        nodes.run();
         let now = nodes.now(0);
         nodes.keepers[0].trust(now);
         assert_eq!(nodes.run()[..2], [[Some(0)], [Some(0)]]);

@@ -89,7 +89,7 @@ impl Grid {
     }
 
     /// Sets partition time back to cluster time in all partitions, and returns that time. Where no majority of clocks decides,
-    /// this node's wall clock becomes cluster time first.
+    /// this node's wall clock becomes cluster time first, unless it is ahead of a cluster time that is known.
     pub async fn reset_time(&self) -> Result<Timestamp> {
         let is_vouched = &self.inner.shared.time.is_vouched;
         is_vouched.send_replace(true);
