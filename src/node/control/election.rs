@@ -36,17 +36,19 @@ impl Call for Would {
     type Answer = Ballot;
 }
 
-/// A voter's answer.
+/// A node's answer. Those without a vote are asked too: the candidate's list of voters may be old.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Ballot {
     is_promised: bool,
     /// Its log is longer than the candidate's.
     has_more: bool,
+    /// It has applied entries that the candidate lacks.
+    has_committed_more: bool,
     /// Its log lacks nothing that it has acknowledged. That of a restarted node may be an old copy.
     is_verified: bool,
 }
 
-/// The answers so far, by voter.
+/// The answers so far, by node.
 struct Ballots(BTreeMap<NodeId, Ballot>);
 
 impl Ballots {
@@ -62,9 +64,14 @@ impl Ballots {
         self.is_majority(voters, |ballot| ballot.is_promised && ballot.is_verified)
     }
 
-    /// Whether all of these have answered, and no voter has a longer log.
+    /// Whether all of these have answered, and none has a longer log.
     fn is_longest_of(&self, mut awaited: impl Iterator<Item = NodeId>) -> bool {
         awaited.all(|node| self.0.contains_key(&node)) && self.0.values().all(|ballot| !ballot.has_more)
+    }
+
+    /// A node that has committed entries which the candidate lacks.
+    fn ahead(&self) -> Option<NodeId> {
+        self.0.iter().find(|(_, ballot)| ballot.has_committed_more).map(|(node, _)| *node)
     }
 }
 
@@ -73,9 +80,15 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Would { last }| {
         group.belongs(from)?;
         let has_as_much = last >= group.log.last();
+        let has_committed_more = last < group.raft.metrics().borrow().last_applied;
         let mut timer = group.election_timer.lock();
         let is_promised = !group.leads() && timer.would_vote(from.node, has_as_much, random());
-        Ok(Ballot { is_promised, has_more: !has_as_much, is_verified: timer.is_verified() })
+        Ok(Ballot {
+            is_promised,
+            has_more: !has_as_much,
+            has_committed_more,
+            is_verified: timer.is_verified(),
+        })
     });
 }
 
@@ -125,40 +138,56 @@ impl Group {
         is_decided && membership.voter_ids().all(|voter| voter != self.me.id.0)
     }
 
-    /// Asks the voters, and stands for election if it can be won.
+    /// Asks the other nodes, and stands for election if it can be won.
     async fn stand(&self) {
-        let (voters, _) = self.voters_and_nodes().await;
+        let (voters, nodes) = self.voters_and_nodes().await;
         let votes = voters.iter().any(|config| config.contains(&self.me.id));
-        let would_win = votes && self.may_stand(&voters, &self.canvass(&voters).await);
+        let would_win = votes && self.may_stand(&voters, nodes, &self.canvass(&voters).await);
         let stands = self.election_timer.lock().asked(would_win, random());
         if stands && let Err(fatal) = self.raft.trigger().elect().await {
             tracing::warn!("this node cannot stand for election: {fatal}");
         }
     }
 
-    /// Whether the election can be won, and must not wait for a voter that may have a longer log (protocol rule 47).
-    fn may_stand(&self, voters: &[BTreeSet<NodeId>], ballots: &Ballots) -> bool {
-        let catalog = self.catalog();
-        let is_down = |voter: &NodeId| catalog.member(*voter).is_some_and(|member| !member.is_up());
-        let awaited = voters.iter().flatten().copied().filter(|voter| !is_down(voter));
-        ballots.is_majority(voters, |ballot| ballot.is_promised)
-            && (ballots.is_won_by_verified(voters)
-                || ballots.is_longest_of(awaited)
-                || self.election_timer.lock().has_waited())
+    /// Whether the election can be won, and must not wait for one of `nodes` that may have a longer log (protocol rule 47).
+    fn may_stand(&self, voters: &[BTreeSet<NodeId>], nodes: BTreeSet<NodeId>, ballots: &Ballots) -> bool {
+        if ballots.is_won_by_verified(voters) {
+            return true;
+        }
+        let has_majority = ballots.is_majority(voters, |ballot| ballot.is_promised);
+        let mut timer = self.election_timer.lock();
+        // By Raft's argument, no such majority exists unless a log in it has lost entries.
+        if let Some(ahead) = ballots.ahead().filter(|_| has_majority)
+            && timer.fall_behind()
+        {
+            self.tell_behind(ahead);
+        }
+        has_majority && !timer.is_behind() && (ballots.is_longest_of(nodes.into_iter()) || timer.has_waited())
     }
 
-    /// The answers of the voters, this node included.
+    fn tell_behind(&self, ahead: NodeId) {
+        let catalog = self.catalog();
+        let name = catalog.member(ahead).map_or_else(|| ahead.to_string(), |member| member.node.name.clone());
+        tracing::error!(
+            "this node does not lead, because the node `{name}` has committed changes of the metadata that it lacks: a data \
+             folder was put back from a copy. If no other node is elected, stop all, and put the current folder back or run \
+             `embergrid cluster force-new` on the folder of `{name}`"
+        );
+    }
+
+    /// The answers of all nodes that are known, this one included.
     async fn canvass(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
         let own = Ballot {
             is_promised: true,
             has_more: false,
+            has_committed_more: false,
             is_verified: self.election_timer.lock().is_verified(),
         };
         let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));
         let Some(net) = &self.net else { return ballots };
         let would = Would { last: self.log.last() };
-        let others: BTreeSet<NodeId> =
-            voters.iter().flatten().copied().filter(|node| *node != self.me.id).collect();
+        let known = voters.iter().flatten().copied().chain(self.addresses().into_keys());
+        let others: BTreeSet<NodeId> = known.filter(|node| *node != self.me.id).collect();
         let mut asked = JoinSet::new();
         for other in others {
             let (net, would) = (net.clone(), would.clone());

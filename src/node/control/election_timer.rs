@@ -32,7 +32,9 @@ pub(super) struct ElectionTimer {
     is_asking: bool,
     /// Its log is from disk, and no leader has shown yet that it is complete (protocol rule 47).
     is_unverified: bool,
-    /// The steps that an election waits for silent voters, when it depends on unverified logs.
+    /// Another node has committed entries that it lacks. No wait ends that; only a leader does.
+    is_behind: bool,
+    /// The steps that an election waits for silent nodes, when it depends on unverified logs.
     patience: u32,
     /// The steps since it could have been won without them.
     waited: Option<u32>,
@@ -48,6 +50,7 @@ impl ElectionTimer {
             wait: drawn(dice),
             is_asking: false,
             is_unverified: has_restarted,
+            is_behind: false,
             patience,
             waited: None,
         }
@@ -63,7 +66,17 @@ impl ElectionTimer {
         !self.is_unverified
     }
 
-    /// An election could be won only with unverified logs, while a voter is silent or has more. Whether the wait for it is over.
+    /// Another node has committed entries that this one lacks. False if that was known.
+    pub(super) fn fall_behind(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_behind, true)
+    }
+
+    /// Whether it must not lead, whoever would vote for it.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// An election could be won only with unverified logs, while a node is silent or has more. Whether the wait for it is over.
     pub(super) fn has_waited(&mut self) -> bool {
         *self.waited.get_or_insert(0) >= self.patience
     }
@@ -73,6 +86,7 @@ impl ElectionTimer {
         self.silent = 0;
         self.wait = drawn(dice);
         self.is_asking = false;
+        self.is_behind = false;
         self.waited = None;
     }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use embergrid_base::types::{Error, Incarnation, Result};
 
-const ONE_FOLDER: &str = "a data folder belongs to one process: to add a node, start it with an empty folder";
+const ONE_FOLDER: &str = "a data folder belongs to one process. To add a node, start it with an empty folder. If this process is the original and was paused, keep its folder and stop the clone";
 
 impl Group {
     /// Returns when this process is excluded, with the reason. `incarnation` is its start, once that is recorded.
@@ -53,7 +53,7 @@ fn replaces(entry: &LogId, committed: &LogId) -> bool {
 
 fn diverged_error() -> Error {
     Error::conflict("this node has committed changes of the metadata that the cluster lacks: a data folder was put back from a copy")
-        .hint("the files are kept. To go on with the cluster as it is, move this folder away and start the node with an empty one; the runbook tells how to read its rows")
+        .hint("the files are kept, and may have the only current rows: do not delete them. Stop the node that was started from the copy, and start the others without it; the runbook tells what to do if they elect no leader")
 }
 
 #[cfg(test)]

@@ -135,6 +135,6 @@ impl Group {
 }
 
 fn metadata_behind(node: &Node) -> Error {
-    Error::conflict(format!("the rows of the node `{}` are newer than the cluster's metadata: `control.redb` was put back from an earlier copy", node.name))
-        .hint("nothing was changed. Put back the `control.redb` that belongs to these rows, or go on with this one by `embergrid cluster force-new`, which gives up the maps that it does not know")
+    Error::conflict(format!("the rows of the node `{}` are newer than the cluster's metadata: its `control.redb`, or the data folder of the node that leads, was put back from an earlier copy", node.name))
+        .hint("nothing was changed. If another node was started from a copy, stop that one. Otherwise put back the `control.redb` that belongs to these rows, or go on with this one by `embergrid cluster force-new`, which gives up the maps that it does not know")
 }
