@@ -201,10 +201,11 @@ impl Client {
         Ok(drained.await?.id)
     }
 
-    /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition. Returns
+    /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition and,
+    /// without `force`, while restarted partitions have not been compared with its copies. Returns
     /// the node's id.
-    pub async fn forget_node(&self, node: &str) -> Result<String> {
-        let request = v1::ForgetNodeRequest { node: node.to_owned() };
+    pub async fn forget_node(&self, node: &str, force: bool) -> Result<String> {
+        let request = v1::ForgetNodeRequest { node: node.to_owned(), force };
         let forgotten = self.call_once(|channel| {
             let request = request.clone();
             async move { channel::admin(channel).forget_node(request).await }

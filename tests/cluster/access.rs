@@ -188,7 +188,11 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Admin/Restore", v1::BackupPiece::default().encode_to_vec(), "operator"),
         ("Admin/AbortRestore", v1::AbortRestoreRequest {}.encode_to_vec(), "operator"),
         ("Admin/DrainNode", v1::DrainNodeRequest { node: name() }.encode_to_vec(), "operator"),
-        ("Admin/ForgetNode", v1::ForgetNodeRequest { node: name() }.encode_to_vec(), "operator"),
+        (
+            "Admin/ForgetNode",
+            v1::ForgetNodeRequest { node: name(), force: false }.encode_to_vec(),
+            "operator",
+        ),
         ("Admin/AddUser", v1::AddUserRequest { name: name(), grants: vec![] }.encode_to_vec(), "operator"),
         ("Admin/ListUsers", v1::ListUsersRequest {}.encode_to_vec(), "operator"),
         (

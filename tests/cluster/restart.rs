@@ -138,7 +138,7 @@ async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_miss
     }
     leave(&mut cluster, gone).await;
     cluster.wait_until("it is down", |grid| !grid.catalog().is_up(id)).await;
-    assert_eq!(client.forget_node(&id.to_string()).await.unwrap(), id.to_string());
+    assert_eq!(client.forget_node(&id.to_string(), false).await.unwrap(), id.to_string());
     cluster.wait_until("it is forgotten", |grid| grid.catalog().members().len() == 2).await;
     cluster.wait_until_healthy().await;
     for id in 50..100 {

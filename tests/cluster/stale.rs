@@ -3,10 +3,11 @@
 use std::{fs, path::Path, time::Duration};
 
 use embergrid_client::{Client, Map};
-use embergrid_core::catalog::{Catalog, Durability};
+use embergrid_core::catalog::{Catalog, Configuration, Durability};
 use embergrid_node::runtime::{Grid, Node, Options};
 
 use crate::{
+    drain::leave,
     nodes::{Cluster, options, soon},
     rolling::{CARDS, pay, schema},
 };
@@ -75,12 +76,39 @@ async fn the_leader_with_an_old_folder_rolls_back_neither_rows_nor_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_old_folder_of_a_sole_voter_does_not_lead() {
+    let mut cluster = found(Duration::from_secs(600)).await;
+    for node in 0..2 {
+        leave(&mut cluster, node).await;
+    }
+    cluster.kill(2);
+    let aside = cluster.folder(9);
+    copy(&cluster.folder(2), &aside);
+    cluster.restart_together(&[0, 1, 2]).await;
+    cluster.wait_until_healthy().await;
+    cluster.wait_until("all vote", |grid| grid.voters().len() == 3).await;
+    write(&cluster, 1).await;
+    (0..3).for_each(|node| cluster.kill(node));
+    copy(&aside, &cluster.folder(2));
+    cluster.restart_together(&[2, 0, 1]).await;
+    cluster.wait_until_healthy().await;
+    assert_eq!(rounds_stored(&cluster).await, 2.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     let mut cluster = found(Duration::from_millis(300)).await;
     // Of each partition that the two share, the old copy of node 0 is served before node 1 is back.
     put_back(&mut cluster, 0).await;
     cluster.restart_together(&[0, 2]).await;
     assert!(rounds_stored(&cluster).await < 2.0);
+    cluster.wait_until("one is down", |grid| grid.catalog().members().any(|member| !member.is_up())).await;
+    let is_waived = |held: &Configuration| held.former.iter().any(|former| former.divergence.is_some());
+    let catalog = cluster.grid(0).catalog();
+    assert!(catalog.configurations().iter().any(is_waived));
+    let late = catalog.members().find(|member| !member.is_up()).unwrap().node.id.to_string();
+    let refusal = cluster.client(0).await.forget_node(&late, false).await.unwrap_err();
+    assert!(refusal.message.contains("may be newer"), "{refusal}");
     cluster.restart(1).await;
     let is_compared = |catalog: &Catalog| {
         let mut former = catalog.configurations().iter().flat_map(|held| &held.former);
@@ -89,7 +117,9 @@ async fn a_copy_that_returns_too_late_is_kept_until_the_operator_decides() {
     };
     cluster.wait_until("the copies are compared", |grid| is_compared(&grid.catalog())).await;
     let client = cluster.client(0).await;
-    assert!(client.status(false).await.unwrap().nodes.iter().any(|node| node.diverged > 0));
+    let status = client.status(true).await.unwrap();
+    assert!(status.nodes.iter().any(|node| node.diverged > 0));
+    assert!(status.partitions.iter().any(|partition| !partition.diverged.is_empty()));
 
     assert!(client.resolve(true).await.unwrap() > 0);
     cluster.wait_until("it is resolved", |grid| grid.catalog().diverged().is_empty()).await;

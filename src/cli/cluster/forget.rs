@@ -15,11 +15,15 @@ pub(super) struct Forget {
     /// The node, by its id or its name.
     #[arg(value_name = "NODE")]
     node: String,
+    /// Also if the others have restarted without comparing their copies with this node's. If one of them was started from an old
+    /// data folder, its newer rows are given up.
+    #[arg(long)]
+    force: bool,
 }
 
 impl Forget {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let id = context.connect().await?.forget_node(&self.node).await?;
+        let id = context.connect().await?.forget_node(&self.node, self.force).await?;
         Ok(context.output.answer(&json!({ "id": id }), format!("the node {id} is no member any more"))?)
     }
 }

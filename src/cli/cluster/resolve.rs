@@ -8,7 +8,8 @@ use crate::cli::{confirm::confirm, context::Context, failure::Result};
 /// Decide between partitions and the copies of them that have returned with more.
 ///
 /// Partitions have diverged if they went on from a disk that was behind, while the node with the newer copy was silent. Each
-/// side may have writes that the other lacks. To keep both, export the maps, resolve with `--keep returned`, and load the exports.
+/// side may have writes that the other lacks. To keep both, export the maps, resolve with `--keep returned`, and load
+/// only the rows that were written since: the rest of the export is old, and would overwrite what has returned.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster resolve --keep returned --yes")]
 pub(super) struct Resolve {

@@ -92,6 +92,7 @@ fn partition(partition: &PartitionStatus) -> Value {
         "eligible": partition.eligible,
         "successor": (!partition.successor.is_empty()).then_some(&partition.successor),
         "shared_zone": (!partition.shared_zone.is_empty()).then_some(&partition.shared_zone),
+        "diverged": partition.diverged,
         "generation": partition.generation,
         "epoch": partition.epoch,
         "position": partition.progress.as_ref().map(|progress| &progress.position),
@@ -333,6 +334,8 @@ fn each(names: &[String], partition: &PartitionStatus) -> String {
 fn notice(partition: &PartitionStatus) -> String {
     if partition.progress.as_ref().is_some_and(|progress| progress.differs) {
         "the replicas hold different rows".to_owned()
+    } else if !partition.diverged.is_empty() {
+        format!("diverged from the copy at {}", partition.diverged.join(", "))
     } else if !partition.successor.is_empty() {
         format!("to be led by {}", partition.successor)
     } else if !partition.shared_zone.is_empty() {

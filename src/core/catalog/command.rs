@@ -72,10 +72,12 @@ pub enum Command {
         /// Its incarnation that says so.
         incarnation: Incarnation,
     },
-    /// Removes a member that is down and has no last copy. If it starts again, it joins as an empty node.
+    /// Removes a member that is down and has no last copy. If it starts again, it joins as a new member.
     ForgetNode {
         /// The node.
         node: NodeId,
+        /// Also if it has copies that were waived and not compared yet (rule 46).
+        force: bool,
     },
     /// A new control leader begins a term: promotions that earlier terms have proposed are void if they
     /// are not applied yet.

@@ -292,7 +292,7 @@ impl Admin for Service {
     async fn forget_node(&self, request: Request<v1::ForgetNodeRequest>) -> Reply<v1::ForgetNodeReply> {
         self.respond(request, async |request, _| {
             let node = member_named(&self.grid.catalog(), &request.node, MemberState::Down)?;
-            self.grid.propose(Command::ForgetNode { node }).await?;
+            self.grid.propose(Command::ForgetNode { node, force: request.force }).await?;
             Ok(v1::ForgetNodeReply { id: node.to_string() })
         })
         .await

@@ -215,6 +215,7 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
         let others = replicas.iter().filter(|replica| Some(replica.node) != primary);
         others.map(|replica| unique_name(catalog, replica.node)).collect()
     };
+    let diverged = held.former.iter().filter(|former| former.has_diverged());
     v1::PartitionStatus {
         partition: number,
         state: health.name().to_string(),
@@ -227,6 +228,7 @@ fn partition(catalog: &Catalog, number: u32, held: &Configuration, health: Healt
         successor: held.successor_node().map(|node| unique_name(catalog, node)).unwrap_or_default(),
         progress: None,
         shared_zone: catalog.shared_zone(held).unwrap_or_default().to_owned(),
+        diverged: diverged.map(|former| unique_name(catalog, former.node)).collect(),
     }
 }
 

@@ -6,8 +6,11 @@ use super::{Change, bump_placement};
 use crate::catalog::{Catalog, Configuration, FormerHolder, Response};
 use embergrid_base::types::{Error, NodeId, Result};
 
-pub(super) fn node(catalog: &mut Catalog, node: NodeId) -> Change {
+pub(super) fn node(catalog: &mut Catalog, node: NodeId, force: bool) -> Change {
     check(catalog, node)?;
+    if !force {
+        check_compared(catalog, node)?;
+    }
     for held in Arc::make_mut(&mut catalog.configurations).iter_mut().filter(|held| has_copy(held, node)) {
         held.remove_node(node);
         held.forget(node);
@@ -44,6 +47,18 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
             "the node `{name}` ({node}) may have the last copy of {last} partitions"
         ))
         .hint("start it again, or give those rows up with `embergrid cluster reset-lost --unavailable`")),
+    }
+}
+
+/// Refuses a node without which restarted partitions have gone on: only its copies can show that theirs were old.
+fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
+    let copies = catalog.configurations.iter().filter_map(|held| held.former_holder(node));
+    match copies.filter(|copy| copy.divergence.is_some()).count() {
+        0 => Ok(()),
+        count => Err(Error::conflict(format!(
+            "{count} partitions have restarted without a comparison with the copies of the node {node}, which may be newer"
+        ))
+        .hint("start it again; or add `--force`, if no data folder was put back from a copy")),
     }
 }
 

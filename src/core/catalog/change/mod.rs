@@ -46,7 +46,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::EndRestart(restart) => restarts::end(catalog, *restart),
         Command::FailDisk { node, incarnation } => nodes::fail_disk(catalog, *node, *incarnation),
         Command::RestoreDisk { node, incarnation } => nodes::restore_disk(catalog, *node, *incarnation),
-        Command::ForgetNode { node } => forget::node(catalog, *node),
+        Command::ForgetNode { node, force } => forget::node(catalog, *node, *force),
         Command::Lead => nodes::lead(catalog),
         Command::Configure(changes) => configurations::configure(catalog, changes),
         Command::ResetLost { unavailable } => reset::lost(catalog, *unavailable),

@@ -51,7 +51,7 @@ fn only_a_copy_with_more_is_protected() {
 #[test]
 fn a_node_that_never_returns_can_be_forgotten() {
     let (mut catalog, _, node) = waived();
-    catalog.apply(&Command::ForgetNode { node }).unwrap();
+    catalog.apply(&Command::ForgetNode { node, force: true }).unwrap();
     assert!(catalog.configurations()[0].former.is_empty());
 }
 

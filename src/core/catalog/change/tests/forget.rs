@@ -22,7 +22,7 @@ fn cluster(failed: &[u64]) -> Catalog {
 
 fn forget(catalog: &mut Catalog, id: u64) -> Result<(), String> {
     let before = catalog.clone();
-    let forgotten = catalog.apply(&Command::ForgetNode { node: NodeId(id) });
+    let forgotten = catalog.apply(&Command::ForgetNode { node: NodeId(id), force: false });
     check_step(&before, catalog);
     forgotten.map(drop).map_err(|error| error.message.to_string())
 }

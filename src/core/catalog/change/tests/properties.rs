@@ -87,7 +87,7 @@ fn command(catalog: &Catalog, proposal: &Proposal) -> Command {
             join: nth(&mut held.in_sync.iter().map(|replica| replica.join), n),
         }),
         Proposal::Drain(id) => Command::DrainNode { node: NodeId(id), incarnation: incarnation(id) },
-        Proposal::Forget(id) => Command::ForgetNode { node: NodeId(id) },
+        Proposal::Forget(id) => Command::ForgetNode { node: NodeId(id), force: id % 2 == 0 },
         Proposal::Stale(partition, id) => Command::Configure(vec![ConfigurationChange {
             partition: PartitionId(partition),
             generation: Generation(1),
