@@ -8,8 +8,8 @@ use crate::cli::{confirm::confirm, context::Context, failure::Result};
 /// Set partition time back to the present, after clocks were ahead.
 ///
 /// Rows expire and windows end by partition time, which never goes back by itself. Set the clocks right first. Where no
-/// majority of clocks decides, the clock of the node that is asked counts; that also helps a node which does not know the
-/// time because the others are gone. Rows and events keep the times that they were given meanwhile.
+/// majority of clocks decides, the clock of the node that is asked counts, unless it is ahead of a cluster time that is
+/// known; that also helps a node which does not know the time because the others are gone. Rows and events keep the times that they were given meanwhile.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-time --yes")]
 pub(super) struct ResetTime {

@@ -177,11 +177,14 @@ impl Recovery {
             log.slot(*partition).clone_from(&replica.slot);
             manifest.snapshots.entry(*partition).and_modify(|saved| saved.cut = saved.cut.max(replica.cut));
         }
+        // A partition that was repaired goes on holding its segments, until a snapshot has their records.
+        for slot in &mut log.slots {
+            if let Some(first) = slot.pin.map(Lsn::segment).filter(|first| *first < manifest.replay_from) {
+                slot.held = Some(first..manifest.held.end);
+            }
+        }
         manifest.segments.insert(segment, None);
         manifest.held = held_by(&log.slots);
-        // A partition that was repaired needs the segments that were held for it.
-        let pins = log.slots.iter().filter_map(|slot| slot.pin);
-        manifest.replay_from = pins.map(Lsn::segment).fold(manifest.replay_from, u32::min);
         (manifest.boot, manifest.is_synced) = (options.boot.clone(), options.durability == Durability::Sync);
         self.make_room()
             .and_then(|()| create_segment(&**disk, segment, options.node))

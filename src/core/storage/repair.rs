@@ -1,18 +1,43 @@
 //! Repair of files that are deleted or truncated while the node runs (protocol rule 45). The rows are in memory, so new snapshots
 //! replace them.
 
-use std::{collections::BTreeMap, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use embergrid_base::types::{PartitionId, Timestamp};
 
 use super::{
-    File, Storage,
+    Disk, File, Storage,
     manifest::{self, Saved},
     record::Lsn,
 };
 
 /// The bytes at the end of the open segment that are compared from one look to the next.
 const END_BYTES: u64 = 4 << 10;
+
+/// What the looks at the open segment have shown.
+#[derive(Debug, Default)]
+pub(super) struct SegmentWatch {
+    /// The end of the log at the last look, and the bytes before it.
+    end: Option<(Lsn, Vec<u8>)>,
+    /// The segments that have lost bytes while they were open, until no replay needs them. Their length may not tell.
+    broken: BTreeSet<u32>,
+}
+
+impl SegmentWatch {
+    /// Whether the open segment still has the bytes with which it ended at the last look.
+    fn has_kept_end(&mut self, disk: &dyn Disk, written: Lsn) -> bool {
+        let read = |end: Lsn| {
+            let length = end.offset().min(END_BYTES);
+            disk.read(File::Segment(end.segment()), end.offset() - length, length as usize).ok()
+        };
+        let Some(bytes) = read(written) else { return false };
+        let before = self.end.replace((written, bytes));
+        before.is_none_or(|(end, bytes)| end.segment() != written.segment() || read(end) == Some(bytes))
+    }
+}
 
 impl Storage {
     /// Looks for the files that a start would need, and returns those that are gone. Their partitions become
@@ -41,18 +66,21 @@ impl Storage {
         let expected = sealed.chain([(File::Manifest, 1)]);
         let mut lost: Vec<File> =
             expected.filter(|(file, bytes)| !has(*file, *bytes)).map(|(file, _)| file).collect();
+        let replay_from = manifest.replay_from;
         let mut short = manifest.snapshots.clone();
         drop(manifest);
         short.retain(|partition, saved| !has(File::Snapshot(*partition), saved.bytes));
         lost.extend(self.not_replaced(short).map(File::Snapshot));
         // The next write brings a truncated segment back to its length, with zeros.
         let open = File::Segment(written.segment());
-        if !has(open, written.offset())
-            || manifest::preamble(&*self.disk, open)?.is_none()
-            || !self.has_kept_end(written)
-        {
-            lost.push(open);
+        let is_whole = has(open, written.offset()) && manifest::preamble(&*self.disk, open)?.is_some();
+        let mut watch = self.watch.lock();
+        if !is_whole || !watch.has_kept_end(&*self.disk, written) {
+            watch.broken.insert(written.segment());
         }
+        watch.broken.retain(|number| *number >= replay_from);
+        lost.retain(|file| file.segment().is_none_or(|number| !watch.broken.contains(&number)));
+        lost.extend(watch.broken.iter().copied().map(File::Segment));
         Ok(lost)
     }
 
@@ -66,17 +94,6 @@ impl Storage {
         let manifest = self.manifest.lock();
         snapshots.retain(|partition, saved| manifest.snapshots.get(partition) == Some(saved));
         snapshots.into_keys()
-    }
-
-    /// Whether the open segment still has the bytes with which it ended at the last look.
-    fn has_kept_end(&self, written: Lsn) -> bool {
-        let read = |end: Lsn| {
-            let length = end.offset().min(END_BYTES);
-            self.disk.read(File::Segment(end.segment()), end.offset() - length, length as usize).ok()
-        };
-        let Some(bytes) = read(written) else { return false };
-        let before = self.last_end.lock().replace((written, bytes));
-        before.is_none_or(|(end, bytes)| end.segment() != written.segment() || read(end) == Some(bytes))
     }
 
     fn replace(&self, file: File, now: Timestamp) -> io::Result<()> {

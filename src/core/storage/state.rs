@@ -17,6 +17,7 @@ use super::{
     log::Log,
     manifest::{Manifest, Sealed},
     record::Lsn,
+    repair::SegmentWatch,
     watermark,
 };
 use crate::catalog::Durability;
@@ -37,8 +38,7 @@ pub struct Storage {
     /// The records before this may be acknowledged.
     durable: AtomicU64,
     failure: OnceLock<Error>,
-    /// The end of the log at the last [repair](Storage::repair), and the bytes before it.
-    pub(super) last_end: Mutex<Option<(Lsn, Vec<u8>)>>,
+    pub(super) watch: Mutex<SegmentWatch>,
 }
 
 impl Storage {
@@ -54,7 +54,7 @@ impl Storage {
             recorded: AtomicU64::new(0),
             durable,
             failure: OnceLock::new(),
-            last_end: Mutex::default(),
+            watch: Mutex::default(),
         }
     }
 

@@ -42,8 +42,8 @@ struct Ballot {
     is_promised: bool,
     /// Its log is longer than the candidate's.
     has_more: bool,
-    /// It has applied entries that the candidate lacks.
-    has_committed_more: bool,
+    /// The last entry that it has applied.
+    committed: Option<LogId>,
     /// Its log lacks nothing that it has acknowledged. That of a restarted node may be an old copy.
     is_verified: bool,
 }
@@ -69,9 +69,9 @@ impl Ballots {
         awaited.all(|node| self.0.contains_key(&node)) && self.0.values().all(|ballot| !ballot.has_more)
     }
 
-    /// A node that has committed entries which the candidate lacks.
-    fn ahead(&self) -> Option<NodeId> {
-        self.0.iter().find(|(_, ballot)| ballot.has_committed_more).map(|(node, _)| *node)
+    /// The last entry that is known to be committed, and a node that has it.
+    fn committed(&self) -> Option<(LogId, NodeId)> {
+        self.0.iter().filter_map(|(node, ballot)| Some((ballot.committed?, *node))).max()
     }
 }
 
@@ -80,15 +80,10 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Would { last }| {
         group.belongs(from)?;
         let has_as_much = last >= group.log.last();
-        let has_committed_more = last < group.raft.metrics().borrow().last_applied;
+        let committed = group.raft.metrics().borrow().last_applied;
         let mut timer = group.election_timer.lock();
         let is_promised = !group.leads() && timer.would_vote(from.node, has_as_much, random());
-        Ok(Ballot {
-            is_promised,
-            has_more: !has_as_much,
-            has_committed_more,
-            is_verified: timer.is_verified(),
-        })
+        Ok(Ballot { is_promised, has_more: !has_as_much, committed, is_verified: timer.is_verified() })
     });
 }
 
@@ -154,15 +149,20 @@ impl Group {
         if ballots.is_won_by_verified(voters) {
             return true;
         }
-        let has_majority = ballots.is_majority(voters, |ballot| ballot.is_promised);
+        let last = self.log.last();
         let mut timer = self.election_timer.lock();
+        let ahead = timer.ahead_of(last, ballots.committed());
+        if !ballots.is_majority(voters, |ballot| ballot.is_promised) {
+            return false;
+        }
+        let Some(ahead) = ahead else {
+            return ballots.is_longest_of(nodes.into_iter()) || timer.has_waited();
+        };
         // By Raft's argument, no such majority exists unless a log in it has lost entries.
-        if let Some(ahead) = ballots.ahead().filter(|_| has_majority)
-            && timer.fall_behind()
-        {
+        if timer.is_first_refusal() {
             self.tell_behind(ahead);
         }
-        has_majority && !timer.is_behind() && (ballots.is_longest_of(nodes.into_iter()) || timer.has_waited())
+        false
     }
 
     fn tell_behind(&self, ahead: NodeId) {
@@ -180,7 +180,7 @@ impl Group {
         let own = Ballot {
             is_promised: true,
             has_more: false,
-            has_committed_more: false,
+            committed: None,
             is_verified: self.election_timer.lock().is_verified(),
         };
         let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));

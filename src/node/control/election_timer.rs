@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::raft::LogId;
 use embergrid_base::types::NodeId;
 
 /// How long a step is.
@@ -32,8 +33,9 @@ pub(super) struct ElectionTimer {
     is_asking: bool,
     /// Its log is from disk, and no leader has shown yet that it is complete (protocol rule 47).
     is_unverified: bool,
-    /// Another node has committed entries that it lacks. No wait ends that; only a leader does.
-    is_behind: bool,
+    /// The last entry that another node has told to be committed, and that node.
+    committed: Option<(LogId, NodeId)>,
+    has_refused: bool,
     /// The steps that an election waits for silent nodes, when it depends on unverified logs.
     patience: u32,
     /// The steps since it could have been won without them.
@@ -50,7 +52,8 @@ impl ElectionTimer {
             wait: drawn(dice),
             is_asking: false,
             is_unverified: has_restarted,
-            is_behind: false,
+            committed: None,
+            has_refused: false,
             patience,
             waited: None,
         }
@@ -66,14 +69,16 @@ impl ElectionTimer {
         !self.is_unverified
     }
 
-    /// Another node has committed entries that this one lacks. False if that was known.
-    pub(super) fn fall_behind(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_behind, true)
+    /// Takes what the others have `told` to be committed. Returns a node that has committed more than a log with this `last` entry
+    /// has, whenever it said so. Such a log must not lead, however long it waits.
+    pub(super) fn ahead_of(&mut self, last: Option<LogId>, told: Option<(LogId, NodeId)>) -> Option<NodeId> {
+        self.committed = self.committed.max(told);
+        self.committed.filter(|(committed, _)| last < Some(*committed)).map(|(_, node)| node)
     }
 
-    /// Whether it must not lead, whoever would vote for it.
-    pub(super) fn is_behind(&self) -> bool {
-        self.is_behind
+    /// This node does not stand, though a majority would elect it. Whether that is news.
+    pub(super) fn is_first_refusal(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_refused, true)
     }
 
     /// An election could be won only with unverified logs, while a node is silent or has more. Whether the wait for it is over.
@@ -86,7 +91,6 @@ impl ElectionTimer {
         self.silent = 0;
         self.wait = drawn(dice);
         self.is_asking = false;
-        self.is_behind = false;
         self.waited = None;
     }
 
@@ -138,6 +142,16 @@ fn drawn(dice: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_was_ahead_is_remembered_until_the_log_has_caught_up() {
+        let id = |index| LogId::new(openraft::CommittedLeaderId::new(1, 1), index);
+        let mut timer = ElectionTimer::new(NodeId(1), true, Duration::ZERO, 0);
+        assert_eq!(timer.ahead_of(Some(id(5)), Some((id(5), NodeId(2)))), None);
+        assert_eq!(timer.ahead_of(Some(id(5)), Some((id(7), NodeId(3)))), Some(NodeId(3)));
+        assert_eq!(timer.ahead_of(Some(id(6)), None), Some(NodeId(3)));
+        assert_eq!(timer.ahead_of(Some(id(7)), None), None);
+    }
 
     fn node(me: u64) -> ElectionTimer {
         ElectionTimer::new(NodeId(me), true, Duration::from_millis(5 * STEP_MS), 2)

@@ -19,7 +19,7 @@ use tonic::transport::server::Connected;
 use super::{Accepted, Connection, Place};
 use crate::server::tls::{Tls, Transport};
 
-/// A client's connection, on the thread that serves it. It fails to be read once it has to make room.
+/// A client's connection, on the thread that serves it. Once it is to be closed, it fails instead of waiting.
 #[derive(Debug)]
 pub(in crate::server) struct ClientStream {
     transport: Transport,
@@ -59,6 +59,14 @@ impl ClientStream {
         place.connection.is_encrypted = matches!(transport, Either::Right(_));
         Ok(ClientStream { transport, place })
     }
+
+    /// Ends the wait for the socket if the connection is to be closed. One that waits to write is not read.
+    fn unless_closed<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if polled.is_pending() && self.place.poll_closed(cx).is_ready() {
+            return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
+        }
+        polled
+    }
 }
 
 impl Connected for ClientStream {
@@ -76,16 +84,14 @@ impl AsyncRead for ClientStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.transport).poll_read(cx, buffer);
-        if read.is_pending() && self.place.poll_closed(cx).is_ready() {
-            return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));
-        }
-        read
+        self.unless_closed(cx, read)
     }
 }
 
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.transport).poll_write(cx, bytes)
+        let polled = Pin::new(&mut self.transport).poll_write(cx, bytes);
+        self.unless_closed(cx, polled)
     }
 
     fn poll_write_vectored(
@@ -93,7 +99,8 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.transport).poll_write_vectored(cx, slices)
+        let polled = Pin::new(&mut self.transport).poll_write_vectored(cx, slices);
+        self.unless_closed(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -101,10 +108,12 @@ impl AsyncWrite for ClientStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.transport).poll_flush(cx)
+        let polled = Pin::new(&mut self.transport).poll_flush(cx);
+        self.unless_closed(cx, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.transport).poll_shutdown(cx)
+        let polled = Pin::new(&mut self.transport).poll_shutdown(cx);
+        self.unless_closed(cx, polled)
     }
 }

@@ -95,6 +95,10 @@ impl Reader {
     }
 
     async fn take_long(&mut self, length: usize) -> Result<(Bytes, Option<Reservation>)> {
+        let late =
+            |_| Error::deadline("the rest of a frame did not arrive in time").hint("send shorter frames");
+        // A prefix alone reserves nothing.
+        let head = timeout(self.timeout, self.take(FREE_BYTES)).await.map_err(late)??;
         let waiting = async {
             loop {
                 match self.reserver.reserve(length) {
@@ -104,10 +108,9 @@ impl Reader {
             }
         };
         let reservation = timeout(self.timeout, waiting).await.or_else(|_| self.reserver.reserve(length))?;
-        let arrived = timeout(self.timeout, self.take(length)).await;
-        let late =
-            |_| Error::deadline("the rest of a frame did not arrive in time").hint("send shorter frames");
-        Ok((arrived.map_err(late)??, Some(reservation)))
+        let mut bytes = Vec::with_capacity(length);
+        bytes.extend_from_slice(&head);
+        Ok((timeout(self.timeout, self.complete(bytes, length)).await.map_err(late)??, Some(reservation)))
     }
 
     /// The next bytes of the body.
@@ -115,7 +118,11 @@ impl Reader {
         if self.piece.len() >= length {
             return Ok(self.piece.split_to(length));
         }
-        let mut bytes = Vec::with_capacity(length);
+        self.complete(Vec::with_capacity(length), length).await
+    }
+
+    /// Appends the next bytes of the body, up to a length.
+    async fn complete(&mut self, mut bytes: Vec<u8>, length: usize) -> Result<Bytes> {
         while bytes.len() < length {
             if !self.fill().await? {
                 return Err(Error::invalid("the request ends within a frame"));

@@ -141,6 +141,8 @@ impl Batch {
         let page = self.next_page(usize::MAX).await?;
         let head = format!(r#"{{"failed":{},"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
+        // The writes are done, so their answer is sent even if the budget has no room for it.
+        drop(self.decoded.memory.take(page.bytes()));
         let body = charged([head.as_bytes(), page.as_first(), b"]}"].concat(), self.decoded.memory);
         Ok((status, encode::response(body.into())).into_response())
     }
