@@ -50,7 +50,8 @@ impl Group {
         if self.net.is_none() {
             return self.enter_alone(options, is_founded).await;
         }
-        if is_founded && self.is_sole_voter().await {
+        // Where there are other nodes, even a sole voter asks them first: its folder may be an old copy (rule 47).
+        if is_founded && self.is_sole_voter().await && self.voters_and_nodes().await.1.len() == 1 {
             self.elect_itself().await?;
         }
         let mut search = Search { after: self.last_start(), ..Search::default() };
