@@ -66,7 +66,7 @@ pub fn rebalance(
     let partitions = (0..).map(PartitionId).zip(held).zip(targets.iter().zip(primaries));
     let moves = partitions.filter_map(|((partition, held), (target, primary))| {
         let held = held.as_ref()?;
-        Some((partition, next(held, wanted, target, primary?)?))
+        Some((partition, next(held, nodes, wanted, target, primary?)?))
     });
     let mut moves: Vec<_> = moves.collect();
     moves.sort_by_key(|(partition, to)| {
@@ -87,21 +87,28 @@ fn rank(to: Move, is_primary_leaving: bool) -> u8 {
 }
 
 /// The next step of one partition, if nothing is being done with it.
-fn next(held: &Holders, wanted: usize, target: &[NodeId], primary: NodeId) -> Option<Move> {
+fn next(
+    held: &Holders,
+    nodes: &BTreeSet<NodeId>,
+    wanted: usize,
+    target: &[NodeId],
+    primary: NodeId,
+) -> Option<Move> {
     if held.successor.is_some() || !held.learners.is_empty() {
         return None;
     }
-    let may_drop = held.in_sync.len() > wanted && target.contains(&held.primary);
-    if primary != held.primary && !may_drop {
-        return Some(Move::HandOver(primary));
-    }
-    let is_meant = |node: &NodeId| target.contains(node);
-    if held.in_sync.len() > wanted || Mutant::DropsBeforeCopy.is_on() && held.in_sync.len() > 1 {
-        let mut surplus = held.in_sync.iter().filter(|node| !is_meant(node) && **node != primary);
-        return surplus.next().map(|node| Move::Drop(*node));
-    }
-    let missing = target.iter().find(|node| !held.in_sync.contains(node));
-    missing.filter(|_| held.in_sync.len() == wanted).map(|node| Move::Add(*node))
+    let has_surplus = held.in_sync.len() > wanted;
+    let is_surplus = |node: &&NodeId| !target.contains(node) && **node != held.primary;
+    let step = if has_surplus || Mutant::DropsBeforeCopy.is_on() && held.in_sync.len() > 1 {
+        held.in_sync.iter().find(is_surplus).map(|node| Move::Drop(*node))
+    } else {
+        let missing = target.iter().find(|node| !held.in_sync.contains(node));
+        missing.filter(|_| held.in_sync.len() == wanted).map(|node| Move::Add(*node))
+    };
+    let hand_over = (primary != held.primary).then_some(Move::HandOver(primary));
+    // Targets depend on the primaries, so a hand-over for the sake of a target comes last: it might only lead to the next one.
+    let is_step_first = nodes.contains(&held.primary) && (has_surplus || !target.contains(&held.primary));
+    if is_step_first { step.or(hand_over) } else { hand_over.or(step) }
 }
 
 /// Where the primaries are to be: at one of the nodes at which the partition is to stay and is in sync now.

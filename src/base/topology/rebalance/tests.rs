@@ -259,6 +259,15 @@ fn what_is_under_way_is_left_alone_and_counts() {
     assert!(grid.moves().iter().all(|(partition, _)| partition.0 != 0));
 }
 
+#[test]
+fn two_partitions_do_not_trade_primaries_for_ever() {
+    let mut grid = Grid::new(4, 19, 3);
+    grid.nodes = (1..=6).map(NodeId).collect();
+    grid.zones = Zones::new(grid.nodes.iter().copied().zip(["c", "d", "a", "a", "b", "c"]));
+    grid.settle();
+    assert_eq!(grid.moves(), []);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
