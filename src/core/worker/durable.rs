@@ -162,7 +162,8 @@ impl Worker {
             .filter(|held| (held.generation, held.epoch) == (generation, epoch));
         let Some(primary) = held.and_then(Configuration::primary_node) else { return };
         let standing = self.dormant(partition).map_or(Standing::NotAhead, |copy| copy.standing(end));
-        let body = Body::Surveyed { node: self.setup.me, standing };
+        let committed = self.dormant(partition).map(Dormant::committed);
+        let body = Body::Surveyed { node: self.setup.me, committed, standing };
         self.frames
             .push(primary, Frame { partition, generation, epoch, from: JoinId::NOBODY, to: from, body });
     }

@@ -48,13 +48,14 @@ impl Core {
             return;
         };
         let is_backup = self.place() == Place::Backup;
+        // An unfinished copy has a position, and not the rows up to there.
+        let committed = (is_backup || self.state.persistence.is_consistent()).then(|| self.state.committed());
         let standing = match Standing::of(&self.state, end) {
-            // An unfinished copy has a position, and not the rows up to there.
-            _ if !is_backup && !self.state.persistence.is_consistent() => Standing::NotAhead,
+            _ if committed.is_none() => Standing::NotAhead,
             Standing::NotAhead if is_backup && self.state.is_verified => Standing::Vouches,
             standing => standing,
         };
-        self.context.tell_primary(Body::Surveyed { node: me.node, standing }, effects);
+        self.context.tell_primary(Body::Surveyed { node: me.node, committed, standing }, effects);
     }
 
     /// Whether its log on disk belongs to a copy that is unfinished, of which no snapshot may be saved.

@@ -223,7 +223,9 @@ impl Primary<'_> {
             Body::Checksum { at, checksum } => {
                 self.anti_entropy().handle_checksum(from, at, checksum, effects);
             }
-            Body::Surveyed { node, standing } => self.primary.survey.record(node, standing, self.state),
+            Body::Surveyed { node, committed, standing } => {
+                self.primary.survey.record(node, committed, standing, self.state)
+            }
             body => self.replication().handle_answer(from, body, effects),
         }
         self.take_over(effects);

@@ -98,6 +98,8 @@ pub enum Body {
     Surveyed {
         /// The node with the copy.
         node: NodeId,
+        /// Its commit point, if it is a finished copy.
+        committed: Option<Position>,
         /// How the copy compares.
         standing: Standing,
     },
