@@ -29,11 +29,12 @@ pub struct Deployment {
 impl Client {
     /// Creates a map: a feature map if given the text of a schema file, otherwise a plain one.
     ///
-    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`.
+    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. The same definition
+    /// again changes nothing, so the call is repeated if its connection breaks.
     pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Description> {
         let request =
             v1::CreateMapRequest { name: name.to_string(), schema: schema.map(ToString::to_string) };
-        let created = self.call_once(|channel| {
+        let created = self.call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::admin(channel).create_map(request).await }
         });

@@ -11,7 +11,7 @@ use super::{
     channel::Channel,
     discovery::{Found, connect_any},
 };
-use crate::wire::from_status;
+use crate::wire::{NOT_EXECUTED, from_status};
 use embergrid_base::types::{Backoff, CallError, Result};
 
 /// Delays between attempts.
@@ -130,7 +130,7 @@ pub(super) fn is_broken(status: &Status) -> bool {
 /// A call that found no connection has not reached a node.
 fn call_error(status: Status) -> CallError {
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
-    match causes.any(|cause| cause.is::<ConnectError>()) {
+    match status.metadata().contains_key(NOT_EXECUTED) || causes.any(|cause| cause.is::<ConnectError>()) {
         true => CallError::NotDone(from_status(status)),
         false => CallError::Unknown(from_status(status)),
     }
@@ -151,7 +151,10 @@ mod tests {
         let status = channel::grid(channel).watch_topology(WatchTopologyRequest {}).await.unwrap_err();
         assert!(is_broken(&status));
         assert!(matches!(call_error(status), CallError::NotDone(_)));
-        assert!(matches!(call_error(Status::unavailable("busy")), CallError::Unknown(_)));
+        let mut refusal = Status::unavailable("busy");
+        assert!(matches!(call_error(refusal.clone()), CallError::Unknown(_)));
+        refusal.metadata_mut().insert(NOT_EXECUTED, 1.into());
+        assert!(matches!(call_error(refusal), CallError::NotDone(_)));
     }
 
     #[test]

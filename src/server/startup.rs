@@ -16,6 +16,7 @@ use super::{
     transport,
 };
 use embergrid_base::types::Error;
+use embergrid_client::wire::NOT_EXECUTED;
 use embergrid_node::runtime::ReceiveBudget;
 
 const REASON: &str = "the node has not joined its cluster yet";
@@ -58,5 +59,7 @@ fn entry() -> Entry {
 }
 
 async fn refuse(headers: HeaderMap) -> Response {
-    http::refusal(Error::unavailable(REASON).hint(HINT), http::is_grpc(&headers))
+    let mut refusal = http::refusal(Error::unavailable(REASON).hint(HINT), http::is_grpc(&headers));
+    refusal.headers_mut().insert(NOT_EXECUTED, 1.into());
+    refusal
 }

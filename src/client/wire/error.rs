@@ -11,6 +11,9 @@ const TRAILER: &str = "embergrid-error-bin";
 /// A trailer must fit into a header frame: longer texts are cut.
 const MAX_TEXT_BYTES: usize = 2048;
 
+/// A header of a refusal: the call has had no effect, and may be sent to another node.
+pub const NOT_EXECUTED: &str = "embergrid-not-executed";
+
 impl From<Class> for v1::ErrorClass {
     fn from(class: Class) -> Self {
         match class {

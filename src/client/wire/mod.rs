@@ -28,7 +28,7 @@ pub mod inference {
 /// The descriptors of all services, for reflection.
 pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("embergrid.v1");
 
-pub use error::{from_status, to_status};
+pub use error::{NOT_EXECUTED, from_status, to_status};
 pub use frame::{ClientFrame, Element, Elements, Packed, ServerFrame, TAG};
 pub use limits::{MAX_FRAME_BYTES, MAX_OUTSTANDING};
 pub use op::OpRef;
