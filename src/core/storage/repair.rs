@@ -17,7 +17,7 @@ use super::{
 /// The bytes at the end of the open segment that are compared from one look to the next.
 const END_BYTES: u64 = 4 << 10;
 
-/// What the looks at the open segment have shown.
+/// Truncation detector for the open segment: its state between two checks.
 #[derive(Debug, Default)]
 pub(super) struct SegmentWatch {
     /// The end of the log at the last look, and the bytes before it.

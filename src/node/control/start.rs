@@ -50,7 +50,7 @@ impl Group {
         if self.net.is_none() {
             return self.enter_alone(options, is_founded).await;
         }
-        // Where there are other nodes, even a sole voter asks them first: its folder may be an old copy (rule 47).
+        // Pre-vote is skipped only without other nodes: the folder of a sole voter may be an old copy (rule 47).
         if is_founded && self.is_sole_voter().await && self.voters_and_nodes().await.1.len() == 1 {
             self.elect_itself().await?;
         }

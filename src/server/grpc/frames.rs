@@ -26,9 +26,9 @@ use embergrid_client::wire::ClientFrame;
 
 /// A frame of this length does not count against the budget.
 const FREE_BYTES: usize = 64 << 10;
-/// How long a longer one may take to get its memory, and again to arrive. Its reservation lasts longer.
+/// Timeout for each stage of a longer frame: its first bytes, its reservation, and its rest.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How often it asks for memory.
+/// Retry interval for a reservation.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// The frames of a session, each with the memory that it has reserved.
@@ -53,7 +53,7 @@ pub(super) fn read(extensions: &Extensions, reserver: Reserver, max_bytes: usize
 
 struct Reader {
     pieces: BodyDataStream,
-    /// What is left of the last piece.
+    /// Read buffer: the unread bytes of the last piece.
     piece: Bytes,
     reserver: Reserver,
     max_bytes: usize,

@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn shipping_ends_although_rows_are_written_during_every_round_trip() {
         let mut bench = Bench::of(1, Limits { log_entries: 8, ..Limits::default() });
-        // What a disk has: the entries from the first on.
+        // The log on disk: all entries from the first on.
         let mut disk: Vec<_> = bench.core.state.log.after_seq(Seq(0)).unwrap().cloned().collect();
         let mut write = |bench: &mut Bench, rows| {
             for _ in 0..rows {
