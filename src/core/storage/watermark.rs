@@ -1,6 +1,6 @@
 //! The watermark (protocol rule 45): how far the log is synced, recorded outside of it. A log that ends earlier is damaged.
 //!
-//! It is overwritten in place and never synced: a watermark that is old, torn or missing only proves less.
+//! It is overwritten in place, and no write waits for it: a watermark that is old, torn or missing only proves less.
 
 use std::io;
 
@@ -15,7 +15,8 @@ use super::{
 pub(super) fn write(disk: &dyn Disk, node: NodeId, synced: Lsn) -> io::Result<()> {
     let mut bytes = Vec::new();
     record::encode(0, Link::owner(node), &synced.0.to_le_bytes(), &mut bytes)?;
-    disk.write(File::Watermark, 0, &bytes)
+    disk.write(File::Watermark, 0, &bytes)?;
+    disk.sync(File::Watermark)
 }
 
 /// The watermark of this node, if it can be read.

@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use crate::dice::Dice;
 
 const SECTOR_BYTES: usize = 512;
-/// The offset of the log address in the watermark file.
+/// The offset of the log address in the watermark file, and the length of that file.
 const WATERMARK_AT: usize = 18;
+const WATERMARK_BYTES: usize = 30;
 
 /// The disk of one machine.
 #[derive(Default)]
@@ -102,7 +103,8 @@ impl State {
     /// Cuts the log short of its watermark, or puts back an older snapshot, manifest, or folder without its watermark.
     pub(crate) fn set_back_files(&mut self, dice: &mut Dice) -> Option<String> {
         let mut files = self.files();
-        let watermark = files.get(&File::Watermark)?.clone();
+        // A crash during a start may tear the watermark, which then proves nothing.
+        let watermark = files.get(&File::Watermark).filter(|bytes| bytes.len() == WATERMARK_BYTES)?.clone();
         let synced = u64::from_le_bytes(*watermark.get(WATERMARK_AT..)?.first_chunk()?);
         let (segment, offset) = (File::Segment((synced >> 32) as u32), synced as u32 as usize);
         let what = match (dice.below(4), self.copy.clone()) {
