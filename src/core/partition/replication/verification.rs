@@ -88,7 +88,7 @@ impl Survey {
     }
 
     /// Verifies the state once all have answered; until then sends what is due. The successor does not know of the leases that
-    /// this replica has granted, so it is proposed only after they end, at `granted_until_us`.
+    /// this replica has granted, so it is proposed only after they end.
     pub(in crate::partition) fn advance(
         &mut self,
         context: &Context,

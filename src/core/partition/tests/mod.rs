@@ -12,4 +12,5 @@ pub(crate) mod rolling;
 mod room;
 mod scores;
 mod time;
+mod verification;
 mod writes;
