@@ -86,6 +86,7 @@ impl State {
 pub(super) struct Reserver {
     budget: ReceiveBudget,
     connection: Option<Connection>,
+    longest_hold: Duration,
 }
 
 /// Memory that counts against the budget until this is dropped. If that takes longer than [`LONGEST_HOLD`], as it does for a
@@ -93,26 +94,40 @@ pub(super) struct Reserver {
 #[derive(Debug)]
 pub(super) struct Reservation {
     _share: ReceiveShare,
-    _dropped: oneshot::Sender<()>,
+    _timer: Timer,
 }
 
 impl Reserver {
     /// For the connection of the request that has these extensions.
     pub(super) fn new(budget: ReceiveBudget, extensions: &Extensions) -> Self {
-        Reserver { budget, connection: extensions.get().cloned() }
+        Reserver { budget, connection: extensions.get().cloned(), longest_hold: LONGEST_HOLD }
     }
 
     /// Fails with `overloaded` if the budget lacks so many bytes.
     pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation> {
         let share = self.budget.share();
         share.take(bytes)?;
-        let (connection, (dropped, is_dropped)) = (self.connection.clone(), oneshot::channel());
+        let connection = self.connection.clone();
+        let timer = Timer::start(self.longest_hold, move || connection.iter().for_each(Connection::close));
+        Ok(Reservation { _share: share, _timer: timer })
+    }
+}
+
+/// Calls a function after a delay, unless it is dropped before. Either way the function is dropped, with what it owns.
+#[derive(Debug)]
+struct Timer {
+    _cancel: oneshot::Sender<()>,
+}
+
+impl Timer {
+    fn start(delay: Duration, expire: impl FnOnce() + Send + 'static) -> Self {
+        let (cancel, cancelled) = oneshot::channel();
         tokio::spawn(async move {
-            if let (Err(_), Some(connection)) = (timeout(LONGEST_HOLD, is_dropped).await, connection) {
-                connection.close();
+            if timeout(delay, cancelled).await.is_err() {
+                expire();
             }
         });
-        Ok(Reservation { _share: share, _dropped: dropped })
+        Timer { _cancel: cancel }
     }
 }
 
@@ -121,7 +136,7 @@ impl Reserver {
 pub(super) fn charged(bytes: Vec<u8>, share: impl Into<Arc<ReceiveShare>>) -> Bytes {
     struct Charged {
         bytes: Vec<u8>,
-        _dropped: oneshot::Sender<()>,
+        _timer: Timer,
     }
     impl AsRef<[u8]> for Charged {
         fn as_ref(&self) -> &[u8] {
@@ -131,7 +146,29 @@ pub(super) fn charged(bytes: Vec<u8>, share: impl Into<Arc<ReceiveShare>>) -> By
     if bytes.len() <= FREE_BYTES {
         return bytes.into();
     }
-    let (share, (dropped, is_dropped)) = (share.into(), oneshot::channel());
-    tokio::spawn(async move { drop((timeout(LONGEST_HOLD, is_dropped).await, share)) });
-    Bytes::from_owner(Charged { bytes, _dropped: dropped })
+    let share: Arc<ReceiveShare> = share.into();
+    Bytes::from_owner(Charged { bytes, _timer: Timer::start(LONGEST_HOLD, move || drop(share)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reservation_closes_its_connection_only_if_it_is_held_too_long() {
+        let (connection, closed) = Connection::watched();
+        let (mut closed, longest_hold) = (pin!(closed), Duration::from_millis(5));
+        let reserver =
+            Reserver { budget: ReceiveBudget::new(10), connection: Some(connection), longest_hold };
+        drop(reserver.reserve(10).unwrap());
+        sleep(longest_hold * 2).await;
+        assert_eq!(closed.as_mut().now_or_never(), None);
+        let _held = reserver.reserve(10).unwrap();
+        closed.await;
+    }
 }

@@ -43,6 +43,11 @@ impl ReceiveShare {
         self
     }
 
+    /// The bytes that it has taken of the budget.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
     /// Takes so many bytes more.
     pub fn take(&self, bytes: usize) -> Result<()> {
         let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));

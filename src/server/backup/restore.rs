@@ -60,7 +60,6 @@ pub(in crate::server) struct Restore {
     buffer: BytesMut,
     /// Pays for the most that the buffer has held.
     memory: ReceiveShare,
-    paid_bytes: usize,
     /// The backup's id, once the restore is open.
     backup: Option<u64>,
     /// The records that the metadata has announced.
@@ -73,7 +72,6 @@ impl Restore {
     pub(in crate::server) fn new(grid: Grid, model_bytes: usize) -> Self {
         Restore {
             memory: grid.receive_budget().share(),
-            paid_bytes: 0,
             grid,
             model_bytes,
             file: String::new(),
@@ -117,8 +115,7 @@ impl Restore {
         if bytes > self.model_bytes.max(MAX_BYTES) {
             return Err(self.invalid("is too long").hint("the limit of a model is `server.model_bytes`"));
         }
-        self.memory.take(bytes.saturating_sub(self.paid_bytes))?;
-        self.paid_bytes = self.paid_bytes.max(bytes);
+        self.memory.take(bytes.saturating_sub(self.memory.bytes()))?;
         self.buffer.extend_from_slice(&piece.data);
         while self.backup.is_some()
             && let Some(block) = self.next_block()?
