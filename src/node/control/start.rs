@@ -51,7 +51,7 @@ impl Group {
             return self.enter_alone(options, is_founded).await;
         }
         // Pre-vote is skipped only without other nodes: the folder of a sole voter may be an old copy (rule 47).
-        if is_founded && self.is_sole_voter().await && self.voters_and_nodes().await.1.len() == 1 {
+        if is_founded && self.voters_and_nodes().await.1 == BTreeSet::from([self.me.id]) {
             self.elect_itself().await?;
         }
         let mut search = Search { after: self.last_start(), ..Search::default() };

@@ -52,8 +52,7 @@ fn check(catalog: &Catalog, node: NodeId) -> Result<()> {
 
 /// Refuses a node without which restarted partitions have gone on: only its copies can show that theirs were old.
 fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
-    let copies = catalog.configurations.iter().filter_map(|held| held.former_holder(node));
-    match copies.filter(|copy| copy.divergence.is_some()).count() {
+    match catalog.configurations.iter().filter(|held| held.protects_copy(node)).count() {
         0 => Ok(()),
         count => Err(Error::conflict(format!(
             "{count} partitions have restarted without a comparison with the copies of the node {node}, which may be newer"
