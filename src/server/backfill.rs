@@ -7,21 +7,20 @@ use embergrid_core::catalog::{Catalog, Command, Map, MapFile};
 impl Service {
     /// Creates a map, or brings it to what its file says.
     pub(super) async fn define_map(&self, caller: &Caller, file: MapFile) -> Result<()> {
-        let (name, catalog) = (file.map.clone(), self.grid.catalog());
-        let before = catalog.map(&name).ok().map(|map| &**map);
-        if file.rolling.is_some() {
-            let mut after = Catalog::clone(&catalog);
-            after.apply(&Command::CreateMap(file.clone()))?;
-            trial::check(&self.grid, caller, before, after.map(&name)?).await?;
+        if file.rolling.is_none() {
+            return self.grid.propose(Command::CreateMap(file)).await.map(drop);
         }
-        self.grid.propose(Command::CreateMap(file)).await?;
-        let map = self.grid.catalog().map(&name)?.clone();
-        let features = map.features_added(before);
-        if !features.is_empty() {
-            let hint = format!("the features were added, and are null until `embergrid job backfill {name}`");
-            self.start_backfill(&map, features).await.map_err(|error| error.hint(hint))?;
-        }
-        Ok(())
+        let catalog = self.grid.catalog();
+        let mut next = Catalog::clone(&catalog);
+        next.apply(&Command::CreateMap(file.clone()))?;
+        let (before, after) = (catalog.map(&file.map).ok().map(|map| &**map), next.map(&file.map)?);
+        trial::check(&self.grid, caller, before, after).await?;
+        let adds_features = !after.features_added(before).is_empty();
+        let rows = if adds_features { size::size(&self.grid, after.id).await? } else { 0 };
+        self.grid
+            .propose(Command::CreateRollingMap { file, rows, at: self.grid.time_of_day() })
+            .await
+            .map(drop)
     }
 
     /// Starts a job that computes these features for the rows that the map has now.

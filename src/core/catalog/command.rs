@@ -104,6 +104,16 @@ pub enum Command {
     ResetTime,
     /// Creates a map, or adds nullable columns to one.
     CreateMap(MapFile),
+    /// The same for a map with rolling features. The backfill of those that it adds starts in the same step, so that no
+    /// failure can leave them without one.
+    CreateRollingMap {
+        /// The definition.
+        file: MapFile,
+        /// The number of rows in the map.
+        rows: u64,
+        /// The present time.
+        at: Timestamp,
+    },
     /// Drops a map and its rows.
     DropMap {
         /// The map's name.

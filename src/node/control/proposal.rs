@@ -303,6 +303,7 @@ fn in_doubt(error: Error) -> Error {
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::CreateMap(_)
+        | Command::CreateRollingMap { .. }
         | Command::DropMap { .. }
         | Command::AddModel { .. }
         | Command::SetAlias { .. }

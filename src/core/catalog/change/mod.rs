@@ -56,6 +56,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             Ok((Response::Done, true))
         }
         Command::CreateMap(file) => maps::create(catalog, file),
+        Command::CreateRollingMap { file, rows, at } => jobs::create_and_backfill(catalog, file, *rows, *at),
         Command::DropMap { name } => maps::drop(catalog, name),
         Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),
         Command::SetAlias { model, alias, version } => models::set_alias(catalog, model, alias, *version),

@@ -28,6 +28,7 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
     match command {
         Command::CreateMap(_)
+        | Command::CreateRollingMap { .. }
         | Command::DropMap { .. }
         | Command::AddModel { .. }
         | Command::SetAlias { .. }

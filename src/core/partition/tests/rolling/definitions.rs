@@ -66,6 +66,18 @@ fn features_and_a_binding_that_refuses_late_rows_exclude_each_other() {
 }
 
 #[test]
+fn a_feature_and_its_backfill_come_in_one_step_which_can_be_repeated() {
+    let mut catalog = Payments::new().bench.catalog;
+    let Command::CreateMap(file) = payments(&rolling(&[COUNT, SUM])) else { unreachable!() };
+    let command = Command::CreateRollingMap { file, rows: 9, at: Timestamp(0) };
+    catalog.apply(&command).unwrap();
+    assert_eq!(catalog.job(JobId(1)).unwrap().task, JobTask::Backfill { features: vec!["sum".into()] });
+    let once = catalog.clone();
+    catalog.apply(&command).unwrap();
+    assert_eq!(catalog, once);
+}
+
+#[test]
 fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
     let mut bench = Payments::new().bench;
     assert_eq!(bench.catalog.apply(&backfill("sum")).unwrap_err().class, Class::Invalid);
