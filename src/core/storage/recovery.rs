@@ -177,10 +177,10 @@ impl Recovery {
             log.slot(*partition).clone_from(&replica.slot);
             manifest.snapshots.entry(*partition).and_modify(|saved| saved.cut = saved.cut.max(replica.cut));
         }
-        // A partition that was repaired goes on holding its segments, until a snapshot has their records.
+        // A repaired partition holds its segments until a snapshot has their records. That is urgent: nothing watches them.
         for slot in &mut log.slots {
             if let Some(first) = slot.pin.map(Lsn::segment).filter(|first| *first < manifest.replay_from) {
-                slot.held = Some(first..manifest.held.end);
+                (slot.held, slot.is_due) = (Some(first..manifest.held.end), true);
             }
         }
         manifest.segments.insert(segment, None);
