@@ -76,7 +76,10 @@ impl Survey {
         // The uncommitted entries of an old disk may be of a later epoch than those that were committed in their place.
         let own = state.committed();
         let is_missed = |at: Position| {
-            at.generation == own.generation && at.seq > own.seq && state.position_at(at.seq) != Some(at)
+            at > own
+                && at.generation == own.generation
+                && at.seq > own.seq
+                && state.position_at(at.seq) != Some(at)
         };
         let standing = if committed.is_some_and(is_missed) { Standing::Ahead } else { standing };
         match standing {

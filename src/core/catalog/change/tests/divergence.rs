@@ -38,11 +38,13 @@ fn waived() -> (Catalog, NodeId, NodeId) {
 
 #[test]
 fn only_a_copy_with_more_is_protected() {
-    for (committed, has_diverged) in [(5, false), (6, true)] {
+    let earlier = |seq| Position { epoch: Epoch(0), ..at(seq) };
+    for (committed, has_diverged) in [(at(5), false), (at(6), true), (earlier(4), false), (earlier(6), true)]
+    {
         let (mut catalog, _, node) = waived();
         start(&mut catalog, node, Integrity::Complete);
         assert!(!take(&mut catalog, Step::AddLearner { node }));
-        assert!(take(&mut catalog, Step::Compare { node, committed: at(committed) }));
+        assert!(take(&mut catalog, Step::Compare { node, committed }));
         assert_eq!(catalog.diverged().contains_key(&node), has_diverged);
         assert_eq!(take(&mut catalog, Step::AddLearner { node }), !has_diverged);
     }
