@@ -82,16 +82,18 @@ class Grid:
         Args:
             model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; or a PyTorch
                 module that takes one tensor of shape (rows, features).
-            sample: Rows as the model takes them. They name the features, and the first 1,000 are compared. The columns
-                of an array are called `x0`, `x1`, ..
+            sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
+                that are generated from them. The columns of an array are called `x0`, `x1`, ..
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
             converters: skl2onnx's hooks for steps of your own: `{Step: (shape_calculator, converter)}`, with a parser
                 as an optional third.
             nulls: `auto`: a feature may be null if the library takes that. `reject`: none may be.
-            tolerance: How far predictions may differ, times the largest in the sample if that is above 1.
+            tolerance: How far predictions may differ, times the largest in the sample if that is above 1. Generated
+                rows may differ ten times as far.
 
         Raises:
-            ExportError: A step has no converter, or the grid's predictions differ. Nothing is deployed.
+            ExportError: A step has no exact converter, a subclass overrides how it predicts, or the grid's predictions
+                differ. Nothing is deployed.
 
         Example::
 

@@ -67,6 +67,17 @@ PIPELINES = {
         TransformedTargetRegressor(func=np.log1p, inverse_func=np.expm1),
         numbers=make_pipeline(SimpleImputer(), pre.FunctionTransformer(np.log1p)),
     ),
+    "powers": prepared(
+        xgboost.XGBRegressor(**TREES), numbers=make_pipeline(SimpleImputer(), pre.PowerTransformer("box-cox"))
+    ),
+    "norms": prepared(
+        pre.PowerTransformer(), pre.Normalizer("max"), pre.Binarizer(threshold=0.3), linear_model.Ridge()
+    ),
+    "stack": ensemble.StackingClassifier(
+        [("line", prepared(LinearSVC())), ("trees", prepared(ensemble.RandomForestClassifier(**TREES)))],
+        linear_model.LogisticRegression(),
+        cv=2,
+    ),
     "search": GridSearchCV(prepared(linear_model.Ridge()), {"ridge__alpha": [1, 10]}, cv=2),
     "bins": prepared(linear_model.Ridge(), numbers=make_pipeline(SimpleImputer(), pre.KBinsDiscretizer())),
     "isotonic": CalibratedClassifierCV(prepared(linear_model.LogisticRegression()), cv=2, method="isotonic"),

@@ -18,6 +18,8 @@ def export(model: Any, rows: Any, converters: Mapping[type, tuple[Any, ...]], nu
             raise InvalidError(f"converters= cannot use {step!r}", "write {Step: (shape_calculator, converter)}")
     sample = Sample.of(rows, takes_nulls=nulls == "auto")
     model = steps.unwrap(model)
+    if boosted.is_xgboost(model) or boosted.is_lightgbm(model):
+        steps.refuse_subclass(model)
     if boosted.is_xgboost(model):
         return boosted.export_xgboost(model, sample)
     if boosted.is_lightgbm(model):

@@ -17,15 +17,13 @@ import skl2onnx
 from scipy import sparse
 from skl2onnx.common import data_types, exceptions, shape_calculator
 from sklearn.feature_extraction.text import CountVectorizer
-from sklearn.preprocessing import QuantileTransformer
 
 from .._frames import is_instance, listed
+from .exact import WORDS, refuse_inexact
 from .graph import OPSETS, Column, Graph, Unsupported
 
 Converters = Mapping[type, tuple[Any, ...]]
 TENSORS = {"f32": data_types.FloatTensorType, "f64": data_types.DoubleTensorType, "str": data_types.StringTensorType}
-#: Patterns of words, and their least lengths.
-WORDS = {r"(?u)\b\w\w+\b": 2, r"(?u)\b\w+\b": 1, r"\b\w+\b": 1, r"\w+": 1}
 #: Their converters keep 64 bits. Trees compare in 32 bits in scikit-learn too.
 DOUBLE = (
     "sklearn.linear_model",
@@ -37,7 +35,7 @@ DOUBLE = (
 
 def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, method: str, converters: Converters) -> str:
     """Adds a step to the graph, and returns the result of its `method`. `given` is the sample as it reaches it."""
-    _refuse_approximations(fitted, converters)
+    graph.foreign_steps.append(type(fitted).__name__)
     # Of a classifier skl2onnx has only the probabilities in 64 bits.
     is_double = type(fitted).__module__.startswith(DOUBLE) and (method == "predict_proba" or not _is_classifier(fitted))
     kind = "f64" if is_double and type(fitted) not in converters else "f32"
@@ -61,16 +59,6 @@ def _is_classifier(fitted: Any) -> bool:
     return hasattr(fitted, "classes_")
 
 
-def _refuse_approximations(fitted: Any, converters: Converters) -> None:
-    """These conversions are right for most rows, so that a sample may not show the difference."""
-    for part in [fitted, *getattr(fitted, "get_params", dict)().values()]:
-        is_rough = isinstance(part, QuantileTransformer) or getattr(part, "method", None) == "isotonic"
-        if getattr(part, "sublinear_tf", False) or (getattr(part, "stop_words", None) and part.ngram_range[1] > 1):
-            is_rough = True
-        if is_rough and type(part) not in converters:
-            raise Unsupported(f"skl2onnx only approximates {type(part).__name__}")
-
-
 @cache
 def _word_character() -> str:
     """The class of Python's word characters, as ranges."""
@@ -79,20 +67,19 @@ def _word_character() -> str:
 
 
 def _options(fitted: Any, method: str) -> dict[str, Any] | None:
-    if isinstance(fitted, CountVectorizer) and fitted.analyzer == "word":
+    if isinstance(fitted, CountVectorizer) and fitted.analyzer == "word" and fitted.token_pattern in WORDS:
         # In ONNX's patterns `\w` and `\b` know ASCII alone, in Python's all letters.
-        if fitted.token_pattern not in WORDS:
-            raise Unsupported(f"its token_pattern is none of {listed(WORDS)}")
         return {"tokenexp": f"{_word_character()}{{{WORDS[fitted.token_pattern]},}}"}
     return {"raw_scores": True} if method == "decision_function" and _is_classifier(fitted) else None
 
 
 def _skl2onnx(fitted: Any, tensor: Any, method: str, converters: Converters) -> onnx.ModelProto:
     _register_boosters()
-    options = _options(fitted, method)
+    convertible, options = _convertible(fitted), _options(fitted, method)
+    refuse_inexact(convertible, converters)
     try:
         return skl2onnx.convert_sklearn(
-            _convertible(fitted),
+            convertible,
             initial_types=[("X", tensor)],
             options=options,
             target_opset=OPSETS,
@@ -107,8 +94,12 @@ def _skl2onnx(fitted: Any, tensor: Any, method: str, converters: Converters) -> 
 
 
 def _convertible(fitted: Any) -> Any:
-    """onnxmltools reads XGBoost's features by their numbers alone, and knows no missing value but NaN."""
+    if isinstance(fitted, CountVectorizer) and fitted.analyzer == "word":
+        # Unless it gets the words of an n-gram, skl2onnx guesses them, and misses those that `max_df` has dropped.
+        fitted = copy.copy(fitted)
+        fitted.vocabulary_ = {tuple(gram.split(" ")): at for gram, at in fitted.vocabulary_.items()}
     if is_instance(fitted, "xgboost", "XGBModel"):
+        # onnxmltools reads XGBoost's features by their numbers alone, and knows no missing value but NaN.
         fitted = copy.deepcopy(fitted)
         fitted.missing = np.nan
         fitted.get_booster().feature_names = fitted.get_booster().feature_types = None

@@ -54,6 +54,8 @@ class Graph:
     def __init__(self, with_none: set[str]) -> None:
         #: The features whose nulls stand for None, not for NaN.
         self.with_none = set(with_none)
+        #: The classes of the steps that others have converted.
+        self.foreign_steps: list[str] = []
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[onnx.TensorProto] = []
         self.functions: dict[tuple[str, str], onnx.FunctionProto] = {}

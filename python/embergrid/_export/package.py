@@ -63,6 +63,8 @@ class Package:
     golden: Golden
     #: `name==version`
     library: str
+    #: The classes of the steps that others have converted: the suspects if predictions differ.
+    foreign_steps: list[str] = field(default_factory=list)
 
     def manifest(self, name: str, version: int, atol: float) -> str:
         return _toml.document(

@@ -40,9 +40,8 @@ def export(model: Any, sample: Sample, converters: Converters) -> Package:
     output = _output(model, method, predictions)
     content = graph.serialize(inputs, result, output, predictions.shape[1])
     library = type(model).__module__.partition(".")[0]
-    return Package(
-        "onnx", content, inputs, output, golden, f"{library}=={getattr(sys.modules[library], '__version__', '?')}"
-    )
+    release = f"{library}=={getattr(sys.modules[library], '__version__', '?')}"
+    return Package("onnx", content, inputs, output, golden, release, graph.foreign_steps)
 
 
 def _feature_names(model: Any) -> list[str] | None:

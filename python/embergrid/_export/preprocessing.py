@@ -13,7 +13,7 @@ import pandas as pd
 from sklearn import impute, preprocessing
 
 from .graph import ML, Column, Graph, Matrix, Unsupported, sources
-from .package import NULL_TEXT
+from .package import DTYPES, NULL_TEXT
 
 
 @dataclass(frozen=True)
@@ -79,6 +79,41 @@ def _scaler(graph: Graph, step: Step) -> list[Column]:
     if getattr(scaler, "clip", False):
         arithmetic.append(("Clip", *bounds))
     return step.elementwise(compute(graph, graph.gather(step.columns, step.kind), step.kind, arithmetic))
+
+
+def _binarizer(graph: Graph, step: Step) -> list[Column]:
+    above = compute(graph, graph.gather(step.columns, step.kind), step.kind, [("Greater", step.fitted.threshold)])
+    return step.elementwise(graph.cast(above, step.kind))
+
+
+def _normalizer(graph: Graph, step: Step) -> list[Column]:
+    values = graph.gather(step.columns, step.kind)
+    reduction = {"l1": "ReduceL1", "l2": "ReduceL2", "max": "ReduceMax"}[step.fitted.norm]
+    norms = graph.add(reduction, graph.add("Abs", values), graph.constant([1], "i64"))
+    is_zero = compute(graph, norms, step.kind, [("Less", 10 * np.finfo(DTYPES[step.kind]).eps)])
+    normalized = graph.add("Div", values, graph.add("Where", is_zero, graph.constant(1, step.kind), norms))
+    return Matrix(normalized, step.kind, step.width).columns(sources(step.columns))
+
+
+def _power(graph: Graph, step: Step) -> list[Column]:
+    """Box-Cox transforms the value. Yeo-Johnson transforms 1 + its magnitude, for a negative one with 2 - lambda."""
+
+    def box_cox(logarithm: str, lambdas: Any) -> str:
+        is_zero = np.abs(lambdas) < np.spacing(1.0)
+        arithmetic: Arithmetic = [("Mul", lambdas), ("Exp",), ("Sub", 1), ("Div", np.where(is_zero, 1, lambdas))]
+        kept = compute(graph, logarithm, "f64", [("Mul", is_zero)])
+        return graph.add("Add", compute(graph, logarithm, "f64", arithmetic), kept)
+
+    power, values = step.fitted, graph.gather(step.columns, "f64")
+    if power.method == "box-cox":
+        result = box_cox(graph.add("Log", values), power.lambdas_)
+    else:
+        logarithm = compute(graph, values, "f64", [("Abs",), ("Add", 1), ("Log",)])
+        sides = graph.add("Neg", box_cox(logarithm, 2 - power.lambdas_)), box_cox(logarithm, power.lambdas_)
+        result = graph.add("Where", compute(graph, values, "f64", [("Less", 0)]), *sides)
+    if power.standardize:
+        result = compute(graph, result, "f64", [("Sub", power._scaler.mean_), ("Div", power._scaler.scale_)])
+    return step.elementwise(graph.cast(result, step.kind))
 
 
 def _polynomial(graph: Graph, step: Step) -> list[Column]:
@@ -151,11 +186,14 @@ def _is_missing_number(graph: Graph, values: str, kind: str, marker: Any) -> str
 
 CONVERTERS = {
     impute.SimpleImputer: _imputer,
+    preprocessing.Binarizer: _binarizer,
     preprocessing.FunctionTransformer: _function,
     preprocessing.KBinsDiscretizer: _bins,
     preprocessing.MaxAbsScaler: _scaler,
     preprocessing.MinMaxScaler: _scaler,
+    preprocessing.Normalizer: _normalizer,
     preprocessing.PolynomialFeatures: _polynomial,
+    preprocessing.PowerTransformer: _power,
     preprocessing.RobustScaler: _scaler,
     preprocessing.StandardScaler: _scaler,
 }

@@ -1,4 +1,4 @@
-"""The user's sample, and probes: rows made from it with what a sample seldom has."""
+"""The user's sample, and the golden sample: its rows and one with a null for each feature, with predictions."""
 
 from __future__ import annotations
 
@@ -57,22 +57,29 @@ class Sample:
 
 
 class Golden:
-    """Rows and the library's predictions for them: the sample, then the probes."""
+    """Rows and the library's predictions for them: the sample, then the rows with a null."""
 
     def __init__(self, sample: Sample, predict: Predict) -> None:
-        self._sample, self._predict = sample, predict
+        self.sample, self._predict = sample, predict
         try:
-            self._predictions = [self._ask(sample.frame)]
+            self._predictions = [self.ask(sample.frame)]
         except Exception as error:
             raise ExportError(f"the model itself cannot predict the sample: {type(error).__name__}: {error}") from error
         self._frames = [sample.frame]
         #: What each row is, for messages.
         self.origins = [f"row {at} of the sample" for at in range(len(sample.frame))]
+        #: The features that may be null, and whether the library sees their nulls as None.
+        self.nullable: dict[str, bool] = {}
 
     def rows(self) -> pd.DataFrame:
-        rows = pd.concat([frame.astype(object) for frame in self._frames], ignore_index=True)
-        # A probe has turned bools into floats, to have room for NaN.
-        return rows.astype({name: float for name, dtype in self._sample.frame.dtypes.items() if dtype == np.bool_})
+        return self.plain(*self._frames)
+
+    def plain(self, *frames: pd.DataFrame) -> pd.DataFrame:
+        """Rows for the grid."""
+        rows = pd.concat([frame.astype(object) for frame in frames], ignore_index=True)
+        # A null has turned bools and integers into floats in some rows, to have room for NaN.
+        dtypes = self.sample.frame.dtypes.items()
+        return rows.astype({name: float for name, each in dtypes if isinstance(each, np.dtype) and each.kind in "biu"})
 
     def predictions(self) -> Any:
         """Shape (rows, elements)."""
@@ -80,33 +87,36 @@ class Golden:
 
     def probe_nulls(self, names: list[str], with_none: Container[str] = ()) -> bool:
         """Whether the library takes nulls in all these columns. If so, adds a row with a null for each."""
-        if not self._sample.takes_nulls:
+        if not self.sample.takes_nulls:
             return False
-        frame, positions = self._sample.frame, np.arange(len(names))
+        frame, positions = self.sample.frame, np.arange(len(names))
         columns = dict(frame.iloc[positions % len(frame)].reset_index(drop=True).items())
         for at, name in enumerate(names):
-            column = columns[name].astype(float) if columns[name].dtype == bool else columns[name]
-            columns[name] = (
-                column.astype(object).mask(positions == at, None) if name in with_none else column.mask(positions == at)
-            )
+            columns[name] = with_nulls(columns[name], positions == at, name in with_none)
         probes = pd.DataFrame(columns)
         if (predictions := self._try(probes)) is None:
             return False
         self._frames.append(probes)
         self._predictions.append(predictions)
         self.origins += [f"a row in which `{name}` is null" for name in names]
+        self.nullable |= {name: name in with_none for name in names}
         return True
 
     def _try(self, frame: pd.DataFrame) -> Any:
         try:
-            predictions = self._ask(frame)
+            predictions = self.ask(frame)
         except Exception:  # Each library has its own exceptions for a value that it does not take.
             return None
         return None if pd.isna(predictions).any() else predictions
 
-    def _ask(self, frame: pd.DataFrame) -> Any:
+    def ask(self, frame: pd.DataFrame) -> Any:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             # A step may change its input in place.
             predictions = self._predict(frame.copy())
         return np.asarray(predictions).reshape(len(frame), -1)
+
+
+def with_nulls(column: pd.Series, where: Any, as_none: bool) -> pd.Series:
+    column = column.astype(float) if column.dtype == bool else column
+    return column.astype(object).mask(where, None) if as_none else column.mask(where)

@@ -18,32 +18,50 @@ from sklearn.compose import ColumnTransformer, TransformedTargetRegressor
 from sklearn.ensemble import (
     HistGradientBoostingClassifier,
     HistGradientBoostingRegressor,
+    StackingClassifier,
+    StackingRegressor,
     VotingClassifier,
     VotingRegressor,
 )
 from sklearn.feature_selection import SelectorMixin
+from sklearn.model_selection._search import BaseSearchCV
+from sklearn.multioutput import MultiOutputRegressor
 from sklearn.pipeline import FeatureUnion, Pipeline
 from sklearn.utils import _safe_indexing
 
 from .._frames import is_instance, listed
 from ..errors import ExportError
 from . import calibration, encoders, foreign, preprocessing, trees
+from .exact import is_hooked
 from .graph import Column, Graph, Matrix, Unsupported, sources
+from .subclasses import refuse_overrides
 
 CONVERTERS = preprocessing.CONVERTERS | encoders.CONVERTERS
+THRESHOLDS = "sklearn.model_selection._classification_threshold"
 
 
 def unwrap(model: Any) -> Any:
     """The estimator within wrappers that leave its probabilities as they are."""
     if type(model) is Pipeline and len(model) == 1:
-        return unwrap(model[0])
-    if is_instance(model, "sklearn.frozen", "FrozenEstimator"):
-        return unwrap(model.estimator)
-    if type(model).__name__ in ("FixedThresholdClassifier", "TunedThresholdClassifierCV") and hasattr(
-        model, "predict_proba"
-    ):
-        return unwrap(getattr(model, "estimator_", model.estimator))
-    return unwrap(model.best_estimator_) if hasattr(model, "best_estimator_") else model
+        inner = model[0]
+    elif is_instance(model, "sklearn.frozen", "FrozenEstimator"):
+        inner = model.estimator
+    elif is_instance(model, THRESHOLDS, "BaseThresholdClassifier") and hasattr(model, "predict_proba"):
+        inner = getattr(model, "estimator_", model.estimator)
+    elif isinstance(model, BaseSearchCV) and hasattr(model, "best_estimator_"):
+        inner = model.best_estimator_
+    elif type(model).__name__ == "OptunaSearchCV" and type(model).__module__.startswith("optuna"):
+        return unwrap(model.best_estimator_)
+    else:
+        return model
+    refuse_subclass(model)
+    return unwrap(inner)
+
+
+def refuse_subclass(model: Any) -> None:
+    """Refuses a whole model whose score is not computed by its library alone."""
+    with _naming(model, Flow([], None)):
+        refuse_overrides(model, "predict_proba" if hasattr(model, "predict_proba") else "predict")
 
 
 @dataclass(frozen=True)
@@ -72,12 +90,18 @@ class Converter:
     def predict(self, model: Any, flow: Flow, method: str) -> str:
         """Adds a predictor, and returns the value that equals its `method`."""
         model = unwrap(model)
-        if isinstance(model, Pipeline):
-            *steps, (name, last) = model.steps
-            return self.predict(last, self._chain(steps, flow).into(name), method)
         with _naming(model, flow):
-            own = None if type(model) in self._converters else self._predictor(model, flow, method)
+            self._refuse_overrides(model, method)
+            if isinstance(model, Pipeline):
+                *steps, (name, last) = model.steps
+                return self.predict(last, self._chain(steps, flow).into(name), method)
+            own = None if is_hooked(model, self._converters) else self._predictor(model, flow, method)
             return own or foreign.convert(self.graph, model, flow.columns, flow.data, method, self._converters)
+
+    def _refuse_overrides(self, step: Any, method: str) -> None:
+        # The user's hooks answer for a class, unless it is one that is taken apart here.
+        if not is_hooked(step, self._converters) or isinstance(step, Pipeline | ColumnTransformer | FeatureUnion):
+            refuse_overrides(step, method)
 
     def _predictor(self, model: Any, flow: Flow, method: str) -> str | None:
         """Converts the predictors that skl2onnx computes otherwise, or within which there may be pipelines."""
@@ -106,7 +130,21 @@ class Converter:
             return graph.add(
                 "Sum", *(graph.add("Mul", member(each), graph.constant(share, "f64")) for each, share in votes)
             )
+        if isinstance(model, MultiOutputRegressor):
+            return graph.add("Concat", *(graph.add("Flatten", member(each)) for each in model.estimators_), axis=1)
+        if isinstance(model, StackingRegressor) or (isinstance(model, StackingClassifier) and method != "predict"):
+            return self.predict(model.final_estimator_, self._stacked(model, flow), method)
         return None
+
+    def _stacked(self, model: Any, flow: Flow) -> Flow:
+        """The input of a stack's final estimator."""
+        graph, data, columns = self.graph, model.transform(copy.deepcopy(flow.data)), []
+        for each, response, width in zip(model.estimators_, model.stack_method_, model._n_feature_outs, strict=True):
+            # Of two classes the second alone is passed on.
+            value = graph.add("Flatten", graph.cast(self.predict(each, flow, response), "f64"))
+            value = graph.add("Gather", value, graph.constant(range(-width, 0), "i64"), axis=1)
+            columns += Matrix(value, "f64", width).columns(sources(flow.columns))
+        return Flow(columns + flow.columns * model.passthrough, data, flow.path)
 
     def _histogram_features(self, model: Any, flow: Flow) -> list[Column]:
         """The model encodes its categories itself, and puts them first."""
@@ -125,11 +163,12 @@ class Converter:
 
     def _transform(self, step: Any, flow: Flow) -> Flow:
         # Resamplers act in training alone.
-        if step is None or step == "passthrough" or hasattr(step, "fit_resample"):
+        if step is None or step == "passthrough" or (hasattr(step, "fit_resample") and not hasattr(step, "transform")):
             return flow
-        if isinstance(step, Pipeline):
-            return self._chain(step.steps, flow)
         with _naming(step, flow):
+            self._refuse_overrides(step, "transform")
+            if isinstance(step, Pipeline):
+                return self._chain(step.steps, flow)
             data = step.transform(copy.deepcopy(flow.data))
             return Flow(self._columns(step, flow, data), data)
 
@@ -138,7 +177,7 @@ class Converter:
             return self._union(step, [(name, each, flow.select(chosen)) for name, each, chosen in step.transformers_])
         if isinstance(step, FeatureUnion):
             return self._union(step, [(name, each, flow) for name, each in step.transformer_list])
-        if isinstance(step, SelectorMixin):
+        if isinstance(step, SelectorMixin) and not is_hooked(step, self._converters):
             return [flow.columns[at] for at in step.get_support(indices=True)]
         result = result if sparse.issparse(result) else np.asarray(result).reshape(len(result), -1)
         kind, width = "f32" if result.dtype == np.float32 else "f64", result.shape[1]
@@ -171,7 +210,8 @@ def _naming(step: Any, flow: Flow) -> Iterator[None]:
             yield
     except Unsupported as reason:
         what = f"the step `{'/'.join(flow.path)}`" if flow.path else "the model"
+        columns = f" on {listed(sources(flow.columns))}" if flow.columns else ""
         raise ExportError(
-            f"{what} ({type(step).__name__}) on {listed(sources(flow.columns))} cannot be exported: {reason}",
+            f"{what} ({type(step).__name__}){columns} cannot be exported: {reason}",
             "replace it, compute it before the rows are written, or pass skl2onnx's hooks with converters=",
         ) from reason.__cause__

@@ -1,24 +1,31 @@
 """Uploads a package, and compares the grid with the library twice.
 
 Every node runs the golden tensors before the version exists. Then the same rows go the way of a write, through column
-types, nulls and categories. Only after that does the alias move.
+types, nulls and categories, and so do the probes. Only after that does the alias move.
 """
 
 import math
 import re
+from typing import Any
 
 import numpy as np
 
-from .._frames import PandasFrame
+from .._frames import PandasFrame, listed
 from .._model import ModelVersion
 from .._session import Session
 from ..errors import Error, ExportError, InvalidError, NotFoundError
 from .package import FILES, Package
+from .probes import Halving, Probes, generate
+
+#: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
+PROBE_TOLERANCE = 10
 
 
 async def upload(session: Session, name: str, package: Package, alias: str | None, tolerance: float) -> ModelVersion:
     atol = _absolute(tolerance, package)
     client, files = await session.client(), await session.compute(package.files)
+    features = [feature for each in package.inputs for feature in each.features]
+    probes = await session.compute(lambda: generate(package.golden, features))
     try:
         number = (await session.run(client.model(name)))["next_version"]
     except NotFoundError:
@@ -27,11 +34,13 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
         await session.run(client.deploy(name, package.manifest(name, number, atol), FILES[package.kind], files))
     except InvalidError as error:
         if found := re.search(r"disagree.*element (\d+): .*given (.*)", error.message):
-            raise _difference(package, int(found[1]), found[2]) from None
+            raise _golden_difference(package, int(found[1]), found[2]) from None
         raise ExportError(error.message, error.hint) from None
     try:
         version = await ModelVersion.resolve(session, f"{name}@{number}")
         await _compare(session, version, package, atol)
+        for each in probes:
+            await _compare_probes(session, version, package, each, tolerance)
         if alias is not None:
             await session.run(client.set_alias(name, alias, number))
     except Error:
@@ -58,14 +67,37 @@ async def _compare(session: Session, version: ModelVersion, package: Package, at
     same = np.isclose(given, expected, rtol=0, atol=atol) if expected.dtype.kind == "f" else given == expected
     if not same.all():
         element = int(np.argmin(same))
-        raise _difference(package, element, given.flat[element])
+        raise _golden_difference(package, element, given.flat[element])
 
 
-def _difference(package: Package, element: int, given: object) -> ExportError:
+async def _compare_probes(
+    session: Session, version: ModelVersion, package: Package, probes: Probes, tolerance: float
+) -> None:
+    """The grid may refuse a probe, as it would tell the writer of such a row. It must not give another value."""
+    batches = Halving(len(probes.rows))
+    rtol, atol = PROBE_TOLERANCE * tolerance, PROBE_TOLERANCE * _absolute(tolerance, package)
+    for batch in batches:
+        try:
+            table = await version.predict(session, PandasFrame(probes.rows.iloc[batch]), None)
+        except InvalidError:
+            batches.refuse(batch)
+            continue
+        given, expected = table.to_pandas().to_numpy(), probes.predictions[batch].astype(package.expected().dtype)
+        same = np.isclose(given, expected, rtol, atol) if expected.dtype.kind == "f" else given == expected
+        if not same.all():
+            row, element = np.argwhere(~same)[0]
+            raise _difference(package, probes.origins[batch[row]], expected[row, element], given[row, element])
+
+
+def _golden_difference(package: Package, element: int, given: object) -> ExportError:
     expected = package.expected()
-    origin = package.golden.origins[element // expected.shape[1]]
+    return _difference(package, package.golden.origins[element // expected.shape[1]], expected.flat[element], given)
+
+
+def _difference(package: Package, origin: str, expected: Any, given: object) -> ExportError:
     remedy = 'nulls="reject" refuses such rows' if origin.endswith("null") else "if this is rounding, raise tolerance="
+    suspects = f"; look at {listed(dict.fromkeys(package.foreign_steps))} first" if package.foreign_steps else ""
     return ExportError(
-        f"the predictions differ for {origin}: {package.library} gives {expected.flat[element]!s}, the grid {given!s}",
-        f"nothing was deployed; {remedy}",
+        f"the predictions differ for {origin}: {package.library} gives {expected!s}, the grid {given!s}",
+        f"nothing was deployed; {remedy}{suspects}",
     )
