@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timezone, tzinfo
 from typing import TYPE_CHECKING, Any
+from zoneinfo import ZoneInfo
 
 import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ._values import ZONE_HINT, Zone, normalize, to_tzinfo
+from ._values import EXACT_INTEGER, ZONE_HINT, Zone, normalize, to_tzinfo
 from .errors import InvalidError
 
 if TYPE_CHECKING:
@@ -55,6 +57,10 @@ class TypedColumn:
     def is_all_null(self) -> bool:
         return bool(self.array.null_count == len(self.array))
 
+    def has_large_integers(self) -> bool:
+        is_integer = pa.types.is_integer(self.array.type)
+        return is_integer and any(abs(end or 0) > EXACT_INTEGER for end in pc.min_max(self.array).as_py().values())
+
     def encode(self, zone: Zone) -> InputColumn:
         if self.is_all_null():
             return [None] * len(self.array), zone
@@ -78,9 +84,7 @@ class TypedColumn:
         if array.type.tz is None:
             if zone is None:
                 raise InvalidError(f"the times in the column `{self.name}` have no time zone", ZONE_HINT)
-            if pc.max(pc.year(array)).as_py() > 2037:
-                raise pa.ArrowNotImplementedError("Arrow knows no daylight saving time after 2037")
-            array = pc.assume_timezone(array, str(to_tzinfo(zone)))
+            array = _localized(array, to_tzinfo(zone))
         return pc.floor_temporal(array.cast(pa.timestamp(array.type.unit, "UTC")), unit="millisecond")
 
 
@@ -107,11 +111,25 @@ class ObjectColumn:
     def is_all_null(self) -> bool:
         return self.kind() is None
 
+    def has_large_integers(self) -> bool:
+        return any(isinstance(each, int | np.integer) and abs(int(each)) > EXACT_INTEGER for each in self.objects)
+
     def encode(self, zone: Zone) -> InputColumn:
         return self.objects, zone
 
 
 Column = TypedColumn | ObjectColumn
+
+
+def _localized(times: pa.Array, zone: tzinfo) -> pa.Array:
+    """Arrow looks a zone up by its name, which only a `ZoneInfo` is sure to mean: `CET` may name a fixed offset."""
+    if isinstance(zone, timezone):
+        return pc.subtract_checked(times, pa.scalar(zone.utcoffset(None), pa.duration(times.type.unit)))
+    if not (isinstance(zone, ZoneInfo) and zone.key):
+        raise pa.ArrowNotImplementedError("Arrow does not know this zone")
+    if pc.max(pc.year(times)).as_py() > 2037:
+        raise pa.ArrowNotImplementedError("Arrow knows no daylight saving time after 2037")
+    return pc.assume_timezone(times, zone.key)
 
 
 def _kind_of(value: Any) -> str | None:

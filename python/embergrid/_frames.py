@@ -29,6 +29,10 @@ class Frame(ABC):
             raise InvalidError(f"the frame lacks the {role} `{name}`", f"its columns are {listed(self.names)}")
         return found
 
+    def feature(self, name: str) -> Column:
+        """A column that a model reads. Each row must have it: one that was forgotten would be scored as null."""
+        return self.column(name, "feature")
+
     @abstractmethod
     def find(self, name: str) -> Column | None: ...
 
@@ -65,6 +69,21 @@ class PandasFrame(Frame):
 
     def to_pandas(self) -> pd.DataFrame:
         return self.frame
+
+
+class RecordsFrame(PandasFrame):
+    """A list of dicts."""
+
+    def __init__(self, records: list[Mapping[Any, Any]]) -> None:
+        super().__init__(pd.DataFrame(records, dtype=object))
+        self._records = records
+
+    def feature(self, name: str) -> Column:
+        if name in self.names:
+            label = self.frame.columns[self.names.index(name)]
+            if (at := next((at for at, row in enumerate(self._records) if label not in row), None)) is not None:
+                raise InvalidError(f"the dict at position {at:,} lacks the feature `{name}`", "give None for a null")
+        return super().feature(name)
 
 
 class NumpyFrame(PandasFrame):
@@ -128,7 +147,7 @@ def wrap(data: Any) -> Frame:
     if isinstance(data, pa.RecordBatch):
         return BatchFrame(pa.table(data))
     if isinstance(data, list) and all(isinstance(row, Mapping) for row in data):
-        return PandasFrame(pd.DataFrame(data, dtype=object))
+        return RecordsFrame(data)
     if hasattr(data, "__arrow_c_stream__") and type(data).__name__ != "Series":
         return ArrowFrame(pa.table(data))
     raise InvalidError(

@@ -75,7 +75,7 @@ class ModelVersion:
     async def predict(self, session: Session, frame: Frame, zone: Zone) -> pa.Table:
         """All elements of all outputs, in columns called `output[index]`."""
         client = await session.client()
-        columns = await session.compute(lambda: [frame.column(name, "feature") for name in self.features])
+        columns = await session.compute(lambda: [frame.feature(name) for name in self.features])
         kinds = await self.feature_kinds(session, columns)
         encoded = await session.compute(lambda: [(column.name, column.encode(zone)) for column in columns])
         return to_table(await session.run(client.predict(self.pinned, frame.rows, encoded, list(kinds.values()))))
@@ -106,6 +106,8 @@ class ModelVersion:
     def _kind(self, column: Column) -> str:
         takes = self.features[column.name]
         kind = column.kind() or takes
+        if kind == "i64" and column.has_large_integers():
+            return kind
         # Whole numbers in a sample do not promise whole numbers for ever.
         return "f64" if takes in ("f32", "f64") and kind in ("i64", "f32") else kind
 

@@ -16,6 +16,8 @@ Row = dict[str, Any]
 Zone = str | tzinfo | None
 Seconds = float | timedelta
 
+#: A 64-bit float holds every integer up to this magnitude.
+EXACT_INTEGER = 2**53
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 ZONE_HINT = 'say where the clock stood: timezone="UTC", or timezone="Europe/Paris"'
@@ -31,7 +33,7 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
         return "timestamp", (_aware(value, zone) - EPOCH) // MILLISECOND
     if isinstance(value, np.generic) and value.dtype.kind in "biu":
         return "plain", value.item()
-    if isinstance(value, Decimal) and value.as_tuple().exponent == 0:
+    if isinstance(value, Decimal) and _is_integer(value):
         return "plain", int(value)
     if isinstance(value, np.floating | Decimal):
         return "plain", float(value)
@@ -44,6 +46,12 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
         if vector.ndim == 1 and vector.dtype.kind in "biuf":
             return "vector", vector.astype("<f4").tobytes()
     raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a text")
+
+
+def _is_integer(value: Decimal) -> bool:
+    """Whether it is written as one, or is one whose digits a float would lose."""
+    is_large = value.is_finite() and EXACT_INTEGER < abs(value) < 2**64
+    return value.as_tuple().exponent == 0 or (is_large and value == value.to_integral_value())
 
 
 def _aware(value: date, zone: Zone) -> datetime:
