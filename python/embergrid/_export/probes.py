@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import pandas as pd
 
+from .._values import EXACT_INTEGER
 from .sample import Golden, with_nulls
 
 #: Rows of one kind.
@@ -139,7 +140,7 @@ def _numbers(column: pd.Series) -> Any:
     if column.dtype.kind not in "iuf":
         return ()
     values = np.unique(column.dropna().to_numpy())
-    return values[np.abs(values.astype(float)) < 2**53]
+    return values[np.abs(values.astype(float)) < EXACT_INTEGER]
 
 
 def _above(values: Any) -> list[Any]:

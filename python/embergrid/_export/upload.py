@@ -14,7 +14,7 @@ from .._frames import PandasFrame, listed
 from .._model import ModelVersion
 from .._session import Session
 from ..errors import Error, ExportError, InvalidError, NotFoundError
-from .package import FILES, Package
+from .package import DTYPES, FILES, Package
 from .probes import Halving, Probes, generate
 
 #: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
@@ -40,7 +40,7 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
         version = await ModelVersion.resolve(session, f"{name}@{number}")
         await _compare(session, version, package, atol)
         for each in probes:
-            await _compare_probes(session, version, package, each, tolerance)
+            await _compare_probes(session, version, package, each, PROBE_TOLERANCE * tolerance, PROBE_TOLERANCE * atol)
         if alias is not None:
             await session.run(client.set_alias(name, alias, number))
     except Error:
@@ -64,29 +64,33 @@ async def _compare(session: Session, version: ModelVersion, package: Package, at
     except InvalidError as error:
         raise ExportError(f"the grid cannot score the sample: {error}", "nothing was deployed") from None
     given, expected = table.to_pandas().to_numpy(), package.expected()
-    same = np.isclose(given, expected, rtol=0, atol=atol) if expected.dtype.kind == "f" else given == expected
+    same = _agree(given, expected, 0, atol)
     if not same.all():
         element = int(np.argmin(same))
         raise _golden_difference(package, element, given.flat[element])
 
 
 async def _compare_probes(
-    session: Session, version: ModelVersion, package: Package, probes: Probes, tolerance: float
+    session: Session, version: ModelVersion, package: Package, probes: Probes, rtol: float, atol: float
 ) -> None:
     """The grid may refuse a probe, as it would tell the writer of such a row. It must not give another value."""
-    batches = Halving(len(probes.rows))
-    rtol, atol = PROBE_TOLERANCE * tolerance, PROBE_TOLERANCE * _absolute(tolerance, package)
+    batches, dtype = Halving(len(probes.rows)), DTYPES[package.output.kind]
     for batch in batches:
         try:
             table = await version.predict(session, PandasFrame(probes.rows.iloc[batch]), None)
         except InvalidError:
             batches.refuse(batch)
             continue
-        given, expected = table.to_pandas().to_numpy(), probes.predictions[batch].astype(package.expected().dtype)
-        same = np.isclose(given, expected, rtol, atol) if expected.dtype.kind == "f" else given == expected
+        given, expected = table.to_pandas().to_numpy(), probes.predictions[batch].astype(dtype)
+        same = _agree(given, expected, rtol, atol)
         if not same.all():
             row, element = np.argwhere(~same)[0]
             raise _difference(package, probes.origins[batch[row]], expected[row, element], given[row, element])
+
+
+def _agree(given: Any, expected: Any, rtol: float, atol: float) -> Any:
+    """By element: floats within the tolerances, all else exactly."""
+    return np.isclose(given, expected, rtol, atol) if expected.dtype.kind == "f" else given == expected
 
 
 def _golden_difference(package: Package, element: int, given: object) -> ExportError:
