@@ -55,6 +55,8 @@ impl Schema {
     }
 
     /// The next schema of the map: the columns of this one, unchanged, and new nullable ones.
+    ///
+    /// The columns of this schema keep their order among each other, however they are listed: stored rows are laid out by it.
     pub fn evolve(&self, id: SchemaId, mut columns: Vec<Column>) -> Result<Self> {
         if id <= self.id {
             return Err(Error::internal(format!("schema {id} cannot follow schema {}", self.id)));
@@ -79,6 +81,9 @@ impl Schema {
         }
         if columns.len() == self.columns.len() {
             return Err(Error::invalid("the schema adds no column"));
+        }
+        for (column, old) in columns.iter_mut().filter(|column| column.since != id).zip(&self.columns) {
+            column.clone_from(old);
         }
         Schema::from_columns(id, columns)
     }
@@ -409,6 +414,20 @@ mod tests {
             RowRef::new(&old, &9u32.to_le_bytes()).unwrap_err().message,
             "the row was written under schema 9; the map has schema 7"
         );
+    }
+
+    #[test]
+    fn columns_that_are_listed_in_another_order_keep_their_values() {
+        let old = samples::schema();
+        let mut columns = old.columns().to_vec();
+        columns[..old.data_columns()].reverse();
+        columns.insert(1, Column::new("extra", Kind::I64).nullable());
+        let new = old.evolve(SchemaId(9), columns).unwrap();
+        let bytes = samples::row(&old);
+        let (before, after) = (RowRef::new(&old, &bytes).unwrap(), RowRef::new(&new, &bytes).unwrap());
+        for (i, column) in old.columns().iter().enumerate() {
+            assert_eq!(after.value(new.column(&column.name).unwrap()), before.value(i), "{}", column.name);
+        }
     }
 
     #[test]
