@@ -1,6 +1,9 @@
 //! The context of a replica in any role: identity, configuration, settings and the time.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use embergrid_base::{
     mutant::Mutant,
@@ -11,7 +14,7 @@ use super::{
     Effect, Limits, Proposal, View,
     replication::{Body, Frame, Timing},
 };
-use crate::catalog::{Configuration, Replica};
+use crate::catalog::{Configuration, Replica, WhenFull};
 
 /// The context in which a replica handles an input.
 #[derive(Debug)]
@@ -27,8 +30,8 @@ pub(super) struct Context {
     pub(super) granted_until_us: u64,
     /// The end of the lease that the control leader has granted, which a sole replica serves by.
     pub(super) control_lease_us: u64,
-    /// The nodes that have no room for more rows.
-    pub(super) full: Arc<BTreeSet<NodeId>>,
+    /// The nodes that have no room for more rows, and whether caches make room on them.
+    pub(super) full: Arc<BTreeMap<NodeId, WhenFull>>,
     /// The nodes whose disks are full.
     pub(super) full_disks: Arc<BTreeSet<NodeId>>,
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.

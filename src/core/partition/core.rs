@@ -8,7 +8,7 @@ use std::sync::Arc;
 use embergrid_base::types::{JoinId, Now, PartitionId, Position};
 
 use super::{
-    Effect, Input, Limits, Log, View,
+    Effect, Evicted, Eviction, Input, Limits, Log, View,
     context::Context,
     primary::{Primary, PrimaryState},
     replication::{Body, Follower, Frame, Learner, Phase, Place, Role, Timing, not_primary},
@@ -129,6 +129,12 @@ impl Core {
             Some(mut primary) => primary.handle(input, effects),
             None => self.decline(&input, effects),
         }
+    }
+
+    /// Has a primary that serves remove rows of a cache, in one entry. Other replicas remove none.
+    pub fn evict(&mut self, now: Now, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+        self.context.now = now;
+        self.primary().map(|mut primary| primary.evict(eviction, effects)).unwrap_or_default()
     }
 
     /// Ends a tick: appends the frames and proposals that are due. Call it once after many [`Core::handle`].

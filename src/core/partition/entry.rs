@@ -165,6 +165,17 @@ impl Entry {
         size_of::<Entry>() + self.changes.iter().map(size).sum::<usize>()
     }
 
+    /// About how many bytes it adds to rows and histories. What it frees is not subtracted.
+    pub fn added_bytes(&self) -> usize {
+        let size = |row: Option<&Record>| row.map_or(0, Record::size);
+        let added = |change: &Change| match change {
+            Change::History { change: HistoryChange::Drop(_), .. } => 0,
+            Change::History { change, .. } => change.record().size(),
+            _ => change.row().map_or(0, |(_, old, new)| size(new).saturating_sub(size(old))),
+        };
+        self.changes.iter().map(added).sum()
+    }
+
     /// About how many bytes it takes on the wire.
     pub fn payload(&self) -> usize {
         let rows = self.changes.iter().filter_map(Change::row);

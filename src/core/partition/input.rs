@@ -1,12 +1,19 @@
 //! Inputs of a [`Core`](super::Core).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Frame, JobBatch, Receipt, Ticket, View};
-use crate::{binding::Scores, catalog::Configuration, expr::Update};
+use crate::{
+    binding::Scores,
+    catalog::{Configuration, WhenFull},
+    expr::Update,
+};
 use embergrid_base::types::{
     Epoch, Error, JoinId, Key, MapId, NodeId, RequestId, RowVersion, SessionId, Timestamp,
 };
@@ -37,8 +44,8 @@ pub enum Input {
         until_us: u64,
     },
     /// These nodes have no room for more rows, and all others have. A primary refuses writes that add bytes
-    /// at one that has to keep them.
-    Full(Arc<BTreeSet<NodeId>>),
+    /// at one that has to keep them, unless caches make room there.
+    Full(Arc<BTreeMap<NodeId, WhenFull>>),
     /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
     FullDisks(Arc<BTreeSet<NodeId>>),
     /// A [`super::DiskWrite`] is done.

@@ -60,6 +60,7 @@ pub use job::{JobBatch, JobWork, ScoredRow};
 pub use limits::Limits;
 pub use log::{Gone, Log, LogRange};
 pub use persistence::{DiskWrite, Receipt};
+pub use primary::{Evicted, Eviction};
 pub use replication::{Body, FillKind, Frame, Part, Place, Proposal, Snapshot, Standing, Timing, Verdict};
 pub use sessions::SessionCopy;
 pub use view::{Cutover, MapView, View};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     binding::{Compiled, compile},
-    catalog::{Catalog, Map, RESTORING, WHILE_RESTORING},
+    catalog::{Catalog, Map, RESTORING, WHILE_RESTORING, WhenFull},
     rolling::{Layout, Plan},
 };
 use embergrid_base::types::{CatalogVersion, Error, MapId, Result};
@@ -26,6 +26,8 @@ pub struct View {
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
+    /// The maps whose rows may be evicted.
+    pub caches: Vec<MapId>,
     /// A backup is being restored: decisions and features would rest on a part of its rows.
     pub is_restoring: bool,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
@@ -86,6 +88,7 @@ impl View {
             maps,
             layouts,
             max_idle_ms,
+            caches: catalog.maps().filter(|map| map.when_full == WhenFull::Evict).map(|map| map.id).collect(),
             is_restoring: catalog.restoring.is_some(),
             restored_series: catalog.restored_series.clone(),
             time_reset: catalog.time_reset,

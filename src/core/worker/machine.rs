@@ -8,6 +8,7 @@ use std::{
 use super::{
     Effect, Forward, Input, Primaries, Proposed, Refused, Traffic,
     durable::{LogRead, LogReader},
+    eviction::Balances,
     frames::Frames,
     per_unit::BytesPerUnit,
     room::FullNodes,
@@ -53,6 +54,7 @@ pub struct Worker {
     /// Who holds the partitions, as this worker last heard.
     pub(super) placement: Arc<Catalog>,
     pub(super) full: FullNodes,
+    pub(super) balances: Balances,
     /// The bytes of rows, as of the last flush.
     pub(super) rows: BytesPerUnit,
     /// The bytes of the answers that are kept for retries. A backup has as many as its primary, which has a limit of its own: it
@@ -72,7 +74,7 @@ pub struct Worker {
     /// The last tick was too short for all feeds.
     has_feeds_left: bool,
     /// Filled and emptied within a call; kept for their capacity.
-    from_core: Vec<partition::Effect>,
+    pub(super) from_core: Vec<partition::Effect>,
     events: Vec<feed::Effect>,
 }
 
@@ -91,6 +93,7 @@ impl Worker {
             view: Arc::default(),
             placement: Arc::default(),
             full: FullNodes::default(),
+            balances: Balances::default(),
             is_durable: false,
             writes: Vec::new(),
             frames: Frames::default(),
@@ -146,6 +149,9 @@ impl Worker {
 
     /// The tick is over: appends what the cores that took part have to say.
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if !self.balances.is_empty() {
+            self.make_room(now, effects);
+        }
         let most = self.setup.limits.node_answer_bytes / self.setup.workers;
         if self.answers.total() > most as u64
             && let Some(unit) = self.answers.largest()
@@ -197,6 +203,9 @@ impl Worker {
     /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is due. Feeds that are left
     /// are another matter: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
+        if self.balances.is_due {
+            return 0;
+        }
         self.due_us.iter().copied().min().unwrap_or(u64::MAX)
     }
 
@@ -309,16 +318,21 @@ impl Worker {
         input: partition::Input,
         effects: &mut Vec<Effect>,
     ) {
-        let Unit { replica: Some(replica), is_touched, .. } = &mut self.units[unit] else { return };
-        if !std::mem::replace(is_touched, true) {
-            self.touched.push(unit);
-        }
+        let Some(replica) = &mut self.units[unit].replica else { return };
         replica.core.handle(now, input, &mut self.from_core);
+        self.touch(unit);
         self.perform(unit, effects);
     }
 
+    /// Has a unit flushed at the end of the tick.
+    pub(super) fn touch(&mut self, unit: usize) {
+        if !std::mem::replace(&mut self.units[unit].is_touched, true) {
+            self.touched.push(unit);
+        }
+    }
+
     /// Does what a core wants done, as far as it can be done here.
-    fn perform(&mut self, unit: usize, effects: &mut Vec<Effect>) {
+    pub(super) fn perform(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
         let partition = *partition;
         for effect in self.from_core.drain(..) {
@@ -331,6 +345,9 @@ impl Worker {
                 partition::Effect::Publish(entry) => {
                     if replica.as_mut().is_some_and(Replica::publish) {
                         self.published.push_back(unit);
+                    }
+                    if let Some(replica) = replica.as_ref().filter(|_| !self.balances.is_empty()) {
+                        self.balances.debit(unit, &replica.core, &entry);
                     }
                     Effect::Committed(partition, entry)
                 }

@@ -12,7 +12,7 @@
 //!
 //! 1. [`Worker::handle`], once for each message; scores that are there at once are handed back before the tick ends;
 //!    so are the receipts for [`Worker::take_writes`];
-//! 2. [`Worker::flush`]: the cores that took part append what they have to send;
+//! 2. [`Worker::flush`]: caches make room on full nodes, and the cores that took part append what they have to send;
 //! 3. [`Worker::send_frames`]: one message for each node, where it fits;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!
@@ -24,6 +24,7 @@
 
 mod durable;
 mod effect;
+mod eviction;
 mod frames;
 mod input;
 mod machine;

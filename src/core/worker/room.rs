@@ -1,9 +1,12 @@
 //! Room for more rows: the cores of a worker are told which nodes have none.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{Effect, Worker};
-use crate::partition;
+use crate::{catalog::WhenFull, partition};
 use embergrid_base::types::{NodeId, Now};
 
 /// The nodes that have no room for more rows.
@@ -11,14 +14,15 @@ use embergrid_base::types::{NodeId, Now};
 pub(super) struct FullNodes {
     /// The limit that this worker's rows have reached; this node is one of them then.
     reached: Option<u64>,
-    nodes: Arc<BTreeSet<NodeId>>,
+    /// What the cores were told last.
+    nodes: Arc<BTreeMap<NodeId, WhenFull>>,
     /// Those whose disks are full.
     pub(super) disks: Arc<BTreeSet<NodeId>>,
 }
 
 impl FullNodes {
     /// All of them, this one included.
-    pub(super) fn nodes(&self) -> &Arc<BTreeSet<NodeId>> {
+    pub(super) fn nodes(&self) -> &Arc<BTreeMap<NodeId, WhenFull>> {
         &self.nodes
     }
 }
@@ -31,7 +35,7 @@ impl Worker {
         let reached = Some(bytes).filter(|_| self.rows.total() >= bytes || self.full.reached == Some(bytes));
         let before = std::mem::replace(&mut self.full.reached, reached);
         if before.is_some() != reached.is_some() {
-            self.tell_full(now, BTreeSet::clone(&self.full.nodes), effects);
+            self.tell_full(now, self.full.nodes.keys().copied().collect(), effects);
         }
     }
 
@@ -41,8 +45,15 @@ impl Worker {
             true => nodes.insert(self.setup.me),
             false => nodes.remove(&self.setup.me),
         };
-        if nodes != *self.full.nodes {
-            let nodes = Arc::new(nodes);
+        self.balances.keep(&nodes);
+        self.make_room(now, effects);
+    }
+
+    /// Evicts for the full nodes, and tells the cores if that changes which of them take writes.
+    pub(super) fn make_room(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.pay_debts(now, effects);
+        if !self.balances.policies().eq(self.full.nodes.iter().map(|(node, policy)| (*node, *policy))) {
+            let nodes: Arc<BTreeMap<_, _>> = Arc::new(self.balances.policies().collect());
             self.full.nodes = nodes.clone();
             self.tell_all(now, || partition::Input::Full(nodes.clone()), effects);
         }

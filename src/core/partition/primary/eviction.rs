@@ -1,56 +1,77 @@
-//! Eviction: a plain map that serves as a cache removes rows for new ones. Backups get ordinary removals.
+//! Eviction: a primary removes rows of a cache, so that a full node has room. Backups get ordinary removals.
+//!
+//! How much is evicted, and in which partitions, is decided by the [worker](crate::worker).
 
-use embergrid_base::types::{MapId, NodeId};
+use embergrid_base::types::{MapId, Seq};
 
-use super::operations::{Completion, Operations};
+use super::{log_writer::NewEntry, operations::Operations};
 use crate::{
-    partition::{Change, key_locks::MapKeyHash},
+    partition::{Change, Effect, View, key_locks::MapKeyHash},
     store::Record,
 };
 
-/// Rows that are removed for one write at most. A larger row is refused: to find more would hold up other writes.
+/// Rows that one entry removes at most.
 const MAX_EVICTED: usize = 256;
-/// Candidates that are looked at for each of them: some are removed already, or in use.
+/// An entry removes at most one in so many rows of a cache, or a single one: else those that are often read would go too.
+const ROWS_PER_EVICTED: usize = 32;
+/// Candidates that are looked at for each row: some are removed already, or in use.
 const TRIES: usize = 4;
 
+/// Asks a primary to evict rows.
+#[derive(Clone, Copy, Debug)]
+pub struct Eviction {
+    /// The bytes that are wanted. One eviction may free fewer, or a row more.
+    pub bytes: u64,
+    /// Rows that were written by this entry or later stay: they are what room is made for.
+    pub spares_from: Seq,
+}
+
+/// What an [`Eviction`] has removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Evicted {
+    /// The number of rows.
+    pub rows: usize,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
 impl Operations<'_> {
-    /// Completes a write for which a node has no room by evicting rows that take as many bytes as it adds.
-    pub(super) fn evict_for(&self, change: Change, full: NodeId) -> Completion {
-        let evicted = change.row().and_then(|(map, old, new)| {
-            let new = new?;
-            self.victims(map, new.key(), new.size().saturating_sub(old.map_or(0, Record::size)))
-        });
-        match evicted {
-            Some(evicted) => Completion::Evicting(change, evicted),
-            None => Completion::refusal(self.log.no_room(full)),
+    /// Removes rows that are seldom read from the largest cache of the partition.
+    pub(super) fn evict(&mut self, view: &View, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+        let store = &self.log.state.store;
+        let Some(map) = view.caches.iter().copied().max_by_key(|map| store.bytes_of(*map)) else {
+            return Evicted::default();
+        };
+        let victims = self.victims(map, eviction);
+        let evicted =
+            Evicted { rows: victims.len(), bytes: victims.iter().map(|row| row.size() as u64).sum() };
+        if !victims.is_empty() {
+            let changes = victims.into_iter().map(|old| Change::Remove { map, old }).collect();
+            self.log.append(NewEntry { changes, ..NewEntry::default() }, effects);
         }
+        evicted
     }
 
-    /// Removals that free so many bytes; none if there are not enough rows for it. The row under `key` stays.
-    fn victims(&self, map: MapId, key: &[u8], bytes: usize) -> Option<Vec<Change>> {
-        if self.log.state.store.bytes_of(map) < bytes as u64 {
-            return None;
-        }
-        let (mut evicted, mut freed): (Vec<Change>, usize) = (Vec::new(), 0);
+    fn victims(&self, map: MapId, eviction: Eviction) -> Vec<Record> {
+        let store = &self.log.state.store;
+        let most = store.len(map).div_ceil(ROWS_PER_EVICTED).min(MAX_EVICTED);
         // Replicas are told what was chosen, so it does not matter by what.
         let first = self.log.next_seq().0.wrapping_mul((MAX_EVICTED * TRIES) as u64);
-        for attempt in 0..(MAX_EVICTED * TRIES) as u64 {
-            if freed >= bytes {
-                return Some(evicted);
+        let candidates = (0..(most * TRIES) as u64)
+            .map_while(|attempt| store.eviction_candidate(map, first.wrapping_add(attempt)))
+            .filter_map(|candidate| self.evictable(map, &candidate))
+            .filter(|row| row.row_version().0 < eviction.spares_from.0);
+        let (mut victims, mut freed): (Vec<Record>, u64) = (Vec::new(), 0);
+        for row in candidates {
+            if victims.iter().all(|victim| victim.key() != row.key()) {
+                freed += row.size() as u64;
+                victims.push(row);
             }
-            let candidate = self.log.state.store.eviction_candidate(map, first.wrapping_add(attempt))?;
-            if candidate.key() != key
-                && let Some(old) = self.evictable(map, &candidate)
-                && !evicted.iter().filter_map(|change| change.row()?.1).any(|row| row.key() == old.key())
-            {
-                freed += old.size();
-                evicted.push(Change::Remove { map, old });
-            }
-            if evicted.len() == MAX_EVICTED {
+            if freed >= eviction.bytes || victims.len() == most {
                 break;
             }
         }
-        (freed >= bytes).then_some(evicted)
+        victims
     }
 
     /// The latest version of a row, unless it is removed already or an operation holds its key.

@@ -1,6 +1,6 @@
 //! The write path of the replicated log: append, replicate, commit, apply, reply.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
@@ -10,7 +10,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{entities::PendingEntities, maintenance::Maintenance};
 use crate::{
-    catalog::Configuration,
+    catalog::{Configuration, WhenFull},
     partition::{
         Answered, Change, Definitions, Effect, Entry, HistoryChange, Ttl,
         admission::{Admission, Cost},
@@ -134,20 +134,20 @@ impl LogWriter<'_> {
         if full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
             return None;
         }
-        self.needed_among(full)
+        self.needed_among(|node| full.get(node) == Some(&WhenFull::Refuse))
     }
 
-    /// One of these nodes that a commit needs.
-    fn needed_among(&self, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
+    /// A node that a commit needs, and that is one of those meant.
+    fn needed_among(&self, is_meant: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let others = self.peers.needed_to_commit().map(|peer| peer.replica.node);
-        self.context.configuration.primary_node().into_iter().chain(others).find(|node| nodes.contains(node))
+        self.context.configuration.primary_node().into_iter().chain(others).find(is_meant)
     }
 
     /// Refuses to write rows while a disk that has to log them is full.
     pub(in crate::partition) fn check_disks(&self) -> Result<(), Error> {
         let Context { full_disks, partition, .. } = self.context;
         if !full_disks.is_empty()
-            && let Some(node) = self.needed_among(full_disks)
+            && let Some(node) = self.needed_among(|node| full_disks.contains(node))
         {
             return Err(Error::overloaded(format!(
                 "the disk of node {node}, which keeps partition {partition}, is full or has failed"

@@ -37,6 +37,7 @@ use embergrid_base::{
     types::{Epoch, JoinId},
 };
 
+pub use self::eviction::{Evicted, Eviction};
 use self::{
     deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, jobs::JobResults,
     log_writer::LogHead, maintenance::Maintenance, operations::Operations, requests::Requests,
@@ -241,6 +242,15 @@ impl Primary<'_> {
         } else {
             self.membership().handle_refusal(join, effects);
         }
+    }
+
+    /// Removes rows of a cache, if this primary serves.
+    pub(super) fn evict(&mut self, eviction: Eviction, effects: &mut Vec<Effect>) -> Evicted {
+        if !self.is_serving() {
+            return Evicted::default();
+        }
+        let Requests { mut scoring, view } = self.requests();
+        scoring.operations.evict(view, eviction, effects)
     }
 
     /// Ends a tick: sends what the other replicas need, and proposes what is due.

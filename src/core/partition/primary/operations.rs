@@ -49,8 +49,6 @@ pub(super) enum Completion {
     Answer(Answer),
     /// The row changes to a value that the client knows.
     Change(Change),
-    /// The same, and other rows are removed to make room for it.
-    Evicting(Change, Vec<Change>),
     /// The row changes, and the reply carries the new row with its scores.
     Scored(Change),
     /// The same, and this event is folded into the history of the row's entity.
@@ -140,9 +138,6 @@ impl Operations<'_> {
         let (answer, changes): (Answer, SmallVec<[Change; 1]>) = match completion {
             Completion::Answer(answer) => (answer, SmallVec::new()),
             Completion::Change(change) => (answer_to(&change, false), smallvec![change]),
-            Completion::Evicting(change, evicted) => {
-                (answer_to(&change, false), evicted.into_iter().chain([change]).collect())
-            }
             Completion::Scored(change) => (answer_to(&change, true), smallvec![change]),
             Completion::Event(change, event) => {
                 let event = Change::History { map: op.request.map, change: HistoryChange::Event(event) };

@@ -16,7 +16,6 @@ use super::{
     scoring::Scoring,
 };
 use crate::{
-    catalog::WhenFull,
     partition::{
         Change, Effect, MapView, Op, Origin, Request, View,
         admission::Cost,
@@ -224,26 +223,18 @@ impl<'a> Requests<'a> {
         lifetime: Lifetime,
     ) -> Step {
         let is_dry_run = op.request.op.is_read();
-        let full = self.log().full_node(current.as_ref(), value).filter(|_| !is_dry_run);
-        match full {
-            Some(node) if view.map.when_full == WhenFull::Refuse => {
-                return Step::Complete(Completion::refusal(self.log().no_room(node)));
-            }
-            None if !view.bindings.is_empty() || view.rolling.is_some() || is_dry_run => {
-                return Step::Compute(
-                    Write { value: value.clone(), lifetime, event: None },
-                    view.clone(),
-                    current,
-                );
-            }
-            _ => {}
+        if let Some(node) = self.log().full_node(current.as_ref(), value).filter(|_| !is_dry_run) {
+            return Step::Complete(Completion::refusal(self.log().no_room(node)));
+        }
+        if !view.bindings.is_empty() || view.rolling.is_some() || is_dry_run {
+            return Step::Compute(
+                Write { value: value.clone(), lifetime, event: None },
+                view.clone(),
+                current,
+            );
         }
         let new = self.scoring.operations.new_record(op, value, lifetime, false, SmallVec::new());
-        let change = Change::Put { map: op.request.map, old: current, new };
-        Step::Complete(match full {
-            Some(node) => self.scoring.operations.evict_for(change, node),
-            None => Completion::Change(change),
-        })
+        Step::Complete(Completion::Change(Change::Put { map: op.request.map, old: current, new }))
     }
 
     /// Runs the operations that have got their key locks, in order of arrival.

@@ -168,7 +168,7 @@ impl Membership<'_> {
         let context = self.log.context;
         let peer = &mut self.log.peers.all[index];
         let is_full =
-            [&context.full, &context.full_disks].iter().any(|nodes| nodes.contains(&peer.replica.node));
+            context.full.contains_key(&peer.replica.node) || context.full_disks.contains(&peer.replica.node);
         // A learner that is given up discards its copy, which an unverified primary may need.
         if matches!(peer.state, PeerState::Filling(_)) && is_full && self.log.state.is_verified {
             return give_up(peer, context, effects);

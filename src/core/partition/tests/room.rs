@@ -1,19 +1,19 @@
 //! Rule 12 and memory: a write that adds bytes is refused while a node that has to keep them has no room.
 
-use std::{ops::Range, sync::Arc};
+use std::sync::Arc;
 
 use super::bench::*;
 use crate::{
     catalog::{Command, MapFile, WhenFull},
-    partition::{Body, Input, Limits, Op, Request, Ttl},
+    partition::{Body, Eviction, Input, Limits, Op, Request, Ttl},
 };
-use embergrid_base::types::{MapId, NodeId, Seq};
+use embergrid_base::types::{MapId, NodeId, Now, Seq};
 
 const NOTHING: [&str; 0] = [];
 
 /// These nodes have no room, and all others have.
 fn fill(bench: &mut Bench, nodes: &[u64]) {
-    let nodes = nodes.iter().copied().map(NodeId).collect();
+    let nodes = nodes.iter().map(|node| (NodeId(*node), WhenFull::Refuse)).collect();
     assert_eq!(bench.input(Input::Full(Arc::new(nodes))), NOTHING);
 }
 
@@ -82,14 +82,14 @@ fn a_job_waits_until_there_is_room() {
 }
 
 /// A plain map that evicts, with rows of these keys on as many replicas.
-fn cache(replicas: u64, keys: impl IntoIterator<Item = u64>) -> (Bench, MapId) {
+fn cache(replicas: u64, keys: impl IntoIterator<Item = u64>) -> Bench {
     let mut bench = Bench::of(replicas, Limits::default());
     bench.apply(Command::CreateMap(MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") }));
     bench.cut_over();
     let map = bench.catalog.map("cache").unwrap().id;
     keys.into_iter().for_each(|key| drop(bench.request(cached(map, key))));
     acknowledge_all(&mut bench, replicas);
-    (bench, map)
+    bench
 }
 
 fn cached(map: MapId, key: u64) -> Request {
@@ -102,46 +102,25 @@ fn acknowledge_all(bench: &mut Bench, replicas: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_cache_removes_as_many_bytes_as_it_adds() {
-    let (mut bench, map) = cache(1, 0..200);
-    fill(&mut bench, &[1]);
-    let before = bench.core.row_bytes();
-    for key in 200..400 {
-        let lines = bench.request(cached(map, key));
-        assert!(lines[0].starts_with(&format!("reply {key} applied")), "{lines:?}");
-        assert!(lines[1].contains("[remove k") && lines[1].contains("-> none, put none -> k"), "{lines:?}");
-    }
-    let after = bench.core.row_bytes();
-    assert!(after <= before && after > before / 2, "{before} bytes became {after}");
-    // Other maps refuse as before.
-    assert!(is_refused(&bench.request(put(1, "a", "x")), 1, 1));
-    let long = Request { map, ..put(2, "long", &"v".repeat(100_000)) };
-    assert!(is_refused(&bench.request(long), 2, 1), "too many rows would go");
-    assert_eq!(bench.core.row_bytes(), after);
-}
-
-#[test]
-fn what_is_read_stays_in_a_cache() {
-    let (mut bench, map) = cache(1, 0..200);
-    fill(&mut bench, &[1]);
-    let read = |bench: &Bench, keys: Range<u64>| {
-        keys.filter(|key| bench.read(map, &format!("k{key:03}")).is_some()).count()
-    };
-    for key in 200..1_000 {
-        assert!(read(&bench, 0..20) >= 15, "of those that are read, after {key}");
-        bench.request(cached(map, key));
-    }
-    // By chance alone, hardly one in fifty would be left.
-    assert!(read(&bench, 20..200) <= 30, "of those that are not");
+fn a_write_is_taken_where_caches_make_room() {
+    let mut bench = Bench::of(2, Limits::default());
+    bench.hear(2, Body::Prepared { upto: Seq(1) });
+    let full =
+        |of_backup| Input::Full(Arc::new([(NodeId(1), WhenFull::Evict), (NodeId(2), of_backup)].into()));
+    bench.input(full(WhenFull::Refuse));
+    assert!(is_refused(&bench.request(put(1, "a", "x")), 1, 2));
+    bench.input(full(WhenFull::Evict));
+    assert_eq!(bench.request(put(2, "a", "x")), NOTHING);
+    assert_eq!(bench.core.end().seq, Seq(2));
 }
 
 #[test]
 fn rows_whose_removal_is_yet_to_commit_make_no_room_again() {
-    let (mut bench, map) = cache(2, 0..2);
-    fill(&mut bench, &[2]);
-    assert_eq!([7, 8, 9].map(|key| bench.request(cached(map, key)).len()), [0, 0, 0]);
+    let mut bench = cache(2, 0..2);
+    let eviction = Eviction { bytes: 1_000, spares_from: Seq(u64::MAX) };
+    let evicted: usize =
+        (0..20).map(|_| bench.core.evict(Now::default(), eviction, &mut Vec::new()).rows).sum();
     let lines = acknowledge_all(&mut bench, 2);
-    let count = |what: &str| lines.iter().filter(|line| line.contains(what)).count();
-    assert_eq!([count("remove k000"), count("remove k001")], [1, 1], "{lines:?}");
-    assert_eq!([count("reply 7 applied"), count("reply 8 applied"), count("reply 9 overloaded")], [1, 1, 1]);
+    let removed = lines.iter().filter(|line| line.contains("remove k00")).count();
+    assert!(removed == evicted && (1..=2).contains(&evicted), "{evicted}: {lines:?}");
 }

@@ -2,6 +2,8 @@
 
 mod answers;
 mod cluster;
+mod eviction;
 mod frames;
 mod proposals;
+mod sole;
 mod supervision;

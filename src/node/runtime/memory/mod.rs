@@ -59,7 +59,7 @@ impl MemoryWatch {
             (false, true) => tracing::warn!(
                 used,
                 limit,
-                "the memory limit is reached: writes that add bytes are refused until rows are removed"
+                "the memory limit is reached: writes that add bytes evict rows of caches, or are refused until rows are removed"
             ),
             (true, false) => tracing::info!(used, limit, "there is memory for more rows again"),
             _ => {}

@@ -1,0 +1,110 @@
+//! Eviction: caches pay for the writes to a full node.
+//!
+//! A worker keeps a balance in bytes for each full node. What its primaries commit to the node is debited, and what they evict
+//! from it is credited. At the end of a tick they evict in turn, until every balance is positive. So a write is paid for by any
+//! cache in any partition, and is refused only while there is a debt: when the caches are empty, or for a moment after a burst.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Effect, Worker};
+use crate::{
+    catalog::{Configuration, WhenFull},
+    partition::{Core, Entry, Eviction},
+};
+use embergrid_base::types::{NodeId, Now, Seq};
+
+/// Rows that are evicted in one tick, about, so that a tick stays short.
+const EVICTED_PER_TICK: usize = 16_384;
+
+/// The balances of the full nodes.
+#[derive(Debug, Default)]
+pub(super) struct Balances {
+    bytes: BTreeMap<NodeId, i64>,
+    /// By unit, its first entry that was debited in this tick.
+    debited_from: BTreeMap<usize, Seq>,
+    /// The unit that evicts next.
+    turn: usize,
+    /// A debt is left that the next tick may pay.
+    pub(super) is_due: bool,
+}
+
+impl Balances {
+    /// These nodes are full from now on. The balance of any other is forgotten.
+    pub(super) fn keep(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.bytes = nodes.iter().map(|node| (*node, self.bytes.get(node).copied().unwrap_or(0))).collect();
+    }
+
+    /// Whether no node is full.
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// The full nodes, and what becomes of a write that adds bytes to each.
+    pub(super) fn policies(&self) -> impl Iterator<Item = (NodeId, WhenFull)> {
+        let policy = |bytes: i64| if bytes > 0 { WhenFull::Evict } else { WhenFull::Refuse };
+        self.bytes.iter().map(move |(node, bytes)| (*node, policy(*bytes)))
+    }
+
+    /// Debits an entry that a unit has committed, by half more than it adds: new rows do not fit exactly into the memory of
+    /// evicted ones, and a node that is over its limit has to get below it.
+    pub(super) fn debit(&mut self, unit: usize, core: &Core, entry: &Entry) {
+        let added = entry.added_bytes() as i64;
+        if added > 0 && core.is_serving() {
+            self.add(core.configuration(), -(added + added / 2));
+            self.debited_from.entry(unit).or_insert(entry.position.seq);
+        }
+    }
+
+    fn add(&mut self, configuration: &Configuration, bytes: i64) {
+        for replica in &configuration.in_sync {
+            if let Some(balance) = self.bytes.get_mut(&replica.node) {
+                *balance = balance.saturating_add(bytes);
+            }
+        }
+    }
+
+    /// The bytes that make the balances of a partition's nodes positive; none if they are.
+    fn owed_by(&self, configuration: &Configuration) -> Option<u64> {
+        let lowest =
+            configuration.in_sync.iter().filter_map(|replica| self.bytes.get(&replica.node)).min()?;
+        (*lowest <= 0).then(|| lowest.unsigned_abs() + 1)
+    }
+
+    fn has_debt(&self) -> bool {
+        self.bytes.values().any(|bytes| *bytes <= 0)
+    }
+}
+
+impl Worker {
+    /// Lets the primaries evict in turn, until the debts are paid or a whole round has freed nothing.
+    pub(super) fn pay_debts(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let (mut rows, mut in_vain) = (0, 0);
+        let has_caches = !self.view.caches.is_empty();
+        while has_caches && self.balances.has_debt() && in_vain < self.units.len() && rows < EVICTED_PER_TICK
+        {
+            let unit = self.balances.turn;
+            self.balances.turn = (unit + 1) % self.units.len();
+            let evicted = self.evict(now, unit, effects);
+            rows += evicted;
+            in_vain = if evicted == 0 { in_vain + 1 } else { 0 };
+        }
+        let has_spared = !std::mem::take(&mut self.balances.debited_from).is_empty();
+        self.balances.is_due = has_caches && self.balances.has_debt() && (has_spared || rows > 0);
+    }
+
+    /// One turn of a unit; returns the number of rows that it has evicted.
+    fn evict(&mut self, now: Now, unit: usize, effects: &mut Vec<Effect>) -> usize {
+        let Some(replica) = &mut self.units[unit].replica else { return 0 };
+        let core = &mut replica.core;
+        let Some(bytes) = self.balances.owed_by(core.configuration()) else { return 0 };
+        let uncommitted = Seq(core.position().seq.0 + 1);
+        let spares_from = self.balances.debited_from.get(&unit).copied().unwrap_or(uncommitted);
+        let evicted = core.evict(now, Eviction { bytes, spares_from }, &mut self.from_core);
+        if evicted.rows > 0 {
+            self.balances.add(core.configuration(), evicted.bytes as i64);
+            self.touch(unit);
+            self.perform(unit, effects);
+        }
+        evicted.rows
+    }
+}
