@@ -1,5 +1,7 @@
 //! What the codes of categories stood for in the data frame that a model was trained on. LightGBM's Python package appends it as the
 //! last line: `pandas_categorical`, a list for each column of categories, in the order of the columns.
+//!
+//! A line with `null` for each other column says whose the lists are. LightGBM never writes one; our Python package does.
 
 use serde_json::Value;
 
@@ -16,10 +18,18 @@ pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categori
         return Ok(vec![None; infos.len()]);
     };
     let invalid = |reason: String| Error::invalid("`pandas_categorical`", reason);
-    let lists: Option<Vec<Vec<Value>>> =
+    let entries: Option<Vec<Option<Vec<Value>>>> =
         serde_json::from_slice(lists).map_err(|error| invalid(format!("it is not read: {error}")))?;
-    let lists = lists.unwrap_or_default().into_iter().map(categories);
-    let lists = lists.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    let entries = entries.unwrap_or_default().into_iter().map(|list| list.map(categories).transpose());
+    let entries = entries.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+    if entries.iter().any(Option::is_none) {
+        return if placement::fits(&entries, &infos) {
+            Ok(entries)
+        } else {
+            Err(invalid(placement::MISFIT.to_owned()))
+        };
+    }
+    let lists: Vec<_> = entries.into_iter().flatten().collect();
     let declared = lines.find_map(|line| line.strip_prefix(b"[categorical_feature: ")?.strip_suffix(b"]"));
     let declared = String::from_utf8_lossy(declared.unwrap_or_default());
     let places =
@@ -88,5 +98,25 @@ mod tests {
         ] {
             assert!(known("0:1 1:0", wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_list_that_may_be_another_columns_is_refused_unless_the_file_says_whose_it_is() {
+        let place = |infos: &str, lists: &str| {
+            let known = known(infos, &format!("pandas_categorical:[{lists}]")).ok()?;
+            known.iter().position(Option::is_some)
+        };
+        let (five, quoted) = ("[1, 2, 3, 4, 5]", r#"["1", "2", "3", "4", "5"]"#);
+        assert_eq!(place("-1:0:1:2 [0:2]", "[1, 2, 3]"), Some(0));
+        // The last category was rare.
+        assert_eq!(place("-1:0:1:2:3 [0:1]", five), Some(0));
+        // A column of codes, and an ordered category of which training saw all, most or few.
+        for infos in ["-1:0:1:2:3 [0:4]", "-1:0:1:2 [0:3]", "-1:0:1:2 [0:1]"] {
+            assert_eq!((place(infos, five), place(infos, quoted)), (None, None), "{infos}");
+            assert_eq!(place(infos, &format!("null, {five}")), Some(1), "{infos}");
+        }
+        assert_eq!(place("-1:0:1 [0:2]", r#"["low", "mid", "high"]"#), None);
+        assert_eq!(place("[0:9] [0:1]", &format!("{five}, null")), None);
+        assert_eq!(place("[0:4] [0:1] [0:1]", &format!("{five}, null")), None);
     }
 }

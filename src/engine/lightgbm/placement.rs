@@ -1,7 +1,8 @@
 //! Sequence alignment of the lists in `pandas_categorical` with the columns, which the file does not name.
 //!
 //! Lists are in the order of their columns. But an ordered category is a number to LightGBM, a column of codes may be
-//! categorical without a list, and of a constant column nothing is recorded. So the codes that training saw decide.
+//! categorical without a list, and of a constant column nothing is recorded. So the codes that training saw decide, and
+//! where they leave a doubt the file is refused.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
@@ -9,6 +10,10 @@ use embergrid_base::types::{Categories, CategoryValues};
 
 /// The most cells of the alignment's table.
 const MAX_CELLS: usize = 1 << 22;
+
+pub(super) const MISFIT: &str = "its lists do not fit the columns";
+const AMBIGUOUS: &str = "a list fits several columns: deploy the model from Python, or edit this last line of the file so that it \
+    has an entry for every column, `null` for those without categories";
 
 /// What `feature_infos` says of a column.
 #[derive(Clone, Copy)]
@@ -36,16 +41,52 @@ impl Column {
         highest.map_or(Column::Numbers, |highest| Column::Codes { highest, is_categorical: range.is_none() })
     }
 
-    /// How much speaks for the list being this column's; none if it cannot be.
-    fn evidence(self, list: &CategoryValues) -> Option<u32> {
+    /// The number of codes up to the highest that training saw; none if the list cannot be this column's.
+    fn seen(self, list: &CategoryValues) -> Option<usize> {
         match self {
-            Column::Codes { highest, is_categorical } if highest < list.len() => {
-                // Weak evidence counts for texts alone: a wrong place for them is refused by the types of the columns.
-                let is_exact = matches!(list, CategoryValues::Texts(_)) && highest + 1 == list.len();
-                Some(if is_categorical { 4 } else { 1 } + u32::from(is_exact))
-            }
-            Column::Constant { is_categorical } => Some(if is_categorical { 4 } else { 0 }),
+            Column::Codes { highest, .. } if highest < list.len() => Some(highest + 1),
+            Column::Constant { .. } => Some(list.len().min(1)),
             Column::Codes { .. } | Column::Numbers => None,
+        }
+    }
+
+    /// How much speaks for the list being this column's; none if it cannot be.
+    fn evidence(self, list: &List<'_>) -> Option<u32> {
+        let is_exact = self.seen(list.values)? == list.values.len();
+        Some(match self {
+            Column::Codes { is_categorical, .. } => {
+                (if is_categorical { 4 } else { 1 }) + u32::from(is_exact && list.has_words)
+            }
+            Column::Constant { is_categorical: true } => 4,
+            Column::Constant { .. } | Column::Numbers => 0,
+        })
+    }
+
+    /// Whether the list may be this column's, although more speaks for `chosen`.
+    fn rivals(self, chosen: Column, list: &List<'_>) -> bool {
+        let all = list.values.len();
+        match (self.seen(list.values), chosen.seen(list.values)) {
+            (Some(seen), Some(chosen)) if list.has_words => seen == all && chosen < all,
+            // LightGBM leaves out rare categories, but hardly the last quarter of all.
+            (Some(seen), Some(chosen)) => seen > chosen || 4 * chosen < 3 * all,
+            _ => false,
+        }
+    }
+}
+
+/// The categories of a column that is yet to be found.
+struct List<'a> {
+    values: &'a CategoryValues,
+    /// Whether some are no numbers. Then weaker evidence will do: a wrong place is refused by the types of the columns.
+    has_words: bool,
+}
+
+impl<'a> List<'a> {
+    fn of(Categories { values, .. }: &'a Categories) -> Self {
+        let is_word = |text: &String| text.parse::<f64>().is_err();
+        List {
+            values,
+            has_words: matches!(values, CategoryValues::Texts(texts) if texts.iter().any(is_word)),
         }
     }
 }
@@ -59,13 +100,20 @@ struct Best {
     skipped: usize,
 }
 
-/// The column of each list. `declared` is the parameter `categorical_feature`, as `2,5`. Fails unless one alignment is the best.
+/// Whether there is an entry for every column, and each list can be that of its column.
+pub(super) fn fits(entries: &[Option<Categories>], infos: &[&str]) -> bool {
+    let fits = |(entry, info): (&Option<Categories>, &&str)| {
+        entry.as_ref().is_none_or(|list| Column::of(info, false).seen(&list.values).is_some())
+    };
+    entries.len() == infos.len() && entries.iter().zip(infos).all(fits)
+}
+
+/// The column of each list. `declared` is the parameter `categorical_feature`, as `2,5`. Fails if another alignment is plausible.
 pub(super) fn columns(
     lists: &[Categories],
     infos: &[&str],
     declared: &str,
 ) -> Result<Vec<usize>, &'static str> {
-    const MISFIT: &str = "its lists do not fit the columns";
     let spare = infos.len().checked_sub(lists.len()).ok_or(MISFIT)?;
     if lists.len().saturating_mul(spare + 1) > MAX_CELLS {
         return Err("it has too many lists");
@@ -73,14 +121,27 @@ pub(super) fn columns(
     let declared: BTreeSet<usize> = declared.split(',').filter_map(|at| at.parse().ok()).collect();
     let columns: Vec<_> =
         infos.iter().zip(0..).map(|(info, at)| Column::of(info, declared.contains(&at))).collect();
+    let lists: Vec<_> = lists.iter().map(List::of).collect();
+    let places = align(lists.len(), spare, |list, column| columns[column].evidence(&lists[list]))?;
+    // Any second alignment, through rivals, ties with it.
+    align(lists.len(), spare, |list, column| {
+        let chosen = places[list];
+        (column == chosen || columns[column].rivals(columns[chosen], &lists[list])).then_some(0)
+    })
+}
+
+/// The column of each list in the alignment with the most evidence, which is given by list and column. `spare` columns have no list.
+fn align(
+    lists: usize,
+    spare: usize,
+    evidence: impl Fn(usize, usize) -> Option<u32>,
+) -> Result<Vec<usize>, &'static str> {
     // By the number of lists, and the most columns that are skipped.
     let mut table = vec![vec![Some(Best::default()); spare + 1]];
-    for (at, list) in lists.iter().enumerate() {
+    for at in 0..lists {
         let mut best = None;
         let row = (0..=spare).map(|skipped| {
-            if let (Some(before), Some(more)) =
-                (table[at][skipped], columns[at + skipped].evidence(&list.values))
-            {
+            if let (Some(before), Some(more)) = (table[at][skipped], evidence(at, at + skipped)) {
                 let here = Best { evidence: before.evidence + more, skipped, ..before };
                 best = Some(best.map_or(here, |best| better(best, here)));
             }
@@ -89,13 +150,11 @@ pub(super) fn columns(
         let row = row.collect();
         table.push(row);
     }
-    let (mut places, mut skipped) = (vec![0; lists.len()], spare);
+    let (mut places, mut skipped) = (vec![0; lists], spare);
     for (at, place) in places.iter_mut().enumerate().rev() {
         let best = table[at + 1][skipped].ok_or(MISFIT)?;
         if best.is_tied {
-            return Err(
-                "a list fits several columns: train with unordered categories and without `categorical_feature`, or with codes alone",
-            );
+            return Err(AMBIGUOUS);
         }
         skipped = best.skipped;
         *place = at + skipped;
