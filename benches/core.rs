@@ -21,7 +21,7 @@ use embergrid_base::types::{
 use embergrid_core::binding::{Score, ScoreValue};
 use embergrid_core::catalog::{
     BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, ModelKind,
-    ModelVersion, Node, NullPolicy, OutputSignature, Replica,
+    ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
 };
 use embergrid_core::partition::{
     Core, Effect, Input, Limits, Op, Origin, PutMode, Request, Setup, Timing, View,
@@ -217,11 +217,7 @@ fn catalog() -> Catalog {
         kind: ModelKind::Onnx,
         bytes: 0,
         inputs: vec![input],
-        outputs: vec![OutputSignature {
-            name: "p".into(),
-            kind: ElementKind::F32,
-            elements: vec!["0".into()],
-        }],
+        outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],
     };
     let binding =
         "format = 1\nname = \"risk\"\nmap = \"cards\"\nmodel = \"fraud@1\"\n[outputs]\nrisk = \"p[0]\"\n";

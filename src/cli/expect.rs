@@ -224,11 +224,12 @@ fn excess(score: &str, expected: &str, tolerance: Tolerance) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use embergrid_core::catalog::OutputRole;
 
     /// By how much one row of three classes differs.
     fn differences(columns: &str, expected: &str) -> Result<Vec<f64>> {
         let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-        let output = OutputSignature { name: "p".into(), kind: ElementKind::F32, elements: split("a,b,c") };
+        let output = OutputSignature::new("p", ElementKind::F32, OutputRole::Probabilities, split("a,b,c"));
         let mut comparison = Comparison::new(&split(columns), &[output], TOLERANCE);
         comparison.add(
             "line 2",

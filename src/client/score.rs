@@ -1,6 +1,6 @@
 //! Scores, and the bindings that compute them.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::wire::v1::{self, score_value::Value};
 use embergrid_base::{
@@ -27,6 +27,8 @@ pub struct Binding {
     pub mode: String,
     /// The score columns that it writes.
     pub columns: Vec<String>,
+    /// What each of them holds, such as `probabilities.fraud` or `prediction`.
+    pub outputs: BTreeMap<String, String>,
 }
 
 impl Binding {
@@ -40,6 +42,7 @@ impl Binding {
             reference: wire.model,
             mode: wire.mode,
             columns: wire.columns,
+            outputs: wire.outputs.into_iter().collect(),
         }
     }
 

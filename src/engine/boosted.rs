@@ -30,8 +30,8 @@ pub(super) struct Boosted {
     pub(super) divisor: Option<f64>,
     /// How margins become predictions, if they are not the same.
     pub(super) link: Option<Link>,
-    /// Whether the targets are classes.
-    pub(super) classes: bool,
+    /// The number of classes, if it predicts their probabilities. Two classes may have one target, the second.
+    pub(super) classes: Option<usize>,
     /// What the file is made of, as `library:part`.
     pub(super) operators: Vec<String>,
 }
@@ -50,11 +50,10 @@ impl Boosted {
             chain.push(LINK, &[], Some(("link", Attribute::Link(link))));
         }
         let mut shape = vec![rows()];
-        let mut labels = None;
         if targets > 1 && link != Some(Link::Argmax) {
             shape.push(Dim::Fixed(targets));
-            labels = self.classes.then(|| Labels::Ints((0..targets as i64).collect()));
         }
+        let labels = self.classes.map(|classes| Labels::Ints((0..classes as i64).collect()));
         let mut graph = chain.graph;
         graph.outputs.push(Output { value: chain.top, name: "prediction".to_owned(), shape, labels });
         Decoded { graph, operators: self.operators, features: given(self.names), categories: self.categories }

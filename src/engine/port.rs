@@ -69,7 +69,7 @@ pub struct Port {
     pub dtype: DType,
     /// Declared shape. Of outputs it is informative only: exporters often declare it wrong.
     pub shape: Vec<Dim>,
-    /// Of an output with one column a class: the classes, in column order.
+    /// Of a classifier's scores: the classes, in column order. Of two classes, a single column is the probability of the second.
     pub labels: Option<Labels>,
 }
 

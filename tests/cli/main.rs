@@ -5,6 +5,7 @@
 mod amplification;
 mod bad_input;
 mod burn;
+mod challengers;
 mod demo;
 mod drain;
 mod export;

@@ -125,6 +125,11 @@ fn a_classifiers_port_names_its_classes() {
     let classes = ["setosa", "versicolor", "virginica"].map(str::to_owned).to_vec();
     assert_eq!(model.outputs()[1].labels, Some(Labels::Strings(classes)));
     assert_eq!(model.inputs()[0].shape, [Dim::Unknown, Dim::Fixed(4)]);
+    // Without a ZipMap, only the way to the predicted label has them.
+    for name in ["knn", "logistic_double", "svc_poly"] {
+        let model = load(&bytes(name)).expect("it loads");
+        assert_eq!(model.outputs()[1].labels.as_ref().map(Labels::len), Some(3), "{name}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use embergrid_base::row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer}
 use embergrid_base::types::{Digest, Epoch, Generation, JoinId, MapId, NodeId, SchemaId};
 use embergrid_core::catalog::{
     BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, Mode,
-    ModelKind, ModelVersion, Node, NullPolicy, OutputSignature, Replica,
+    ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
 };
 use embergrid_core::expr::Update;
 use embergrid_core::partition::View;
@@ -108,7 +108,7 @@ fn model(version: u32) -> ModelVersion {
         missing: None,
         categories: Vec::new(),
     };
-    let output = OutputSignature { name: "p".into(), kind: ElementKind::F32, elements: vec!["risky".into()] };
+    let output = OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["risky".into()]);
     ModelVersion {
         name: "risk".into(),
         version,

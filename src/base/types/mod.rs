@@ -8,6 +8,7 @@ mod error;
 mod id;
 mod key;
 mod key_text;
+mod label;
 mod name;
 mod resume;
 mod text;
@@ -24,6 +25,7 @@ pub use id::{
     SupervisorTerm,
 };
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
+pub use label::{is_same_class, label_words};
 pub use name::{MAX_NAME_CHARS, check_name};
 pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};

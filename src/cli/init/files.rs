@@ -43,14 +43,14 @@ impl Sketch<'_> {
         if first.exists() { self.out.join(format!("{stem}.v{}.{ending}", self.version())) } else { first }
     }
 
-    /// The schema file that is there, unless it lacks columns.
-    pub(super) fn schema(&self) -> Document {
-        let scores = self.scores.columns.iter().filter(|score| score.stored).map(|score| &score.name);
-        let mut names = self.table.columns.iter().map(|column| &column.name).chain(scores);
+    /// The schema file that is there, unless it lacks columns of the rows or stored `scores`.
+    pub(super) fn schema(&self, scores: &[Score]) -> Document {
+        let stored = scores.iter().filter(|score| score.stored).map(|score| &score.name);
+        let mut names = self.table.columns.iter().map(|column| &column.name).chain(stored);
         let kept = self.existing.schema.clone().filter(|_| names.all(|name| self.existing.has_column(name)));
         kept.unwrap_or_else(|| Document {
             path: self.path(self.map, "schema.toml"),
-            text: self.schema_text(),
+            text: self.schema_text(scores),
             is_new: true,
         })
     }
@@ -87,7 +87,7 @@ impl Sketch<'_> {
         format!("key = {{ name = {}, type = \"{kind}\"{} }}\n", literal(key), affinity.unwrap_or_default())
     }
 
-    fn schema_text(&self) -> String {
+    fn schema_text(&self, scores: &[Score]) -> String {
         let map = self.existing.map.as_ref();
         let table = self.table;
         let mut text = format!(
@@ -122,7 +122,7 @@ impl Sketch<'_> {
         }
         text.push_str("]\n# Null until scored; clients cannot write them.\nscores = [\n");
         self.existing_columns(&mut text, true);
-        for score in self.scores.columns.iter().filter(|score| !self.existing.has_column(&score.name)) {
+        for score in scores.iter().filter(|score| !self.existing.has_column(&score.name)) {
             let off = if score.stored { "" } else { "# " };
             let _ =
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);

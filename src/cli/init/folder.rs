@@ -32,9 +32,11 @@ pub(super) struct Folder<'a> {
 impl<'a> Folder<'a> {
     pub(super) fn new(sketch: Sketch<'a>) -> Result<Self> {
         let numbered = sketch.table.key.is_made_up().then(|| number_rows(&sketch)).transpose()?;
+        // A binding that is kept fills the columns that it has, whatever this version calls its outputs.
+        let has_scores = sketch.existing.binding.is_some() && sketch.existing.map.is_some();
         Ok(Folder {
             sketch,
-            schema: sketch.schema(),
+            schema: sketch.schema(if has_scores { &[] } else { &sketch.scores.columns }),
             binding: sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS)),
             is_pinned: false,
             numbered: numbered.map(|copy| (copy, sketch.path("rows", "csv"))),
@@ -43,6 +45,7 @@ impl<'a> Folder<'a> {
 
     /// Binds the version by its number: the alias cannot move to it under a binding that does not fit it.
     pub(super) fn pin(&mut self) {
+        self.schema = self.sketch.schema(&self.sketch.scores.columns);
         self.binding = self.sketch.binding(&self.sketch.version().to_string());
         self.is_pinned = true;
     }

@@ -3,9 +3,9 @@
 use super::table::Table;
 use embergrid_base::{
     row::Kind,
-    types::{Error, Result},
+    types::{Error, Result, label_words},
 };
-use embergrid_core::catalog::{ElementKind, OutputSignature};
+use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
 
 /// The most elements of one output that become columns.
 const MOST: usize = 64;
@@ -28,6 +28,15 @@ pub(super) struct Score {
     pub(super) stored: bool,
 }
 
+/// The elements of an output that are stored.
+#[derive(Clone, Copy, PartialEq)]
+enum Stored {
+    None,
+    /// Of two classes the second says it all.
+    Second,
+    All,
+}
+
 impl Scores {
     /// Stores the numbers that the model gives (of two classes the second), or labels where it gives nothing else.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
@@ -38,8 +47,12 @@ impl Scores {
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
         for output in few {
-            let stored = is_number(output) || !has_numbers;
-            scores.add(table, output, stored, has_label || !is_numbered(&output.elements));
+            let stored = match output.elements.len() {
+                _ if has_numbers && !is_number(output) => Stored::None,
+                2 if has_label || !output.is_numbered() => Stored::Second,
+                _ => Stored::All,
+            };
+            scores.add(table, output, outputs, stored);
         }
         if !scores.columns.is_empty() {
             return Ok(scores);
@@ -52,31 +65,30 @@ impl Scores {
         .hint(format!("a score is one number or label; outputs of more than {MOST} are passed over")))
     }
 
-    fn add(&mut self, table: &Table, output: &OutputSignature, stored: bool, are_classes: bool) {
+    fn add(&mut self, table: &Table, output: &OutputSignature, outputs: &[OutputSignature], stored: Stored) {
         let (of, elements) = (&output.name, &output.elements);
-        for (at, label) in elements.iter().enumerate() {
-            let (element, name) = match label.starts_with(char::is_alphabetic) {
-                _ if elements.len() == 1 => (of.clone(), single_name(of).to_owned()),
-                true => (format!("{of}.{label}"), label.clone()),
-                false if *label == at.to_string() => (format!("{of}[{at}]"), format!("{of}_{at}")),
-                false => (format!("{of}.{label}"), format!("{of}_{label}")),
+        // The negative class has no element, and gets no column.
+        let first = output.negative_class.iter().len();
+        for (at, word) in label_words(elements).into_iter().enumerate() {
+            let name = match elements[at].starts_with(char::is_alphabetic) {
+                _ if elements.len() == 1 => plain(single_name(of)),
+                true => word,
+                false => format!("{}_{word}", plain(of)),
             };
-            let name = self.free_name(table, &name);
-            // Of two classes the second says it all.
-            let stored = stored && (!are_classes || elements.len() != 2 || at == 1);
-            self.columns.push(Score { name, kind: column_kind(output.kind), element, stored });
+            self.columns.push(Score {
+                name: self.free_name(table, name),
+                kind: column_kind(output.kind),
+                element: Quantity::new(output, first + at, outputs).to_string(),
+                stored: stored == Stored::All || (stored == Stored::Second && at == 1),
+            });
         }
-        if elements.len() > 1 && !is_numbered(elements) {
-            self.labelled.push((of.clone(), elements.clone()));
+        if output.negative_class.is_some() || (elements.len() > 1 && !output.is_numbered()) {
+            self.labelled.push((of.clone(), output.labels().map(str::to_owned).collect()));
         }
     }
 
-    /// A plain name that no column has.
-    fn free_name(&self, table: &Table, wanted: &str) -> String {
-        let plain: String =
-            wanted.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).take(48).collect();
-        let plain = plain.trim_matches('_');
-        let mut name = if plain.is_empty() { "score".to_owned() } else { plain.to_owned() };
+    /// A name like this one that no column has.
+    fn free_name(&self, table: &Table, mut name: String) -> String {
         let taken = |name: &str| {
             table.key.name() == name
                 || name == "this"
@@ -90,9 +102,13 @@ impl Scores {
     }
 }
 
-/// Whether the elements have no names but their places.
-fn is_numbered(elements: &[String]) -> bool {
-    elements.iter().enumerate().all(|(at, label)| *label == at.to_string())
+/// An output's name in letters, digits and `_`.
+fn plain(name: &str) -> String {
+    let plain: String = name.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).take(48).collect();
+    match plain.trim_matches('_') {
+        "" => "score".to_owned(),
+        plain => plain.to_owned(),
+    }
 }
 
 /// The output's name, unless it is one that exporters give to all of them.

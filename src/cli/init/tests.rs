@@ -5,7 +5,7 @@ use embergrid_base::{
     row::{Kind, schema_file},
     types::KeyKind,
 };
-use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputSignature};
+use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputRole, OutputSignature};
 use embergrid_engine::{DType, Dim, Port};
 
 const ROWS: &str = "\u{feff}id,a,flag,Mean Size,when,note,target\r\n\
@@ -112,7 +112,12 @@ fn features_are_found_by_name_then_by_order() {
 }
 
 fn output(name: &str, kind: ElementKind, elements: &[&str]) -> OutputSignature {
-    OutputSignature { name: name.into(), kind, elements: names(elements) }
+    let role = match (kind, name) {
+        (ElementKind::I64, _) => OutputRole::Label,
+        (_, "variable") => OutputRole::Prediction,
+        _ => OutputRole::Probabilities,
+    };
+    OutputSignature::new(name, kind, role, names(elements))
 }
 
 fn chosen(outputs: &[OutputSignature]) -> std::result::Result<Vec<(String, String, bool)>, String> {
@@ -131,32 +136,36 @@ fn scores_are_the_numbers_that_the_model_gives() {
     assert_eq!(
         chosen(&[label(), output("probabilities", ElementKind::F32, &["0", "1"])]).unwrap(),
         [
-            score("output_label", "output_label", false),
-            score("probabilities_0", "probabilities[0]", false),
-            score("probabilities_1", "probabilities[1]", true),
+            score("output_label", "label", false),
+            score("probabilities_0", "probabilities.0", false),
+            score("probabilities_1", "probabilities.1", true),
         ]
     );
     assert_eq!(
         chosen(&[output("p", ElementKind::F32, &["good", "target", "so so"])]).unwrap(),
         [
-            score("good", "p.good", true),
-            score("score_target", "p.target", true),
-            score("so_so", "p.so so", true)
+            score("good", "probabilities.good", true),
+            score("score_target", "probabilities.target", true),
+            score("so_so", "probabilities.so so", true)
         ]
     );
     assert_eq!(
         chosen(&[output("p", ElementKind::F32, &["3", "5", "7"])]).unwrap()[1],
-        score("p_5", "p.5", true)
+        score("p_5", "probabilities.5", true)
     );
     assert_eq!(
         chosen(&[output("variable", ElementKind::F32, &["0"])]).unwrap(),
-        [score("prediction", "variable", true)]
+        [score("prediction", "prediction", true)]
     );
     assert_eq!(
         chosen(&[output("variable", ElementKind::F32, &["0", "1"])]).unwrap(),
-        [score("variable_0", "variable[0]", true), score("variable_1", "variable[1]", true)]
+        [score("variable_0", "prediction[0]", true), score("variable_1", "prediction[1]", true)]
     );
-    assert_eq!(chosen(&[label()]).unwrap(), [score("output_label", "output_label", true)]);
+    assert_eq!(
+        chosen(&[output("p", ElementKind::F32, &["AA", "AA+", "AA-"])]).unwrap()[1..],
+        [score("AA_plus", "probabilities.AA+", true), score("AA_minus", "probabilities.AA-", true)]
+    );
+    assert_eq!(chosen(&[label()]).unwrap(), [score("output_label", "label", true)]);
     let many = OutputSignature { elements: vec!["x".into(); 512], ..label() };
     assert_eq!(
         chosen(&[many]),
@@ -220,7 +229,10 @@ fn the_files_say_what_their_readers_read() {
     assert_eq!(manifest.outputs[0].labels, ["no", "yes"]);
     assert!(read(2).contains("GUESSED"));
     let binding = BindingFile::parse("b", &read(3)).unwrap();
-    assert_eq!(binding.outputs.into_iter().collect::<Vec<_>>(), [("yes".to_owned(), "p.yes".to_owned())]);
+    assert_eq!(
+        binding.outputs.into_iter().collect::<Vec<_>>(),
+        [("yes".to_owned(), "probabilities.yes".to_owned())]
+    );
     assert_eq!(written.len(), 4);
 }
 

@@ -19,7 +19,7 @@ use embergrid_client::Deployment;
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version folder with its manifest, or a bare model file, which inherits the manifest of the version before.
+    /// A version folder with its manifest, or a bare model file, which inherits the features and nulls of the version before.
     path: PathBuf,
     /// The version, where the manifest does not say it; never reused.
     #[arg(long, value_name = "N")]
@@ -49,7 +49,7 @@ impl Deploy {
         context.output.answer(&object, text)?;
         if let Some(before) = deployed.inherited_from {
             context.output.note(format_args!(
-                "Features, nulls and labels that the file does not name are those of version {before}."
+                "Features and nulls that the file does not name are those of version {before}."
             ));
         }
         deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));

@@ -40,7 +40,15 @@ impl Show {
 
 fn version(version: &VersionDescription) -> Value {
     let input = |input: &InputDescription| json!({ "name": input.name, "type": input.r#type, "features": input.features, "null": input.null, "missing": input.missing });
-    let output = |output: &OutputDescription| json!({ "name": output.name, "type": output.r#type, "elements": output.elements });
+    let output = |output: &OutputDescription| {
+        json!({
+            "name": output.name,
+            "type": output.r#type,
+            "elements": output.elements,
+            "standard_name": output.standard_name,
+            "classes": output.classes,
+        })
+    };
     json!({
         "version": version.version,
         "digest": version.digest,
@@ -72,7 +80,15 @@ fn text(model: &ModelDescription) -> String {
             ));
         }
         for output in &version.outputs {
-            lines.push(format!("  output {} {}: {}", output.name, output.r#type, output.elements.join(", ")));
+            let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
+            let standard = output.standard_name.as_ref().filter(|name| **name != output.name);
+            let standard = standard.map(|name| format!(" (in bindings: {name})")).unwrap_or_default();
+            lines.push(format!(
+                "  output {} {}: {}{standard}",
+                output.name,
+                output.r#type,
+                labels.join(", ")
+            ));
         }
         lines.extend(version.changes.iter().map(|change| format!("  changed: {change}")));
     }

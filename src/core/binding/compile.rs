@@ -54,7 +54,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         deadline_us: file.deadline_ms.saturating_mul(1000),
         on_deadline: file.on_deadline,
         nan: file.nan,
-        outputs: outputs::plan(file, schema, model)?,
+        outputs: outputs::plan(binding, schema, model)?,
         inputs,
     })
 }

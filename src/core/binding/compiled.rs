@@ -61,6 +61,8 @@ pub struct OutputPlan {
     pub output: usize,
     /// The index of the element in a row of that output.
     pub element: usize,
+    /// Whether the column holds one minus the element: the other class of a binary classifier.
+    pub is_complement: bool,
 }
 
 /// The source of one input of the model.

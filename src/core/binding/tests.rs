@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::*;
 use crate::catalog::{
     Binding, BindingFile, Catalog, Command, ElementKind, Founding, InputSignature, Map, MapFile, MapKind,
-    ModelKind, ModelVersion, Node, NullPolicy, OutputSignature, WhenFull,
+    ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, WhenFull,
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer},
@@ -52,12 +52,8 @@ fn input(name: &str, kind: ElementKind, width: usize, features: &[&str]) -> Inpu
     }
 }
 
-fn output(name: &str, kind: ElementKind, elements: &[&str]) -> OutputSignature {
-    OutputSignature {
-        name: name.into(),
-        kind,
-        elements: elements.iter().map(|name| (*name).into()).collect(),
-    }
+fn output(name: &str, kind: ElementKind, role: OutputRole, elements: &[&str]) -> OutputSignature {
+    OutputSignature::new(name, kind, role, elements.iter().map(|name| (*name).into()).collect())
 }
 
 fn model(inputs: Vec<InputSignature>) -> ModelVersion {
@@ -69,9 +65,9 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
         bytes: 5,
         inputs,
         outputs: vec![
-            output("label", ElementKind::I64, &["0"]),
-            output("probabilities", ElementKind::F32, &["honest", "fraud"]),
-            output("out.put", ElementKind::Str, &["0", "1"]),
+            output("label", ElementKind::I64, OutputRole::Label, &["0"]),
+            output("probabilities", ElementKind::F32, OutputRole::Probabilities, &["honest", "fraud"]),
+            output("out.put", ElementKind::Str, OutputRole::Other, &["0", "1"]),
         ],
     }
 }
@@ -82,7 +78,9 @@ fn file() -> BindingFile {
 }
 
 fn compiled(file: BindingFile, inputs: Vec<InputSignature>) -> embergrid_base::types::Result<Compiled> {
-    compile(&Binding { id: BindingId(7), file, map: MapId(2), model_version: 3 }, &map(), &model(inputs))
+    let model = model(inputs);
+    let quantities = file.quantities(&model, None).map_err(|error| error.within("binding `risk`"))?;
+    compile(&Binding { id: BindingId(7), file, map: MapId(2), model_version: 3, quantities }, &map(), &model)
 }
 
 fn row(values: &[(&str, Scalar<'_>)]) -> Vec<u8> {
@@ -363,14 +361,14 @@ fn outputs_go_by_label_index_or_name() {
             compiled(BindingFile { outputs, ..file() }, vec![input("X", ElementKind::F32, 1, &["amount"])]);
         binding.map(|binding| binding.outputs)
     };
-    let risk = OutputPlan { column: 8, kind: Kind::F32, output: 1, element: 1 };
+    let risk = OutputPlan { column: 8, kind: Kind::F32, output: 1, element: 1, is_complement: false };
     assert_eq!(plans(&[("risk", "probabilities.fraud")]), Ok(vec![risk]));
     assert_eq!(plans(&[("risk", "probabilities[1]")]), Ok(vec![risk]));
     assert_eq!(
         plans(&[("class", "label"), ("label", "out.put.1")]),
         Ok(vec![
-            OutputPlan { column: 10, kind: Kind::I64, output: 0, element: 0 },
-            OutputPlan { column: 9, kind: Kind::Str, output: 2, element: 1 },
+            OutputPlan { column: 10, kind: Kind::I64, output: 0, element: 0, is_complement: false },
+            OutputPlan { column: 9, kind: Kind::Str, output: 2, element: 1, is_complement: false },
         ])
     );
     let refusal = |column: &str, element: &str| plans(&[(column, element)]).unwrap_err().to_string();

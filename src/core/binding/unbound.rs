@@ -53,7 +53,13 @@ impl OutputPlan {
         for (output, signature) in model.outputs.iter().enumerate() {
             let kind = signature.kind.column_kind();
             for element in 0..signature.elements.len() {
-                outputs.push(OutputPlan { column: outputs.len(), kind, output, element });
+                outputs.push(OutputPlan {
+                    column: outputs.len(),
+                    kind,
+                    output,
+                    element,
+                    is_complement: false,
+                });
             }
         }
         outputs

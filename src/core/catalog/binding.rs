@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::check_name;
+use super::{ModelVersion, Quantity, check_name};
 use embergrid_base::types::{BindingId, Error, MapId, Result, read_toml};
 
 /// The present format of binding files.
@@ -21,6 +21,8 @@ pub struct Binding {
     pub map: MapId,
     /// The model version that the reference in the file resolves to now.
     pub model_version: u32,
+    /// What each score column holds. It stays the same when the version changes.
+    pub quantities: BTreeMap<String, Quantity>,
 }
 
 /// The definition of a binding: when a row of the map is written, score it with the model and store the
@@ -44,7 +46,7 @@ pub struct BindingFile {
     /// The SQL expression of each feature. A feature that is not listed is read from the column of the same
     /// name.
     pub features: BTreeMap<String, String>,
-    /// The output element for each score column, such as `probabilities.malignant` or `probabilities[0]`.
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`.
     pub outputs: BTreeMap<String, String>,
 }
 
@@ -138,6 +140,25 @@ impl BindingFile {
         let file = BindingFile { name, map, model, mode, deadline_ms, on_deadline, nan, features, outputs };
         file.check().map_err(|error| error.within(place))?;
         Ok(file)
+    }
+
+    /// Resolves the outputs against a version of the model. A column keeps what it holds in the binding `before` unless the file names
+    /// something else for it: the same position or output name may stand for another class by now.
+    pub fn quantities(
+        &self,
+        model: &ModelVersion,
+        before: Option<&Binding>,
+    ) -> Result<BTreeMap<String, Quantity>> {
+        let resolve = |(column, text): (&String, &String)| {
+            let kept = before.and_then(|before| {
+                let held = before.quantities.get(column)?;
+                (before.file.outputs.get(column) == Some(text) || held.to_string() == *text)
+                    .then(|| held.clone())
+            });
+            let quantity = kept.map_or_else(|| Quantity::select(text, model), Ok);
+            Ok((column.clone(), quantity.map_err(|error| error.within(format_args!("[outputs] {column}")))?))
+        };
+        self.outputs.iter().map(resolve).collect()
     }
 
     /// Checks everything that does not depend on the catalog.

@@ -61,7 +61,8 @@ pub struct InputFile {
 pub struct OutputFile {
     /// Its name in the graph.
     pub name: String,
-    /// The labels of its elements, in the order of the classes; `0`, `1`, .. if there are none.
+    /// The labels of its elements, in the order of the classes; `0`, `1`, .. if there are none. Two labels for one number say that it
+    /// is the probability of the second class.
     #[serde(default)]
     pub labels: Vec<String>,
 }

@@ -8,6 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::OutputSignature;
 use embergrid_base::types::{Categories, Digest};
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -90,17 +91,6 @@ pub struct InputSignature {
     /// By feature: the categories that the model knows by codes, if it does. Empty: none.
     #[serde(default)]
     pub categories: Vec<Option<Arc<Categories>>>,
-}
-
-/// One output of a model.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OutputSignature {
-    /// Its name in the graph.
-    pub name: String,
-    /// The type of its elements.
-    pub kind: ElementKind,
-    /// The name of each element of a row, in order: labels, or `0`, `1`, ..
-    pub elements: Vec<String>,
 }
 
 /// The type of the elements of an input or output.

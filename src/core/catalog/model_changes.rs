@@ -53,13 +53,15 @@ impl Changes {
         let names = |outputs: &[OutputSignature]| outputs.iter().map(|output| output.name.clone()).collect();
         self.names("outputs", names(before), names(after));
         for output in after {
-            let Some(old) = before.iter().find(|old| old.name == output.name) else { continue };
+            let standard = output.standard_name(after);
+            let is_standard =
+                |old: &&OutputSignature| standard.is_some() && old.standard_name(before) == standard;
+            let named = before.iter().find(|old| old.name == output.name);
+            let Some(old) = named.or_else(|| before.iter().find(is_standard)) else { continue };
             self.value(&format!("the type of `{}`", output.name), old.kind, output.kind);
-            self.names(
-                &format!("labels of `{}`", output.name),
-                old.elements.clone(),
-                output.elements.clone(),
-            );
+            self.value(&format!("`{}`", output.name), old.role, output.role);
+            let labels = |output: &OutputSignature| output.labels().map(str::to_owned).collect();
+            self.names(&format!("labels of `{}`", output.name), labels(old), labels(output));
         }
     }
 

@@ -12,14 +12,14 @@ pub(super) struct Objective {
     pub(super) link: Option<Link>,
     /// How many targets it is for; any number if none.
     pub(super) targets: Option<usize>,
-    /// Whether they are classes.
-    pub(super) classes: bool,
+    /// The number of classes, if it predicts their probabilities.
+    pub(super) classes: Option<usize>,
 }
 
 impl Objective {
     /// That of the caller, of which the file knows nothing: the margins are the predictions.
     pub(super) fn custom() -> Objective {
-        Objective { name: "custom".to_owned(), link: None, targets: None, classes: false }
+        Objective { name: "custom".to_owned(), link: None, targets: None, classes: None }
     }
 
     pub(super) fn read(entry: Entry<'_>) -> Result<Objective, Error> {
@@ -51,6 +51,7 @@ impl Objective {
             "multiclassova" => (Some(Link::Logistic { slope: slope()? }), classes()?),
             _ => return Err(super::unsupported(name, "this objective is not known")),
         };
-        Ok(Objective { name: name.to_owned(), link, targets, classes: name.starts_with("multiclass") })
+        let classes = if name == "binary" { Some(2) } else { targets.filter(|targets| *targets > 1) };
+        Ok(Objective { name: name.to_owned(), link, targets, classes })
     }
 }

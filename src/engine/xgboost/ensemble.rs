@@ -44,7 +44,7 @@ pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
         ensemble: ensemble(&model, used, weights.as_deref(), &targets, base)?,
         divisor: None,
         link: objective.link,
-        classes: objective.classes(),
+        classes: objective.classes(targets.outputs),
         operators: parts.to_vec(),
     })
 }

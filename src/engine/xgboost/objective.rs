@@ -10,6 +10,8 @@ pub(super) type Version = (u32, u32);
 pub(super) struct Objective {
     pub(super) link: Option<Link>,
     base: Base,
+    /// Whether it predicts the probability of class 1. `reg:logistic` has the same link, and is a regression.
+    is_binary: bool,
 }
 
 /// In which space the file has the base score: that of margins, or that of predictions.
@@ -43,12 +45,15 @@ impl Objective {
             "multi:softmax" => (Some(Link::Argmax), Base::Margin),
             _ => return None,
         };
-        Some(Objective { link, base })
+        Some(Objective { link, base, is_binary: name == "binary:logistic" })
     }
 
-    /// Whether each target is a class.
-    pub(super) fn classes(self) -> bool {
-        matches!(self.link, Some(Link::Softmax | Link::Argmax))
+    /// The number of classes, if the targets are their probabilities. Several binary targets are no classes of one classifier.
+    pub(super) fn classes(self, targets: usize) -> Option<usize> {
+        match targets {
+            1 => self.is_binary.then_some(2),
+            _ => (self.link == Some(Link::Softmax)).then_some(targets),
+        }
     }
 
     /// The margin of a base score, in 32 bits as XGBoost computes it. It is not finite if there is none.

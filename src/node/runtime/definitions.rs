@@ -79,7 +79,7 @@ mod tests {
     };
     use embergrid_core::catalog::{
         BindingFile, Command, ElementKind, Founding, InputSignature, MapFile, ModelKind, ModelVersion, Node,
-        NullPolicy, OutputSignature,
+        NullPolicy, OutputRole, OutputSignature,
     };
 
     const SCHEMA: &str = r#"
@@ -123,7 +123,7 @@ mod tests {
             categories: Vec::new(),
         };
         let output =
-            OutputSignature { name: "score".into(), kind: ElementKind::F32, elements: vec!["score".into()] };
+            OutputSignature::new("score", ElementKind::F32, OutputRole::Prediction, vec!["score".into()]);
         let version = ModelVersion {
             name: "trees".into(),
             version,

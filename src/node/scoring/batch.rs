@@ -113,6 +113,7 @@ fn run(loaded: &Loaded, binding: &Compiled, features: &Features, rows: Range<usi
         let value =
             outputs.get(plan.output).and_then(|tensor| element(tensor, row, rows.len(), plan.element));
         let value = value.ok_or_else(|| Error::internal("an output lacks its element").within(place()))?;
+        let value = if plan.is_complement { complement(value) } else { value };
         Ok(Score { column: plan.column, value: cast(value, plan.kind) })
     };
     (0..rows.len()).map(|row| binding.outputs.iter().map(|plan| score(row, plan)).collect()).collect()
@@ -181,6 +182,15 @@ fn element(tensor: &Tensor, row: usize, rows: usize, element: usize) -> Option<S
         // Refused when the model's signature was read.
         Data::U64(_) => return None,
     })
+}
+
+/// One minus a probability.
+fn complement(value: ScoreValue) -> ScoreValue {
+    match value {
+        ScoreValue::F32(value) => ScoreValue::F32(1.0 - value),
+        ScoreValue::F64(value) => ScoreValue::F64(1.0 - value),
+        value => value,
+    }
 }
 
 /// The value as its column holds it. The binding was only compiled if the two fit.

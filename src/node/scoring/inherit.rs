@@ -1,17 +1,18 @@
 //! A file without a manifest inherits the description of the version before it.
 //!
-//! What the file itself says wins: the names of its features, and the order of its classes.
+//! What the file itself says wins: the names of its features. Labels pass to the same file alone: after another training, the
+//! same number may stand for another class.
 
 use super::{Signature, element_kind, find_feature, signature::declared_width};
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Digest, Error, Result};
 use embergrid_core::catalog::{ElementKind, InputFile, InputSignature, ModelVersion, NullPolicy};
-use embergrid_engine::{Labels, Model, Port};
+use embergrid_engine::{Model, Port};
 
 impl Signature {
-    /// The signature of `model` with the features, nulls and labels of `before`.
+    /// The signature of `model` with the features and nulls of `before`. `digest` is that of its file.
     ///
     /// Fails if an input whose features the file does not name has another width now.
-    pub fn inherited(model: &Model, before: &ModelVersion) -> Result<Signature> {
+    pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
         // The only input is the same one, whatever an exporter calls it.
         let is_only = before.inputs.len() == 1 && model.inputs().len() == 1;
         let inputs = model.inputs().iter().filter_map(|port| {
@@ -19,22 +20,10 @@ impl Signature {
             Some(input(port, &model.summary().features, old, before.version))
         });
         let mut signature = Signature::described(model, &inputs.collect::<Result<Vec<_>>>()?, &[])?;
-        for (output, port) in signature.outputs.iter_mut().zip(model.outputs()) {
-            let Some(old) = before.outputs.iter().find(|old| old.name == output.name) else { continue };
-            if is_numbered(port) && old.elements.len() == output.elements.len() {
-                output.elements.clone_from(&old.elements);
-            }
+        if digest == before.digest {
+            signature.outputs.clone_from(&before.outputs);
         }
         Ok(signature)
-    }
-}
-
-/// Whether the file knows the elements of an output by their positions alone.
-fn is_numbered(port: &Port) -> bool {
-    match &port.labels {
-        Some(Labels::Ints(labels)) => labels.iter().copied().eq(0..labels.len() as i64),
-        Some(Labels::Strings(_)) => false,
-        None => true,
     }
 }
 

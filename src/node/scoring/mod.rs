@@ -9,6 +9,7 @@ mod inherit;
 mod kind;
 mod models;
 mod names;
+mod outputs;
 mod signature;
 
 pub use batch::{Batch, Batcher};

@@ -45,8 +45,7 @@ impl Signature {
             let reason = format!("it gives {width} elements a row, over the limit of {MAX_WIDTH}");
             return Err(Error::invalid(reason));
         }
-        let outputs = model.outputs().iter().zip(&trial).map(|(port, tensor)| output(port, tensor, outputs));
-        Ok(Signature { outputs: outputs.collect::<Result<_>>()?, inputs })
+        Ok(Signature { outputs: super::outputs::describe(model, &trial, outputs)?, inputs })
     }
 }
 
@@ -245,40 +244,6 @@ pub fn zeros(port: &Port, input: &InputSignature, rows: usize) -> Tensor {
         ElementKind::Str => Data::Str(vec![String::new(); len]),
     };
     Tensor { shape, data }
-}
-
-fn output(port: &Port, trial: &Tensor, described: &[OutputFile]) -> Result<OutputSignature> {
-    let width = trial.data.len();
-    let named = described
-        .iter()
-        .find(|output| output.name == port.name)
-        .map(|output| output.labels.clone())
-        .filter(|labels| !labels.is_empty());
-    if let Some(labels) = &named
-        && labels.len() != width
-    {
-        return Err(Error::invalid(format!(
-            "output `{}` has {width} elements a row, the manifest gives {} labels",
-            port.name,
-            labels.len()
-        )));
-    }
-    let graphs = port.labels.as_ref().map(|labels| labels.names()).filter(|labels| labels.len() == width);
-    let elements =
-        named.or(graphs).unwrap_or_else(|| (0..width).map(|element| element.to_string()).collect());
-    let kind = match trial.data {
-        Data::F32(_) | Data::F16(_) => ElementKind::F32,
-        Data::F64(_) => ElementKind::F64,
-        Data::I64(_) | Data::U32(_) => ElementKind::I64,
-        Data::I32(_) | Data::I16(_) | Data::U16(_) | Data::I8(_) | Data::U8(_) => ElementKind::I32,
-        Data::U64(_) => {
-            return Err(Error::invalid(format!("output `{}` has elements of type u64", port.name))
-                .hint("no score column holds them: let the model cast them to int64"));
-        }
-        Data::Bool(_) => ElementKind::Bool,
-        Data::Str(_) => ElementKind::Str,
-    };
-    Ok(OutputSignature { name: port.name.clone(), kind, elements })
 }
 
 #[cfg(test)]

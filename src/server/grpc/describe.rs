@@ -57,6 +57,7 @@ pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
         model_version: binding.model_version,
         mode: mode.to_string(),
         columns: binding.file.outputs.keys().cloned().collect(),
+        outputs: binding.quantities.iter().map(|(column, held)| (column.clone(), held.to_string())).collect(),
     }
 }
 
@@ -84,6 +85,8 @@ fn version(model: &Model, version: &ModelVersion) -> v1::VersionDescription {
         name: output.name.clone(),
         r#type: output.kind.to_string(),
         elements: output.elements.clone(),
+        standard_name: output.standard_name(&version.outputs).map(str::to_owned),
+        classes: output.classes(),
     };
     v1::VersionDescription {
         version: version.version,

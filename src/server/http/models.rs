@@ -124,7 +124,15 @@ fn model(name: &str, model: &Model) -> Value {
 
 fn version(version: &ModelVersion) -> Value {
     let input = |it: &InputSignature| json!({ "name": it.name, "type": it.kind, "features": it.features, "null": it.null });
-    let output = |it: &OutputSignature| json!({ "name": it.name, "type": it.kind, "elements": it.elements });
+    let output = |it: &OutputSignature| {
+        json!({
+            "name": it.name,
+            "type": it.kind,
+            "elements": it.elements,
+            "standard_name": it.standard_name(&version.outputs),
+            "classes": it.classes(),
+        })
+    };
     json!({
         "version": version.version,
         "digest": version.digest.to_string(),

@@ -20,9 +20,12 @@ pub(super) fn apply(catalog: &mut Catalog, file: &BindingFile) -> Change {
     }
     check_outputs(map, file).map_err(|error| error.within(&place))?;
     check_owner(catalog, map, file).map_err(|error| error.within(&place))?;
+    let before = catalog.bindings.get(&file.name).filter(|before| before.map == map.id);
+    let quantities =
+        file.quantities(version, before.map(Arc::as_ref)).map_err(|error| error.within(&place))?;
     let (map, model_version) = (map.id, version.version);
     let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-    let binding = Binding { id, file: file.clone(), map, model_version };
+    let binding = Binding { id, file: file.clone(), map, model_version, quantities };
     let before = catalog.bindings.insert(file.name.clone(), Arc::new(binding));
     if let Some(before) = before {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");

@@ -117,7 +117,7 @@ fn check_limit(what: &str, present: usize, max: usize) -> Result<()> {
 }
 
 /// Formats names as `` `a`, `b` and 3 more``.
-fn listing<'a>(names: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn listing<'a>(names: impl Iterator<Item = &'a str>) -> String {
     const SHOWN: usize = 5;
     let names: Vec<&str> = names.collect();
     let shown: Vec<String> = names.iter().take(SHOWN).map(|name| format!("`{name}`")).collect();

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
-    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion, Response,
-    Target, binding::check_alias, check_name,
+    Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
+    OutputSignature, Response, Target, binding::check_alias, check_name,
 };
 use embergrid_base::types::{Error, Result};
 
@@ -138,11 +138,22 @@ fn check_version(version: &ModelVersion) -> Result<()> {
     }
     check_ports("input", version.inputs.iter().map(|input| (input.name.as_str(), &input.features)))?;
     check_ports("output", version.outputs.iter().map(|output| (output.name.as_str(), &output.elements)))?;
+    version.outputs.iter().try_for_each(check_negative_class)?;
     if let Some(input) = version.inputs.iter().find(|input| input.width > MAX_ELEMENTS || input.width == 0) {
         return Err(Error::invalid(format!("the input `{}` has {} elements a row", input.name, input.width))
             .hint(format!("a row has 1 to {MAX_ELEMENTS}")));
     }
     Ok(())
+}
+
+fn check_negative_class(output: &OutputSignature) -> Result<()> {
+    match &output.negative_class {
+        Some(class) if class.len() > MAX_PORT_NAME_BYTES || output.elements.contains(class) => {
+            Err(Error::invalid(format!("the output `{}` cannot have the label `{class:.64}`", output.name))
+                .hint(format!("labels differ from each other, and have up to {MAX_PORT_NAME_BYTES} bytes")))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_ports<'a>(what: &str, ports: impl Iterator<Item = (&'a str, &'a Vec<String>)>) -> Result<()> {

@@ -8,7 +8,7 @@ use crate::{
     binding::{Score, ScoreValue},
     catalog::{
         BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile,
-        ModelKind, ModelVersion, Node, NullPolicy, OutputSignature, Replica,
+        ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
     },
     partition::{
         Body, Change, Core, Effect, Entry, Frame, Input, JobBatch, JobWork, Limits, MapView, Op, Origin,
@@ -114,11 +114,12 @@ impl Bench {
                 missing: None,
                 categories: Vec::new(),
             }],
-            outputs: vec![OutputSignature {
-                name: "p".into(),
-                kind: ElementKind::F32,
-                elements: vec!["0".into()],
-            }],
+            outputs: vec![OutputSignature::new(
+                "p",
+                ElementKind::F32,
+                OutputRole::Prediction,
+                vec!["0".into()],
+            )],
         };
         self.apply(Command::AddModel { version, alias: Some("champion".into()) });
     }

@@ -2,9 +2,12 @@
 //! probabilities that no ZipMap names, too.
 
 use super::super::{
-    super::{Dim, Error, Labels, budget},
-    Attribute, Graph, Node, ValueId,
+    super::{Data, Dim, Error, Labels, budget},
+    Attribute, Graph, Node, Output, ValueId,
 };
+
+/// The most classes that are taken from a declared shape or a constant.
+const MAX_CLASSES: usize = 1 << 16;
 
 pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
     let givers = graph.givers();
@@ -12,15 +15,16 @@ pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
         let value = graph.outputs[index].value;
         let Some(giver) = givers[value.index()].map(|giver| &graph.nodes[giver]) else { continue };
         let (value, labels) = match giver.op.parts() {
-            ("ai.onnx.ml", "ZipMap") => match (giver.inputs.first().copied().flatten(), zipmap_labels(giver))
-            {
-                (Some(input), Some(labels)) => {
-                    graph.outputs[index].shape = vec![Dim::Unknown, Dim::Fixed(labels.len())];
-                    (input, Some(labels))
+            ("ai.onnx.ml", "ZipMap") => {
+                match (giver.inputs.first().copied().flatten(), attribute_labels(giver)) {
+                    (Some(input), Some(labels)) => {
+                        graph.outputs[index].shape = vec![Dim::Unknown, Dim::Fixed(labels.len())];
+                        (input, Some(labels))
+                    }
+                    _ => continue,
                 }
-                _ => continue,
-            },
-            _ => (value, classifier_labels(graph, &givers, value)),
+            }
+            _ => (value, score_labels(graph, &givers, &graph.outputs[index], giver)),
         };
         graph.outputs[index].value = value;
         if let Some(labels) = labels {
@@ -40,31 +44,61 @@ fn bytes(labels: &Labels) -> usize {
     }
 }
 
-fn zipmap_labels(node: &Node) -> Option<Labels> {
-    match (node.attributes.get("classlabels_strings"), node.attributes.get("classlabels_int64s")) {
-        (Some(Attribute::Texts(labels)), _) if !labels.is_empty() => Some(Labels::Strings(labels.clone())),
-        (_, Some(Attribute::Ints(labels))) if !labels.is_empty() => Some(Labels::Ints(labels.clone())),
+/// The classes of a ZipMap or a classifier.
+fn attribute_labels(node: &Node) -> Option<Labels> {
+    let names = ["classlabels_strings", "classlabels_int64s", "classlabels_ints"];
+    names.into_iter().find_map(|name| match node.attributes.get(name)? {
+        Attribute::Texts(labels) if !labels.is_empty() => Some(Labels::Strings(labels.clone())),
+        Attribute::Ints(labels) if !labels.is_empty() => Some(Labels::Ints(labels.clone())),
         _ => None,
-    }
+    })
+}
+
+/// The classes of an output that no ZipMap names: those of its classifier, those of the predicted label, or the columns of a softmax.
+fn score_labels(graph: &Graph, givers: &[Option<usize>], output: &Output, giver: &Node) -> Option<Labels> {
+    let of_label = || {
+        let outputs = graph.outputs.iter().filter(|_| output.name == "probabilities");
+        outputs
+            .filter(|label| label.name == "label")
+            .find_map(|label| predicted_labels(graph, givers, label.value))
+    };
+    let of_softmax = || match (giver.op.parts(), &output.shape[..]) {
+        (("ai.onnx", "Softmax"), [_, Dim::Fixed(classes @ 2..=MAX_CLASSES)]) => {
+            Some(Labels::Ints((0..*classes as i64).collect()))
+        }
+        _ => None,
+    };
+    classifier_labels(graph, givers, output.value).or_else(of_label).or_else(of_softmax)
 }
 
 /// The classes of a classifier's scores, which Normalizers may have passed.
 fn classifier_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId) -> Option<Labels> {
-    let (node, ints) = loop {
+    let node = loop {
         let node = &graph.nodes[givers[value.index()]?];
         match node.op.parts() {
             ("ai.onnx.ml", "Normalizer") => value = (*node.inputs.first()?)?,
-            ("ai.onnx.ml", "TreeEnsembleClassifier") => break (node, "classlabels_int64s"),
-            ("ai.onnx.ml", "LinearClassifier") => break (node, "classlabels_ints"),
+            ("ai.onnx.ml", "TreeEnsembleClassifier" | "LinearClassifier") => break node,
             _ => return None,
         }
     };
-    if node.outputs.get(1) != Some(&Some(value)) {
-        return None;
+    attribute_labels(node).filter(|_| node.outputs.get(1) == Some(&Some(value)))
+}
+
+/// The classes that a predicted label is one of: a classifier's, or the list that skl2onnx looks the likeliest up in.
+fn predicted_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId) -> Option<Labels> {
+    loop {
+        let node = &graph.nodes[givers[value.index()]?];
+        value = (*node.inputs.first()?)?;
+        match node.op.parts() {
+            ("ai.onnx", "Cast" | "Identity" | "Reshape") => {}
+            ("ai.onnx.ml", "ArrayFeatureExtractor") => break,
+            _ => return attribute_labels(node),
+        }
     }
-    match (node.attributes.get("classlabels_strings"), node.attributes.get(ints)) {
-        (Some(Attribute::Texts(labels)), _) if !labels.is_empty() => Some(Labels::Strings(labels.clone())),
-        (_, Some(Attribute::Ints(labels))) if !labels.is_empty() => Some(Labels::Ints(labels.clone())),
+    match &graph.constant(value).filter(|classes| classes.data.len() <= MAX_CLASSES)?.data {
+        Data::Str(labels) => Some(Labels::Strings(labels.clone())),
+        Data::I64(labels) => Some(Labels::Ints(labels.clone())),
+        Data::I32(labels) => Some(Labels::Ints(labels.iter().copied().map(i64::from).collect())),
         _ => None,
     }
 }

@@ -26,7 +26,7 @@ use crate::{
 };
 use embergrid_base::types::{Digest, NodeId, Result};
 use embergrid_core::catalog::{
-    Catalog, Command, ElementKind, InputSignature, MapFile, ModelKind, ModelVersion, NullPolicy,
+    Catalog, Command, ElementKind, InputSignature, MapFile, ModelKind, ModelVersion, NullPolicy, OutputRole,
     OutputSignature, Response,
 };
 
@@ -224,7 +224,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         missing: None,
         categories: Vec::new(),
     };
-    let output = OutputSignature { name: "Y".into(), kind: ElementKind::F32, elements: vec!["0".into()] };
+    let output = OutputSignature::new("Y", ElementKind::F32, OutputRole::Prediction, vec!["0".into()]);
     let version = ModelVersion {
         name: name.into(),
         version: 1,

@@ -56,8 +56,9 @@ pub(super) fn prepare(
         manifest.as_ref().map_or(kind_of(Format::detect(file.as_ref(), &bytes)), |manifest| manifest.kind);
     let place = |error: Error| error.within(file);
     let model = Model::load(&bytes, format_of(kind), options).map_err(Error::from).map_err(place)?;
+    let digest = Digest::of(&bytes);
     let signature = match (&manifest, known.version_before(number)) {
-        (None, Some(before)) => Signature::inherited(&model, before),
+        (None, Some(before)) => Signature::inherited(&model, digest, before),
         _ => Signature::of(&model, manifest.as_ref()),
     };
     let signature = signature.map_err(place)?;
@@ -66,7 +67,7 @@ pub(super) fn prepare(
     let version = ModelVersion {
         name: package.name.clone(),
         version: number,
-        digest: Digest::of(&bytes),
+        digest,
         kind,
         bytes: bytes.len() as u64,
         inputs: signature.inputs,

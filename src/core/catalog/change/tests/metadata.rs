@@ -2,7 +2,8 @@ use proptest::prelude::*;
 
 use crate::catalog::{
     BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, Mode,
-    ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputSignature, Replica, Response,
+    ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature, Replica,
+    Response,
 };
 use embergrid_base::{
     row::{Column, Kind, Schema},
@@ -47,7 +48,7 @@ pub(super) fn screening() -> MapFile {
     schema_of(columns())
 }
 
-fn version(number: u32) -> ModelVersion {
+pub(super) fn version(number: u32) -> ModelVersion {
     ModelVersion {
         name: "cancer".into(),
         version: number,
@@ -63,11 +64,12 @@ fn version(number: u32) -> ModelVersion {
             missing: None,
             categories: Vec::new(),
         }],
-        outputs: vec![OutputSignature {
-            name: "p".into(),
-            kind: ElementKind::F32,
-            elements: vec!["malignant".into(), "benign".into()],
-        }],
+        outputs: vec![OutputSignature::new(
+            "p",
+            ElementKind::F32,
+            OutputRole::Probabilities,
+            vec!["malignant".into(), "benign".into()],
+        )],
     }
 }
 

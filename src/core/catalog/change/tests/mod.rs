@@ -7,6 +7,7 @@ mod metadata;
 mod moves;
 mod placement;
 mod properties;
+mod quantities;
 mod regroup;
 mod restore;
 mod stored;

@@ -1,0 +1,82 @@
+//! Class labels: when two name the same class, and how they are spelled in the names of columns.
+
+use std::collections::BTreeMap;
+
+use super::Digest;
+
+/// The most characters of a label that become part of a name.
+const MAX_CHARS: usize = 48;
+
+/// Whether two labels name the same class. Libraries write the class 1 as `1`, `1.0` or `True`, after the type of the target.
+pub fn is_same_class(a: &str, b: &str) -> bool {
+    fn integer(label: &str) -> &str {
+        match label {
+            "False" | "false" => "0",
+            "True" | "true" => "1",
+            _ => label.strip_suffix(".0").filter(|whole| whole.parse::<i64>().is_ok()).unwrap_or(label),
+        }
+    }
+    integer(a) == integer(b)
+}
+
+/// A different word of letters, digits and `_` for each label: `AA`, `AA_plus`, `AA_minus`.
+///
+/// No word depends on the order of the labels. Those that would be the same get a hash of their label.
+pub fn label_words(labels: &[impl AsRef<str>]) -> Vec<String> {
+    let words: Vec<String> = labels.iter().map(|label| word(label.as_ref())).collect();
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for word in &words {
+        *counts.entry(word).or_default() += 1;
+    }
+    let distinct = |(word, label): (&String, &str)| {
+        if word == label || (counts[word.as_str()] == 1 && !word.is_empty()) {
+            return word.clone();
+        }
+        format!("{word}_{:.6}", Digest::of(label.as_bytes()).to_string())
+    };
+    words.iter().zip(labels.iter().map(AsRef::as_ref)).map(distinct).collect()
+}
+
+/// Spells signs out, and writes `_` for other punctuation. A `-` within a word is a hyphen.
+fn word(label: &str) -> String {
+    let chars: Vec<char> = label.chars().take(MAX_CHARS).collect();
+    let is_hyphen = |at: usize| {
+        at > 0 && [at - 1, at + 1].iter().all(|at| chars.get(*at).is_some_and(|c| c.is_alphanumeric()))
+    };
+    let mut spelled = String::new();
+    for (at, c) in chars.iter().enumerate() {
+        match c {
+            '+' => spelled.push_str(" plus "),
+            '-' | '\u{2212}' if !is_hyphen(at) => spelled.push_str(" minus "),
+            '<' => spelled.push_str(" lt "),
+            '>' => spelled.push_str(" gt "),
+            '=' => spelled.push_str(" eq "),
+            '*' => spelled.push_str(" star "),
+            c if c.is_alphanumeric() || *c == '_' => spelled.push(*c),
+            _ => spelled.push(' '),
+        }
+    }
+    spelled.split_whitespace().collect::<Vec<_>>().join("_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_tell_labels_apart() {
+        assert_eq!(
+            label_words(&["AA", "AA+", "AA-", "-1", "1", "<=50K", ">50K", "so-so"]),
+            ["AA", "AA_plus", "AA_minus", "minus_1", "1", "lt_eq_50K", "gt_50K", "so_so"]
+        );
+        let words = label_words(&["a b", "a_b", "a/b"]);
+        assert!(words[1] == "a_b" && words[0] != words[1] && words[0] != words[2], "{words:?}");
+        assert_eq!(label_words(&["a/b", "a b"]), [words[2].clone(), words[0].clone()]);
+    }
+
+    #[test]
+    fn the_type_of_the_target_does_not_change_a_class() {
+        assert!(is_same_class("True", "1") && is_same_class("0.0", "False") && is_same_class("-1.0", "-1"));
+        assert!(!is_same_class("01", "1") && !is_same_class("v1.0", "v1"));
+    }
+}

@@ -1,0 +1,124 @@
+//! A score column keeps its meaning from version to version.
+
+use super::metadata::{binding, toured, version};
+use crate::{
+    binding::{admit, compile_all},
+    catalog::{Catalog, Command, ElementKind, ModelVersion, OutputRole, OutputSignature},
+};
+use embergrid_base::types::Result;
+
+fn output(name: &str, role: OutputRole, labels: &[&str]) -> OutputSignature {
+    OutputSignature::new(name, ElementKind::F32, role, labels.iter().map(|label| (*label).into()).collect())
+}
+
+fn classifier(name: &str, classes: &[&str]) -> OutputSignature {
+    output(name, OutputRole::Probabilities, classes)
+}
+
+fn sigmoid(name: &str, [negative, positive]: [&str; 2]) -> OutputSignature {
+    OutputSignature { negative_class: Some(negative.into()), ..classifier(name, &[positive]) }
+}
+
+fn regressor(name: &str, targets: &[&str]) -> OutputSignature {
+    output(name, OutputRole::Prediction, targets)
+}
+
+/// A map with the binding `screen`. Each change gives the element that its column then reads, and whether it is complemented.
+struct Bound(Catalog);
+
+impl Bound {
+    /// The column is bound to `text` of `cancer@2`, by alias.
+    fn new(output: OutputSignature, text: &str) -> Bound {
+        let mut bound = Bound(toured());
+        bound.0.apply(&Command::DeleteBinding { name: "screen".into() }).unwrap();
+        bound.0.apply(&bound.next_version(vec![output], Some("champion"))).unwrap();
+        bound.bind("cancer@champion", text).unwrap();
+        bound
+    }
+
+    fn next_version(&self, outputs: Vec<OutputSignature>, alias: Option<&str>) -> Command {
+        let number = self.0.model("cancer").unwrap().next_version();
+        Command::AddModel {
+            version: ModelVersion { outputs, ..version(number) },
+            alias: alias.map(str::to_owned),
+        }
+    }
+
+    fn change(&mut self, command: &Command) -> Result<(usize, bool)> {
+        admit(&self.0, command)?;
+        self.0.apply(command)?;
+        let plan = compile_all(&self.0)?[0].outputs[0];
+        Ok((plan.element, plan.is_complement))
+    }
+
+    fn promote(&mut self, output: OutputSignature) -> Result<(usize, bool)> {
+        self.change(&self.next_version(vec![output], Some("champion")))
+    }
+
+    fn bind(&mut self, model: &str, text: &str) -> Result<(usize, bool)> {
+        let mut file = binding("screen", "malignant", model);
+        file.outputs.insert("malignant".into(), text.into());
+        self.change(&Command::ApplyBinding(file))
+    }
+}
+
+#[test]
+fn a_position_stands_for_the_class_that_it_had() {
+    let mut bound = Bound::new(classifier("p", &["fraud", "ok"]), "p[0]");
+    assert_eq!(bound.promote(classifier("p", &["abuse", "fraud", "ok"])), Ok((1, false)));
+    assert_eq!(bound.bind("cancer@3", "p[0]"), Ok((1, false)));
+    bound.change(&bound.next_version(vec![classifier("p", &["abuse", "ok"])], None)).unwrap();
+    assert_eq!(
+        bound.bind("cancer@4", "p[0]").unwrap_err().message,
+        "binding `screen`: [outputs] malignant: the column holds `probabilities.fraud`, and `cancer@4` has no label `fraud`, only \
+         `abuse`, `ok`"
+    );
+    assert_eq!(bound.bind("cancer@4", "probabilities.abuse"), Ok((0, false)));
+}
+
+#[test]
+fn a_challenger_may_call_its_output_otherwise_and_give_one_of_two_classes() {
+    for (at, text) in ["output_probability[0]", "output_probability[1]"].into_iter().enumerate() {
+        let mut bound = Bound::new(classifier("output_probability", &["False", "True"]), text);
+        assert_eq!(bound.promote(sigmoid("prediction", ["0", "1"])), Ok((0, at == 0)));
+        assert_eq!(bound.promote(classifier("probabilities", &["0.0", "1.0"])), Ok((at, false)));
+        assert!(bound.promote(sigmoid("prediction", ["no", "yes"])).is_err());
+    }
+}
+
+#[test]
+fn the_standard_name_of_a_sigmoid_has_both_classes() {
+    for name in ["prediction", "probabilities"] {
+        let mut bound = Bound::new(sigmoid(name, ["ok", "fraud"]), name);
+        for (text, is_complement) in [
+            ("probabilities[0]", true),
+            ("probabilities[1]", false),
+            ("probabilities.ok", true),
+            (name, false),
+        ] {
+            assert_eq!(bound.bind("cancer@2", text), Ok((0, is_complement)), "{name}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_regressor_is_replaced_by_one_of_the_same_targets_alone() {
+    let mut bound = Bound::new(regressor("variable", &["0"]), "variable");
+    assert_eq!(bound.promote(regressor("prediction", &["0"])), Ok((0, false)));
+    assert!(bound.promote(regressor("prediction", &["0", "1"])).is_err());
+    assert!(bound.promote(sigmoid("prediction", ["0", "1"])).is_err());
+    bound.change(&bound.next_version(vec![sigmoid("prediction", ["0", "1"])], None)).unwrap();
+    assert!(bound.bind("cancer@4", "prediction").is_err());
+
+    let mut bound = Bound::new(sigmoid("prediction", ["0", "1"]), "prediction");
+    assert!(bound.promote(regressor("prediction", &["0"])).is_err());
+}
+
+#[test]
+fn one_of_several_outputs_is_known_by_its_own_name_alone() {
+    let mut bound = Bound::new(regressor("price", &["0"]), "price");
+    let both = vec![regressor("price", &["0"]), regressor("demand", &["0"])];
+    bound.change(&bound.next_version(both, Some("champion"))).unwrap();
+    bound.bind("cancer@champion", "demand").unwrap();
+    assert!(bound.promote(regressor("price", &["0"])).is_err());
+}

@@ -1,0 +1,201 @@
+//! What a score column holds, whatever the version of the model.
+//!
+//! The text in a binding file is resolved once, when the binding is applied. From then on the column follows the class label and the
+//! role of the output, wherever a version has them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ModelVersion, OutputRole, OutputSignature, change::listing};
+use embergrid_base::types::{Error, Result, is_same_class, nearest};
+
+/// One value that a model gives for a row, such as the probability of the class `fraud`. It is displayed as a binding file names it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quantity {
+    role: OutputRole,
+    /// The output's name in the version that the quantity was selected from.
+    output: String,
+    /// Whether the output has a standard name, under which other versions may have it.
+    is_standard: bool,
+    element: Element,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Element {
+    Label(String),
+    /// An element without a label. Its position means nothing in an output of another width.
+    Position {
+        at: usize,
+        width: usize,
+    },
+}
+
+/// Where one version of a model has a quantity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    /// The index of the output.
+    pub output: usize,
+    /// The index of the element in a row of that output.
+    pub element: usize,
+    /// Whether the quantity is one minus that element.
+    pub is_complement: bool,
+}
+
+impl Quantity {
+    /// The quantity at this position among the [labels](OutputSignature::labels) of one of a model's `outputs`.
+    pub fn new(output: &OutputSignature, at: usize, outputs: &[OutputSignature]) -> Quantity {
+        let has_labels = output.role == OutputRole::Probabilities || !output.is_numbered();
+        let element = match output.labels().nth(at) {
+            Some(label) if has_labels => Element::Label(label.to_owned()),
+            _ => Element::Position { at, width: output.elements.len() },
+        };
+        let is_standard = output.standard_name(outputs).is_some();
+        Quantity { role: output.role, output: output.name.clone(), is_standard, element }
+    }
+
+    /// Resolves `output.label`, `output[index]`, or `output` alone where it has one element. The output goes by its standard name or by
+    /// its name in the graph.
+    pub fn select(text: &str, model: &ModelVersion) -> Result<Quantity> {
+        let views = View::all(&model.outputs);
+        let select = |view: &View<'_>| {
+            let at = view.skipped + view.position(text)?;
+            Some(Quantity::new(view.output, at, &model.outputs))
+        };
+        views.iter().find_map(select).ok_or_else(|| unknown(text, &views, model))
+    }
+
+    /// Finds the quantity in a version. Fails if that lacks the class, or gives another kind of output.
+    pub fn locate(&self, model: &ModelVersion) -> Result<Location> {
+        let outputs = &model.outputs;
+        let is_named = |output: &OutputSignature| output.role == self.role && output.name == self.output;
+        let is_standard = |output: &OutputSignature| {
+            self.is_standard && output.role == self.role && output.standard_name(outputs).is_some()
+        };
+        let at = outputs.iter().position(is_named).or_else(|| outputs.iter().position(is_standard));
+        let at = at.ok_or_else(|| self.lacks_output(model))?;
+        let output = &outputs[at];
+        let label = self.element.position(output).ok_or_else(|| self.lacks_element(output, model))?;
+        let element = label.checked_sub(output.negative_class.iter().len());
+        Ok(Location { output: at, element: element.unwrap_or(0), is_complement: element.is_none() })
+    }
+
+    fn lacks_output(&self, model: &ModelVersion) -> Error {
+        let given: Vec<_> =
+            model.outputs.iter().map(|output| format!("{} in `{}`", output.role, output.name)).collect();
+        Error::invalid(format!(
+            "the column holds `{self}`, {}, and `{}@{}` gives {}",
+            self.role,
+            model.name,
+            model.version,
+            given.join(", ")
+        ))
+        .hint("if it is a classifier, name its classes with `labels` in its manifest; to store something else, delete the binding first")
+    }
+
+    fn lacks_element(&self, output: &OutputSignature, model: &ModelVersion) -> Error {
+        let (version, labels) = (format!("{}@{}", model.name, model.version), listing(output.labels()));
+        let lacks = match &self.element {
+            Element::Label(label) => format!("has no label `{label}`, only {labels}"),
+            Element::Position { width, .. } => {
+                format!("has {} elements there, not {width}", output.elements.len())
+            }
+        };
+        let error = Error::invalid(format!("the column holds `{self}`, and `{version}` {lacks}"));
+        error.hint(match (&self.element, output.is_numbered()) {
+            (Element::Label(_), true) => {
+                "if these numbers stand for the same classes, name them with `labels` in the manifest, or `classes=` in Python"
+            }
+            _ => "apply a binding without this column first, or delete the binding",
+        })
+    }
+}
+
+impl Element {
+    /// Its position among the labels of an output.
+    fn position(&self, output: &OutputSignature) -> Option<usize> {
+        match self {
+            Element::Label(label) => find_label(output.labels(), label),
+            Element::Position { at, width } => (output.elements.len() == *width).then_some(*at),
+        }
+    }
+}
+
+impl fmt::Display for Quantity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_standard { self.role.name() } else { &self.output })?;
+        match &self.element {
+            Element::Label(label) => write!(f, ".{label}"),
+            Element::Position { width: 1, .. } => Ok(()),
+            Element::Position { at, .. } => write!(f, "[{at}]"),
+        }
+    }
+}
+
+/// An output under one of its names. The standard name has all classes, the name in the graph only the elements of the tensor.
+struct View<'a> {
+    name: &'a str,
+    output: &'a OutputSignature,
+    /// The number of leading labels that it lacks.
+    skipped: usize,
+}
+
+impl<'a> View<'a> {
+    /// The standard names first.
+    fn all(outputs: &'a [OutputSignature]) -> Vec<View<'a>> {
+        let standard = |output: &'a OutputSignature| {
+            Some(View { name: output.standard_name(outputs)?, output, skipped: 0 })
+        };
+        let own = |output: &'a OutputSignature| View {
+            name: &output.name,
+            output,
+            skipped: output.negative_class.iter().len(),
+        };
+        outputs.iter().filter_map(standard).chain(outputs.iter().map(own)).collect()
+    }
+
+    fn labels(&self) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
+        self.output.labels().skip(self.skipped)
+    }
+
+    /// The position of the label that `text` selects.
+    fn position(&self, text: &str) -> Option<usize> {
+        // Compared as a prefix instead of parsed, since the name of an output may contain dots and brackets.
+        let rest = text.strip_prefix(self.name)?;
+        if rest.is_empty() {
+            return (self.labels().count() == 1).then_some(0);
+        }
+        if let Some(label) = rest.strip_prefix('.') {
+            return find_label(self.labels(), label);
+        }
+        let index = rest.strip_prefix('[')?.strip_suffix(']')?.parse().ok()?;
+        (index < self.labels().count()).then_some(index)
+    }
+}
+
+fn find_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone, wanted: &str) -> Option<usize> {
+    let exact = labels.clone().position(|label| label == wanted);
+    exact.or_else(|| labels.position(|label| is_same_class(label, wanted)))
+}
+
+/// The error for a text that selects nothing.
+fn unknown(text: &str, views: &[View<'_>], model: &ModelVersion) -> Error {
+    let shown = text.escape_debug();
+    let of_output = views.iter().filter(|view| text.starts_with(view.name));
+    let Some(view) = of_output.rev().max_by_key(|view| view.name.len()) else {
+        let mut names: Vec<&str> = views.iter().map(|view| view.name).collect();
+        names.sort_unstable();
+        names.dedup();
+        let head = text.split(['.', '[']).next().unwrap_or(text);
+        let error = Error::invalid(format!("the model `{}` has no output `{shown}`", model.name));
+        return match nearest(head, names.iter().copied()) {
+            Some(near) => error.hint(format!("did you mean `{near}`?")),
+            None => error.hint(format!("its outputs are {}", listing(names.into_iter()))),
+        };
+    };
+    let error = Error::invalid(format!("the output `{}` has no element `{shown}`", view.name));
+    match nearest(text[view.name.len()..].trim_start_matches('.'), view.labels()) {
+        Some(near) => error.hint(format!("did you mean `{}.{near}`?", view.name)),
+        None => error.hint(format!("its elements are {}", listing(view.labels()))),
+    }
+}

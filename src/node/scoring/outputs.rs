@@ -1,0 +1,98 @@
+//! The labels and the roles of a model's outputs: from its file, its manifest and one trial run.
+
+use std::collections::BTreeSet;
+
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::{ElementKind, OutputFile, OutputRole, OutputSignature};
+use embergrid_engine::{Data, Labels, Model, Port, Tensor};
+
+/// Objectives of classifiers whose one output has floats that are no probabilities.
+const OBJECTIVES: [(&str, OutputRole); 3] = [
+    ("xgboost:multi:softmax", OutputRole::Label),
+    ("xgboost:binary:hinge", OutputRole::Label),
+    ("xgboost:binary:logitraw", OutputRole::Other),
+];
+
+/// The signatures of all outputs. `trial` has what the model gave for one row.
+pub(super) fn describe(
+    model: &Model,
+    trial: &[Tensor],
+    files: &[OutputFile],
+) -> Result<Vec<OutputSignature>> {
+    let objective = OBJECTIVES.iter().find(|(name, _)| model.summary().operators.contains_key(*name));
+    let of_numbers = objective.map_or(OutputRole::Prediction, |(_, role)| *role);
+    let describe = |(port, tensor): (&Port, &Tensor)| {
+        let named = files.iter().find(|file| file.name == port.name).map_or(&[][..], |file| &file.labels);
+        output(port, tensor, named, of_numbers)
+    };
+    let mut outputs = model.outputs().iter().zip(trial).map(describe).collect::<Result<Vec<_>>>()?;
+    if outputs.iter().any(|output| matches!(output.role, OutputRole::Probabilities | OutputRole::Label)) {
+        for output in outputs.iter_mut().filter(|output| output.role == OutputRole::Prediction) {
+            output.role = OutputRole::Other;
+        }
+    }
+    Ok(outputs)
+}
+
+/// `named` are the manifest's labels. `of_numbers` is the role of floats that are no probabilities.
+fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole) -> Result<OutputSignature> {
+    let (kind, width) = (kind(port, trial)?, trial.data.len());
+    let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
+    // Of two classes, a sigmoid gives the second alone.
+    let fits = |labels: usize| labels == width || (is_float && (labels, width) == (2, 1));
+    let known = port.labels.as_ref().map(Labels::names).filter(|labels| fits(labels.len()));
+    let has_classes = known.is_some() || (width > 1 && port.name.to_lowercase().contains("probabilit"));
+    let mut labels = match (named, known) {
+        ([], known) => known.unwrap_or_else(|| (0..width).map(|at| at.to_string()).collect()),
+        ([positive], Some(known)) if width == 1 && known.len() == 2 => {
+            vec![format!("not {positive}"), positive.clone()]
+        }
+        (named, known) if fits(named.len()) => renamed(port, known.unwrap_or_default(), named)?,
+        (named, _) => {
+            return Err(Error::invalid(format!(
+                "output `{}` has {width} elements a row, the manifest gives {} labels",
+                port.name,
+                named.len()
+            )));
+        }
+    };
+    let negative_class = (labels.len() > width).then(|| labels.remove(0));
+    let role = match is_float {
+        true if has_classes || negative_class.is_some() => OutputRole::Probabilities,
+        true => of_numbers,
+        false if width == 1 => OutputRole::Label,
+        false => OutputRole::Other,
+    };
+    Ok(OutputSignature { name: port.name.clone(), kind, elements: labels, role, negative_class })
+}
+
+/// The manifest may name numbered classes, or rename all. Labels that are partly the file's are those of another training.
+fn renamed(port: &Port, known: Vec<String>, named: &[String]) -> Result<Vec<String>> {
+    let is_numbered = known.iter().enumerate().all(|(at, label)| *label == at.to_string());
+    let all: BTreeSet<&String> = known.iter().collect();
+    match known.iter().zip(named).find(|(known, named)| known != named) {
+        Some((known, other)) if !is_numbered && named.iter().any(|label| all.contains(label)) => {
+            Err(Error::invalid(format!(
+                "output `{}` has the class `{known}` where the manifest has the label `{other}`",
+                port.name
+            ))
+            .hint("the file names its classes: remove `labels` from the manifest"))
+        }
+        _ => Ok(named.to_vec()),
+    }
+}
+
+fn kind(port: &Port, trial: &Tensor) -> Result<ElementKind> {
+    Ok(match trial.data {
+        Data::F32(_) | Data::F16(_) => ElementKind::F32,
+        Data::F64(_) => ElementKind::F64,
+        Data::I64(_) | Data::U32(_) => ElementKind::I64,
+        Data::I32(_) | Data::I16(_) | Data::U16(_) | Data::I8(_) | Data::U8(_) => ElementKind::I32,
+        Data::U64(_) => {
+            return Err(Error::invalid(format!("output `{}` has elements of type u64", port.name))
+                .hint("no score column holds them: let the model cast them to int64"));
+        }
+        Data::Bool(_) => ElementKind::Bool,
+        Data::Str(_) => ElementKind::Str,
+    })
+}
