@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -57,6 +57,7 @@ class AsyncGrid:
         *,
         sample: Any,
         alias: str | None = None,
+        classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
         tolerance: float = 1e-5,
@@ -66,6 +67,8 @@ class AsyncGrid:
         from ._export.upload import upload
 
         exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
+        if classes is not None:
+            exported = exported.with_classes(classes)
         version = await upload(self._session, name, exported, alias, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.scores()))
 
@@ -86,7 +89,7 @@ class AsyncGrid:
             rows.names = list(version.features)
         scores = version.scores(score)
         elements = await version.predict(self._session, rows, timezone)
-        return rows.like(pa.table({name: elements[each.element] for name, each in scores.items()}))
+        return rows.like(pa.table({name: each.read(elements) for name, each in scores.items()}))
 
     async def score_on_write(
         self,
@@ -104,24 +107,25 @@ class AsyncGrid:
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
         scores, present = version.scores(score), await self._describe(name)
-        owners = (
-            [binding for binding, columns in present["bindings"].items() if {*columns} == {*scores}] if present else []
-        )
-        binding = owners[0] if owners else _binding_name(name, list(scores))
+        owner = _owner(present["bindings"] if present else [], version.name, {*scores})
+        binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
+        wanted = {column: each.selector for column, each in scores.items()}
+        # A column keeps its class unless the caller names another.
+        outputs = held | wanted if isinstance(score, Mapping) else wanted | held
         definition = _toml.document(
             name=binding,
             map=name,
             model=model if "@" in model else version.pinned,
             deadline_ms=None if deadline is None else duration("deadline", deadline) // MILLISECOND,
-            on_deadline="store_unscored" if present and present["has_rolling"] else None,
+            on_deadline="store_unscored" if present and present["rolling"] else None,
             features={key: "__key"} if key in version.features else None,
-            outputs={column: each.element for column, each in scores.items()},
+            outputs=outputs,
         )
         rows = wrap(sample)
         features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))
         if schema := _schema.plan(name, key, rows, features, scores, present):
             await session.run(client.create_map(name, schema))
-        if (unscored := await session.run(client.apply_binding(definition))) and not owners:
+        if (unscored := await session.run(client.apply_binding(definition))) and not owner:
             command = f"embergrid job score {name} --binding {binding} --addr {self.address}"
             warnings.warn(f"{unscored:,} stored rows lack the score: put them again, or run `{command}`", stacklevel=2)
         await session.open(name)
@@ -164,6 +168,15 @@ class AsyncGrid:
 
     def __repr__(self) -> str:
         return f"<embergrid.AsyncGrid {self.address}>"
+
+
+def _owner(bindings: list[_native.BindingInfo], model: str, columns: set[str]) -> _native.BindingInfo | None:
+    """The binding to replace: the one with exactly these columns, or one of the same model that has some of them."""
+    for binding in bindings:
+        written = {*binding["outputs"]}
+        if written == columns or (binding["model"] == model and written & columns):
+            return binding
+    return None
 
 
 def _binding_name(map_name: str, scores: list[str]) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from . import _settings
@@ -73,6 +73,7 @@ class Grid:
         *,
         sample: Any,
         alias: str | None = None,
+        classes: Sequence[Any] | None = None,
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
         tolerance: float = 1e-5,
@@ -85,6 +86,8 @@ class Grid:
             sample: Rows as the model takes them. They name the features. The first 1,000 are compared, and so are rows
                 that are generated from them. The columns of an array are called `x0`, `x1`, ..
             alias: An alias to move to the new version. Maps that are bound to it switch at once.
+            classes: The labels of the classes in the order of `predict_proba`, for a model that only numbers them,
+                as XGBoost and PyTorch do. Two labels for one output say that it is the probability of the second.
             converters: skl2onnx's hooks for steps of your own: `{Step: (shape_calculator, converter)}`, with a parser
                 as an optional third.
             nulls: `auto`: a feature may be null if the library takes that. `reject`: none may be.
@@ -94,6 +97,7 @@ class Grid:
         Raises:
             ExportError: A step has no exact converter, a subclass overrides how it predicts, or the grid's predictions
                 differ. Nothing is deployed.
+            InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it.
 
         Example::
 
@@ -101,7 +105,14 @@ class Grid:
         """
         return complete(
             self._grid.deploy(
-                name, model, sample=sample, alias=alias, converters=converters, nulls=nulls, tolerance=tolerance
+                name,
+                model,
+                sample=sample,
+                alias=alias,
+                classes=classes,
+                converters=converters,
+                nulls=nulls,
+                tolerance=tolerance,
             )
         )
 
@@ -152,6 +163,7 @@ class Grid:
 
         A regression or a binary classifier gets one score column, named like the model (`_` for `-`): the prediction,
         or the probability of the positive class. With more classes there is a column `model_class` for each.
+        A column keeps its class in later versions and later calls, unless `score` names another.
 
         Args:
             key: The sample's column or index that identifies a row.
@@ -162,8 +174,9 @@ class Grid:
             timezone: The zone of times that have none, in all writes through the returned map.
 
         Raises:
-            InvalidError: The sample lacks the key or a feature, or has a column with the name of a score.
-            ConflictError: The map has another key.
+            InvalidError: The sample lacks the key or a feature, or has a column with the name of a score; or the
+                version lacks a class that a column holds.
+            ConflictError: The map has another key, or another binding writes one of the score columns.
 
         Example::
 

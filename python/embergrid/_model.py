@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from . import _native
 from ._columns import Column, to_table
 from ._frames import Frame, listed
 from ._session import Session
@@ -18,9 +20,26 @@ from .errors import DeniedError, InvalidError, NotFoundError
 
 
 class Score(NamedTuple):
-    #: `output[index]`
-    element: str
+    #: As a binding names it: `output.label`.
+    selector: str
     kind: str
+    #: The column of `ModelVersion.predict` that it is read from: `output[index]`.
+    element: str
+    #: Whether it is one minus that element: the first class of a classifier that gives the second alone.
+    is_complement: bool
+
+    @staticmethod
+    def of(output: _native.OutputInfo, at: int) -> Score:
+        """The score for the label at this position."""
+        name = "probabilities" if output["is_classifier"] else output["name"]
+        element = at - (len(output["labels"]) - output["width"])
+        return Score(
+            f"{name}.{output['labels'][at]}", output["kind"], f"{output['name']}[{max(element, 0)}]", element < 0
+        )
+
+    def read(self, elements: pa.Table) -> pa.ChunkedArray:
+        values = elements[self.element]
+        return pc.subtract(pa.scalar(1, values.type), values) if self.is_complement else values
 
 
 @dataclass(frozen=True)
@@ -29,8 +48,7 @@ class ModelVersion:
     version: int
     #: The type of the input that each feature feeds, in the model's order.
     features: dict[str, str]
-    #: Name, type and labels.
-    outputs: list[tuple[str, str, list[str]]]
+    outputs: list[_native.OutputInfo]
 
     @staticmethod
     async def resolve(session: Session, reference: str) -> ModelVersion:
@@ -53,24 +71,21 @@ class ModelVersion:
 
     def scores(self, wanted: str | Mapping[str, str] | None = None) -> dict[str, Score]:
         """Score columns by name. `wanted` is their stem, or gives the label of the element for each."""
-        outputs = [output for output in self.outputs if output[1] in ("f32", "f64")] or self.outputs
-        labelled = {
-            label if len(outputs) == 1 else f"{output}_{label}": Score(f"{output}[{at}]", kind)
-            for output, kind, labels in outputs
-            for at, label in enumerate(labels)
-        }
+        outputs = [output for output in self.outputs if output["kind"] in ("f32", "f64")] or self.outputs
+        stem = wanted if wanted and isinstance(wanted, str) else _identifier(self.name)
+        labelled, named = {}, {}
+        for output in outputs:
+            prefix = "" if len(outputs) == 1 else f"{output['name']}_"
+            for at, (label, word) in enumerate(zip(output["labels"], output["words"], strict=True)):
+                labelled[prefix + label] = named[f"{stem}_{_identifier(prefix)}{word}"] = Score.of(output, at)
         if isinstance(wanted, Mapping):
             if unknown := [label for label in wanted.values() if str(label) not in labelled]:
                 raise InvalidError(
                     f"the model `{self.name}` gives no {listed(unknown)}", f"it gives {listed(labelled)}"
                 )
             return {column: labelled[str(label)] for column, label in wanted.items()}
-        stem, elements = wanted or _identifier(self.name), list(labelled.values())
-        if len(elements) == 1 or (len(elements) == 2 and len(outputs) == 1 and "probabilit" in outputs[0][0]):
-            return {stem: elements[-1]}
-        plain = {f"{stem}_{_identifier(label)}": score for label, score in labelled.items()}
-        # `A+` and `A-` must stay two columns.
-        return plain if len(plain) == len(labelled) else {f"{stem}_{label}": score for label, score in labelled.items()}
+        is_binary = len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2
+        return {stem: [*named.values()][-1]} if is_binary or len(named) == 1 else named
 
     async def predict(self, session: Session, frame: Frame, zone: Zone) -> pa.Table:
         """All elements of all outputs, in columns called `output[index]`."""

@@ -20,19 +20,32 @@ class Keys(TypedDict):
     payloads: InputColumn
     affinities: InputColumn | None
 
+class BindingInfo(TypedDict):
+    name: str
+    model: str
+    outputs: dict[str, str]
+
 class MapInfo(TypedDict):
     key: str
     key_type: str
     affinity: str | None
-    has_rolling: bool
+    rolling: str | None
     ttl_ms: int | None
     max_idle_ms: int | None
     columns: list[dict[str, Any]]
-    bindings: dict[str, list[str]]
+    bindings: list[BindingInfo]
+
+class OutputInfo(TypedDict):
+    name: str
+    kind: str
+    is_classifier: bool
+    labels: list[str]
+    words: list[str]
+    width: int
 
 class VersionInfo(TypedDict):
     inputs: list[tuple[str, list[str]]]
-    outputs: list[tuple[str, str, list[str]]]
+    outputs: list[OutputInfo]
 
 class ModelInfo(TypedDict):
     versions: dict[int, VersionInfo]

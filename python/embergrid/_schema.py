@@ -46,17 +46,16 @@ def plan(
         columns.setdefault(column, {"name": column, "type": score.kind, "is_score": True})
     if len(columns) == known:
         return None
-    if present and present["has_rolling"]:
-        hint = "it has rolling features: add them to its schema, and call `create_map` again"
-        raise InvalidError(f"the map `{name}` lacks {listed(list(columns)[known:])}", hint)
-    return _toml.document(
+    declared = [column | {"is_rolling": None} for column in columns.values() if not column.get("is_rolling")]
+    document = _toml.document(
         map=name,
         key={"name": key, "type": key_type, "affinity": present["affinity"] if present else None},
         ttl=f"{present['ttl_ms']}ms" if present and present["ttl_ms"] else None,
         max_idle=f"{present['max_idle_ms']}ms" if present and present["max_idle_ms"] else None,
-        columns=[column | {"is_score": None} for column in columns.values() if not column["is_score"]],
-        scores=[{"name": column["name"], "type": column["type"]} for column in columns.values() if column["is_score"]],
+        columns=[column | {"is_score": None} for column in declared if not column["is_score"]],
+        scores=[{"name": column["name"], "type": column["type"]} for column in declared if column["is_score"]],
     )
+    return f"{document}\n{present['rolling']}" if present and present["rolling"] else document
 
 
 def _key_type(sample: Frame, key: str) -> str:

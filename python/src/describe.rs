@@ -1,7 +1,8 @@
 //! Descriptions of maps and models, which in Python are dicts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
+use embergrid_base::types::label_words;
 use embergrid_client::{Description, KeyKind, Kind, Result, wire::v1};
 use pyo3::prelude::*;
 
@@ -10,12 +11,20 @@ pub(crate) struct MapInfo {
     key: Option<String>,
     key_type: String,
     affinity: Option<String>,
-    has_rolling: bool,
+    /// The `[rolling]` section of its schema file.
+    rolling: Option<String>,
     ttl_ms: Option<u64>,
     max_idle_ms: Option<u64>,
     columns: Vec<ColumnInfo>,
-    /// The score columns of each binding.
-    bindings: HashMap<String, Vec<String>>,
+    bindings: Vec<BindingInfo>,
+}
+
+#[derive(IntoPyObject)]
+struct BindingInfo {
+    name: String,
+    model: String,
+    /// What each score column holds.
+    outputs: BTreeMap<String, String>,
 }
 
 #[derive(IntoPyObject)]
@@ -27,6 +36,7 @@ struct ColumnInfo {
     min: Option<f64>,
     max: Option<f64>,
     is_score: bool,
+    is_rolling: bool,
 }
 
 impl MapInfo {
@@ -39,20 +49,22 @@ impl MapInfo {
             min: column.min,
             max: column.max,
             is_score: column.is_score,
+            is_rolling: column.is_rolling,
+        });
+        let bindings = map.bindings.iter().map(|binding| BindingInfo {
+            name: binding.name.clone(),
+            model: binding.model.clone(),
+            outputs: binding.outputs.clone(),
         });
         Ok(MapInfo {
             key: map.key_name.clone(),
             key_type: key_kind(map).to_string(),
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
-            has_rolling: schema.columns().iter().any(|column| column.is_rolling),
+            rolling: map.rolling.clone(),
             ttl_ms: map.expiry.ttl_ms,
             max_idle_ms: map.expiry.max_idle_ms,
             columns: columns.collect(),
-            bindings: map
-                .bindings
-                .iter()
-                .map(|binding| (binding.name.clone(), binding.columns.clone()))
-                .collect(),
+            bindings: bindings.collect(),
         })
     }
 }
@@ -77,16 +89,42 @@ pub(crate) struct ModelInfo {
 struct VersionInfo {
     /// Type and features.
     inputs: Vec<(String, Vec<String>)>,
-    /// Name, type and labels.
-    outputs: Vec<(String, String, Vec<String>)>,
+    outputs: Vec<OutputInfo>,
+}
+
+#[derive(IntoPyObject)]
+struct OutputInfo {
+    name: String,
+    kind: String,
+    is_classifier: bool,
+    /// Of a classifier the classes, else the labels of the elements.
+    labels: Vec<String>,
+    /// The labels, as they are spelled in the names of columns.
+    words: Vec<String>,
+    /// Elements a row: one fewer than labels if the first class has none.
+    width: usize,
+}
+
+impl From<v1::OutputDescription> for OutputInfo {
+    fn from(output: v1::OutputDescription) -> Self {
+        let (width, is_classifier) = (output.elements.len(), output.standard_name() == "probabilities");
+        let labels = if is_classifier { output.classes } else { output.elements };
+        OutputInfo {
+            name: output.name,
+            kind: output.r#type,
+            is_classifier,
+            words: label_words(&labels),
+            labels,
+            width,
+        }
+    }
 }
 
 impl From<v1::ModelDescription> for ModelInfo {
     fn from(model: v1::ModelDescription) -> Self {
         let versions = model.versions.into_iter().map(|version| {
             let inputs = version.inputs.into_iter().map(|input| (input.r#type, input.features));
-            let outputs =
-                version.outputs.into_iter().map(|output| (output.name, output.r#type, output.elements));
+            let outputs = version.outputs.into_iter().map(OutputInfo::from);
             (version.version, VersionInfo { inputs: inputs.collect(), outputs: outputs.collect() })
         });
         ModelInfo { versions: versions.collect(), aliases: model.aliases, next_version: model.next_version }

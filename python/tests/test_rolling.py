@@ -78,3 +78,15 @@ def test_entities_are_forgotten_by_name_or_when_they_are_idle(grid, name):
         logins.put(key, {"who": who, "time": NOW - pd.Timedelta(hours=hours)})
     assert (logins.forget("ann"), logins.forget("ann"), logins.forget_idle(3600)) == (True, False, 1)
     assert [logins.get_features(who)["n"] for who in ["ann", "bob", "eve"]] == [0, 1, 0]
+
+
+def test_score_on_write_adds_columns_and_keeps_the_rolling_features(grid, name):
+    create(grid, name)
+    model = LogisticRegression().fit(pd.DataFrame({"n": range(4)}), [0, 0, 1, 1])
+    grid.deploy(name, model, sample=pd.DataFrame({"n": range(4)}))
+    rows = pd.DataFrame({"id": range(3), "who": "ada", "time": NOW, "device": "phone"})
+    for _ in range(2):
+        logins = grid.score_on_write(name, key="id", model=name, sample=rows, deadline=60)
+    scores = logins.put_all(rows)
+    assert list(scores[name]) == pytest.approx(model.predict_proba(pd.DataFrame({"n": range(3)}))[:, 1], abs=1e-5)
+    assert logins.get(2, affinity="ada")["device"] == "phone"

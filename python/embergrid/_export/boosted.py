@@ -101,9 +101,18 @@ def export_lightgbm(model: Any, sample: Sample) -> Package:
     categories = dict(zip(sample.frame.select_dtypes("category"), booster.pandas_categorical or (), strict=False))
     inputs = [Input("features", "f64", features, golden.probe_nulls(features), categories)]
     output = Output("prediction", "f64", _labels(model, golden))
-    return Package(
-        "lightgbm", booster.model_to_string().encode(), inputs, output, golden, f"lightgbm=={lightgbm.__version__}"
-    )
+    content = _with_placed_lists(booster.model_to_string(), sample.frame).encode()
+    return Package("lightgbm", content, inputs, output, golden, f"lightgbm=={lightgbm.__version__}")
+
+
+def _with_placed_lists(text: str, frame: pd.DataFrame) -> str:
+    """LightGBM's last line has the lists of categories without their columns. `null` for the others places them."""
+    trees, key, line = text.rpartition("\npandas_categorical:")
+    lists, columns = (json.loads(line) if key else None), list(frame.select_dtypes("category"))
+    if not lists or len(lists) != len(columns):
+        return text
+    placed = dict(zip(columns, lists, strict=True))
+    return f"{trees}{key}{json.dumps([placed.get(name) for name in frame])}\n"
 
 
 def _lightgbm_features(names: list[str], sample: Sample) -> Sequence[str] | None:
@@ -124,5 +133,7 @@ def _predict(model: Any, rows: Any) -> Any:
 
 
 def _labels(model: Any, golden: Golden) -> list[str]:
-    classes, width = list(getattr(model, "classes_", ())), golden.predictions().shape[1]
-    return [str(label) for label in classes[-width:]] if len(classes) >= width else []
+    classes, predictions = list(getattr(model, "classes_", ())), golden.predictions()
+    # With an objective of one's own, `predict_proba` gives margins.
+    is_sigmoid = predictions.shape[1] == 1 and ((predictions >= 0) & (predictions <= 1)).all()
+    return [str(label) for label in classes] if len(classes) == (2 if is_sigmoid else predictions.shape[1]) else []

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -50,7 +51,7 @@ class Input:
 class Output:
     name: str
     kind: str
-    #: Empty: the elements are numbered.
+    #: Empty: the elements are numbered. Two for one element: it is the probability of the second.
     labels: list[str]
 
 
@@ -65,6 +66,9 @@ class Package:
     library: str
     #: The classes of the steps that others have converted: the suspects if predictions differ.
     foreign_steps: list[str] = field(default_factory=list)
+
+    def with_classes(self, classes: Sequence[Any]) -> Package:
+        return replace(self, output=replace(self.output, labels=[str(label) for label in classes]))
 
     def manifest(self, name: str, version: int, atol: float) -> str:
         return _toml.document(

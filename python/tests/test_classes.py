@@ -1,0 +1,92 @@
+"""A score column holds the class that it was bound to, whatever library or version computes it."""
+
+import lightgbm
+import numpy as np
+import pandas as pd
+import pytest
+import xgboost
+from examples import assert_close
+from sklearn.linear_model import LogisticRegression, Ridge
+
+import embergrid
+
+X = pd.DataFrame({"x": np.linspace(-2, 2, 90)}).rename_axis("id")
+HIGH = X.x > 0.5
+TREES = {"n_estimators": 2, "n_jobs": 1}
+
+
+def classifier(*classes):
+    return LogisticRegression().fit(X, np.repeat(classes, len(X) // len(classes)))
+
+
+def probability(model, label):
+    return model.predict_proba(X)[:, list(model.classes_).index(label)]
+
+
+@pytest.fixture
+def promote(grid, name):
+    return lambda model, **options: grid.deploy(name, model, sample=X[::30], alias="champion", **options)
+
+
+@pytest.fixture
+def bind(grid, name):
+    defaults = {"key": "id", "model": f"{name}@champion", "sample": X, "deadline": 60}
+    return lambda **options: grid.score_on_write(name, **(defaults | options))
+
+
+def scored(rows):
+    """The scores of rows that the map does not have yet."""
+    return rows.put_all(X.set_index(X.index + len(rows.query().to_pandas())))
+
+
+def test_a_challenger_of_another_library_replaces_the_champion(grid, name, promote, bind):
+    champion = LogisticRegression().fit(X, HIGH)
+    promote(champion)
+    rows = bind(score={"low": False, "high": True})
+    for model in [xgboost.XGBClassifier(**TREES).fit(X, HIGH), lightgbm.LGBMClassifier(**TREES).fit(X, HIGH * 1.0)]:
+        promote(model)
+        assert_close(scored(rows)[["low", "high"]], model.predict_proba(X))
+    assert_close(grid.predict(name, X, score={"low": 0.0}), model.predict_proba(X)[:, 0])
+    with pytest.raises(embergrid.InvalidError, match="regressor"):
+        promote(Ridge().fit(X, HIGH))
+    grid.set_alias(name, "champion", 1)
+    assert_close(scored(rows)[["low", "high"]], champion.predict_proba(X))
+
+
+def test_a_column_keeps_its_class_when_it_is_bound_again(grid, name, promote, bind):
+    promote(classifier("legit", "risky"))
+    bind()
+    promote(second := classifier("risky", "safe"))
+    assert_close(scored(bind())[name], probability(second, "risky"))
+
+    numbered = xgboost.XGBClassifier(**TREES).fit(X, HIGH)
+    lacking = grid.deploy(name, numbered, sample=X[::30]).version
+    with pytest.raises(embergrid.InvalidError, match="no label `risky`"):
+        bind(model=f"{name}@{lacking}")
+    promote(numbered, classes=["risky", "safe"])
+    assert_close(scored(bind())[name], probability(numbered, 0))
+
+
+def test_a_new_class_gets_a_column_that_tells_its_sign(name, promote, bind):
+    promote(classifier("AA", "AA-", "B"))
+    bind(score="p")
+    promote(second := classifier("AA", "AA+", "AA-", "B", "C"))
+    scores = scored(bind(score="p"))
+    assert_close(scores[["p_AA", "p_AA_plus", "p_AA_minus", "p_B", "p_C"]], second.predict_proba(X))
+
+
+def test_the_binding_of_another_model_is_not_taken_over(grid, name, promote, bind):
+    promote(classifier("a", "b", "c"))
+    grid.deploy(f"{name}-other", classifier("a", "b"), sample=X[::30])
+    bind(model=f"{name}-other", score="p_a")
+    with pytest.raises(embergrid.ConflictError, match="`p_a` is written by"):
+        bind(score="p")
+
+
+def test_lightgbm_lists_go_to_the_columns_of_the_frame(grid, name):
+    random = np.random.RandomState(0)
+    months = pd.Categorical(random.randint(1, 5, 200), range(1, 13), ordered=True)
+    frame = pd.DataFrame({"weekday": random.randint(0, 7, 200), "month": months})
+    model = lightgbm.LGBMRegressor(**TREES).fit(frame, frame.weekday + months.codes, categorical_feature=["weekday"])
+    grid.deploy(name, model, sample=frame[:5])
+    assert_close(grid.predict(name, frame), model.predict(frame))
