@@ -23,6 +23,7 @@ mod map;
 mod model;
 mod node;
 mod output;
+mod output_file;
 pub mod payments;
 #[cfg(test)]
 mod reference;

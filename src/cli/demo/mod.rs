@@ -13,7 +13,6 @@ mod script;
 mod stream;
 
 use std::{
-    fs::File,
     io::BufWriter,
     path::{Path, PathBuf},
     time::Duration,
@@ -22,7 +21,10 @@ use std::{
 use clap::Args;
 use serde_json::json;
 
-use super::{context::Context, failure::Result, figures::count, interrupt::Interrupt, payments::Simulator};
+use super::{
+    context::Context, failure::Result, figures::count, interrupt::Interrupt, output_file::OutputFile,
+    payments::Simulator,
+};
 use alerts::Alerts;
 use embergrid_base::types::Error;
 use embergrid_client::Client;
@@ -74,9 +76,16 @@ impl Demo {
 
     fn write(&self, context: &Context, file: &Path) -> Result {
         let shown = file.display();
-        let write = if self.precomputed { Simulator::write_precomputed_csv } else { Simulator::write_csv };
-        File::create(file)
-            .and_then(|file| write(Simulator::new(self.seed), self.rows as usize, BufWriter::new(file)))
+        OutputFile::create(file)
+            .and_then(|output| {
+                let (payments, rows) = (Simulator::new(self.seed), self.rows as usize);
+                let out = BufWriter::new(output.file());
+                match self.precomputed {
+                    true => payments.write_precomputed_csv(rows, out)?,
+                    false => payments.write_csv(rows, out)?,
+                }
+                output.commit()
+            })
             .map_err(|error| Error::invalid(format!("{shown}: cannot be written: {error}")))?;
         let object = json!({ "file": file, "rows": self.rows, "seed": self.seed });
         let text = format!(

@@ -1,7 +1,6 @@
 //! `embergrid map export`
 
 use std::{
-    fs::File,
     io::{self, BufWriter, IsTerminal, Write},
     path::PathBuf,
 };
@@ -13,9 +12,14 @@ use crate::cli::{
     context::Context,
     failure::Result,
     figures::count,
+    interrupt::Interrupt,
+    output_file::{self, OutputFile},
     rows::{ExportLayout, Format, unwritable},
 };
-use embergrid_base::{row::CREATED, types::visible};
+use embergrid_base::{
+    row::CREATED,
+    types::{Error, visible},
+};
 use embergrid_client::{Row, Rows};
 
 /// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
@@ -30,7 +34,7 @@ use embergrid_client::{Row, Rows};
 pub(super) struct Export {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdout.
+    /// The file, or `-` for stdout. An earlier file is replaced only when the new one is complete.
     #[arg(value_name = "FILE|-", default_value = "-")]
     file: PathBuf,
     /// The file's format, where its name does not say it; stdout is CSV, or JSONL with `--json`.
@@ -43,7 +47,7 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let is_stdout = self.file.as_os_str() == "-";
+        let is_stdout = output_file::is_stdout(&self.file);
         let format = match self.format {
             Some(format) => format,
             None if !is_stdout => Format::of(&self.file)?,
@@ -54,21 +58,40 @@ impl Export {
         let layout = ExportLayout::new(&map.description(), format)?;
         let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
         if is_stdout {
-            return write(rows, &layout, io::stdout()).await.map(drop);
+            return write(rows, &layout, io::stdout(), io::stdout().is_terminal()).await.map(drop);
         }
-        let file = File::create(&self.file).map_err(|error| unwritable(&self.file, &error))?;
+        let written = self.write_file(rows, &layout).await?;
         let shown = self.file.display().to_string();
-        let written = write(rows, &layout, file)
-            .await
-            .inspect_err(|_| context.output.note(format_args!("{shown} is incomplete.")))?;
         let text = format!("wrote {} rows to {shown}", count(written));
         Ok(context.output.answer(&json!({ "rows": written, "file": shown }), text)?)
+    }
+
+    /// Returns the number of rows.
+    async fn write_file(&self, rows: Rows, layout: &ExportLayout) -> Result<u64> {
+        let failed = |error| unwritable(&self.file, &error);
+        let output = OutputFile::create(&self.file).map_err(failed)?;
+        let writing = write(rows, layout, output.file(), output.file().is_terminal());
+        let written = match output {
+            OutputFile::Stream(_) => writing.await?,
+            // A signal would leave the temporary file behind.
+            OutputFile::Staged { .. } => {
+                let mut interrupt = Interrupt::listen()?;
+                tokio::select! {
+                    written = writing => written?,
+                    () = interrupt.wait() => {
+                        return Err(Error::unavailable(format!("stopped: {} is as it was", self.file.display())).into());
+                    }
+                }
+            }
+        };
+        output.commit().map_err(failed)?;
+        Ok(written)
     }
 }
 
 /// Returns the number of rows.
-async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write + IsTerminal) -> Result<u64> {
-    let (is_terminal, mut out) = (out.is_terminal(), BufWriter::new(out));
+async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_terminal: bool) -> Result<u64> {
+    let mut out = BufWriter::new(out);
     // Values may come from anybody, and a terminal obeys some.
     let mut line =
         |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });

@@ -1,0 +1,169 @@
+//! Atomic replacement of a file: it is written under a temporary name, and renamed when it is complete.
+//!
+//! A file that cannot be renamed over (a mount point, a hard link, one in a read-only folder) is overwritten from the complete
+//! temporary file. Pipes, devices and open descriptors are written directly.
+
+use std::{
+    fs::{self, File, Metadata},
+    io::{self, ErrorKind, Read, Seek, SeekFrom},
+    path::{Path, PathBuf},
+};
+
+use tempfile::NamedTempFile;
+
+/// As many symbolic links as Linux follows.
+const MAX_LINKS: usize = 40;
+
+/// A file that a command writes. Dropping it without [`commit`](Self::commit) leaves the earlier file as it was.
+#[derive(Debug)]
+pub(super) enum OutputFile {
+    /// Has no contents to keep.
+    Stream(File),
+    /// `target` is no symbolic link.
+    Staged { temporary: NamedTempFile, target: PathBuf },
+}
+
+impl OutputFile {
+    /// Fails where `File::create` would.
+    pub(super) fn create(path: &Path) -> io::Result<Self> {
+        let is_special = fs::metadata(path).is_ok_and(|file| !file.is_file());
+        let Some(target) = follow_links(path).filter(|_| !is_special) else {
+            return File::options().append(true).open(path).map(OutputFile::Stream);
+        };
+        let exists = match File::options().write(true).open(&target) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            opened => opened.is_ok(),
+        };
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(".embergrid-").suffix(".partial");
+        #[cfg(unix)]
+        if !exists {
+            // The umask applies. The replacement of a file is private until it gets that file's permissions.
+            builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
+        }
+        let temporary = builder.tempfile_in(folder_of(&target)).or_else(|error| match error.kind() {
+            ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if exists => builder.tempfile(),
+            _ => Err(error),
+        })?;
+        Ok(OutputFile::Staged { temporary, target })
+    }
+
+    /// Where to write.
+    pub(super) fn file(&self) -> &File {
+        match self {
+            OutputFile::Stream(file) => file,
+            OutputFile::Staged { temporary, .. } => temporary.as_file(),
+        }
+    }
+
+    /// Puts what was written in the place of the earlier file.
+    pub(super) fn commit(self) -> io::Result<()> {
+        let OutputFile::Staged { temporary, target } = self else { return Ok(()) };
+        temporary.as_file().sync_all()?;
+        let Ok(earlier) = fs::metadata(&target) else { return Ok(temporary.persist(&target).map(drop)?) };
+        if !inherit(temporary.as_file(), &earlier) {
+            return overwrite(&target, temporary.as_file());
+        }
+        temporary.persist(&target).map(drop).or_else(|failed| overwrite(&target, failed.file.as_file()))
+    }
+}
+
+/// Whether a path is a name of stdout.
+pub(super) fn is_stdout(path: &Path) -> bool {
+    ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| path == Path::new(name))
+}
+
+/// The end of a chain of symbolic links, which need not exist. None if it leads through an open descriptor, or in a circle.
+fn follow_links(path: &Path) -> Option<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        let folder = folder_of(&path);
+        if fs::canonicalize(folder).is_ok_and(|real| real.starts_with("/proc") || real.starts_with("/dev/fd"))
+        {
+            return None;
+        }
+        let Ok(next) = fs::read_link(&path) else { return Some(path) };
+        path = folder.join(next);
+    }
+    None
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Gives a new file the owner and the permissions of the earlier one. False if it cannot take that one's place.
+fn inherit(new: &File, earlier: &Metadata) -> bool {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt, fchown};
+        if earlier.nlink() > 1 || fchown(new, Some(earlier.uid()), Some(earlier.gid())).is_err() {
+            return false;
+        }
+    }
+    new.set_permissions(earlier.permissions()).is_ok()
+}
+
+/// Copies `source` over `target`. What makes the file longer comes first, so that a full disk leaves it as it was.
+fn overwrite(target: &Path, mut source: &File) -> io::Result<()> {
+    let mut target = File::options().write(true).open(target)?;
+    let (old_len, new_len) = (target.seek(SeekFrom::End(0))?, source.metadata()?.len());
+    source.seek(SeekFrom::Start(old_len))?;
+    if let Err(error) = io::copy(&mut source, &mut target) {
+        target.set_len(old_len)?;
+        return Err(error);
+    }
+    source.rewind()?;
+    target.rewind()?;
+    io::copy(&mut source.take(old_len), &mut target)?;
+    target.set_len(new_len)?;
+    target.sync_all()
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use std::{
+        io::Write,
+        os::{
+            fd::AsRawFd,
+            unix::fs::{PermissionsExt, symlink},
+        },
+    };
+
+    use super::*;
+
+    fn staged(path: &Path, text: &str) -> OutputFile {
+        let output = OutputFile::create(path).unwrap();
+        output.file().write_all(text.as_bytes()).unwrap();
+        output
+    }
+
+    #[test]
+    fn a_file_changes_only_at_the_commit_and_keeps_its_links_and_permissions() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| folder.path().join(name));
+        symlink("file", &soft).unwrap();
+        staged(&soft, "first").commit().unwrap();
+        fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
+        drop(staged(&soft, "given up"));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "first");
+        staged(&soft, "second").commit().unwrap();
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o640);
+        fs::hard_link(&file, &hard).unwrap();
+        for text in ["longer than before", "short"] {
+            staged(&soft, text).commit().unwrap();
+            assert_eq!(fs::read_to_string(&hard).unwrap(), text);
+        }
+        assert!(soft.is_symlink());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn an_open_descriptor_is_appended_to() {
+        let mut log = NamedTempFile::new().unwrap();
+        log.write_all(b"before, ").unwrap();
+        staged(format!("/dev/fd/{}", log.as_raw_fd()).as_ref(), "after").commit().unwrap();
+        assert_eq!(fs::read_to_string(log.path()).unwrap(), "before, after");
+    }
+}
