@@ -24,6 +24,8 @@ pub struct Description {
     pub schema: Option<Arc<Schema>>,
     /// The bindings that score its rows.
     pub bindings: Vec<Arc<Binding>>,
+    /// The columns that clients write and models read, by their index in the schema. A bulk write must name them all.
+    pub model_inputs: Vec<usize>,
     /// When its rows expire.
     pub expiry: Expiry,
     /// The `[rolling]` section of its schema file, as TOML.
@@ -39,6 +41,7 @@ impl Description {
             key_kind: key_kind(wire.key_kind)?,
             schema: present_schema(&wire.schemas)?,
             bindings: wire.bindings.into_iter().map(|binding| Arc::new(Binding::new(binding))).collect(),
+            model_inputs: wire.model_inputs.into_iter().map(|column| column as usize).collect(),
             expiry: Expiry { ttl_ms: wire.ttl_ms, max_idle_ms: wire.max_idle_ms },
             rolling: wire.rolling,
         })

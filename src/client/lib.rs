@@ -39,7 +39,7 @@ pub use description::Description;
 // What the SDK takes and gives, so that its users depend on one crate.
 pub use embergrid_base::{
     row::{Expiry, Kind, RowRef, Scalar, Schema},
-    types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, Timestamp},
+    types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;
 pub use map::Map;

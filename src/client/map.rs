@@ -71,7 +71,7 @@ impl Map {
 
     /// Packs a JSON object by the schema. Fails for a plain map.
     pub fn pack_json(&self, object: &serde_json::Map<String, serde_json::Value>) -> Result<Bytes> {
-        Ok(row::from_json(self.description().require_schema()?, object)?.into())
+        Ok(row::from_json(row::Builder::new(self.description().require_schema()?), object)?.into())
     }
 
     /// An encoder, and the schema if keys take their affinity from the rows.

@@ -1,6 +1,6 @@
 //! Writes: `put` and its conditional variants, `remove`, `set_ttl`, `execute_on_key`.
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::LazyCell, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{Description, IntoKey, Map, calls::Answer, map, row::Row, score::Score};
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
-    row::Scalar,
+    row::{EmptyKeys, RowRef, Scalar, require_inputs, to_row},
     types::{Class, Error, Result, RowVersion},
 };
 
@@ -30,6 +30,16 @@ impl Put {
     pub fn score(&self, column: &str) -> Option<Scalar<'_>> {
         self.scores.iter().find_map(|score| score.value(column))
     }
+}
+
+/// Packs a row of a batch, which must name every column that a model reads.
+fn pack_whole(map: &Description, value: &impl Serialize) -> Result<Bytes> {
+    let schema = map.require_schema()?;
+    let packed = to_row(schema, value)?;
+    let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
+    let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
+    require_inputs(schema, &map.model_inputs, |at, name| !row.is_null(at) || is_named(name))?;
+    Ok(packed.into())
 }
 
 impl Map {
@@ -90,12 +100,21 @@ impl Map {
 
     /// Stores rows in one batch; each has its own result. Rows of one partition are admitted in their order, unless one
     /// has to be sent again.
+    ///
+    /// # Errors
+    /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
+    /// several keys are empty.
     pub async fn put_all<K, T>(&self, entries: impl IntoIterator<Item = (K, T)>) -> Result<Vec<Result<Put>>>
     where
         K: IntoKey,
         T: Serialize,
     {
-        let packed = entries.into_iter().map(|(key, value)| Ok((key.into_key()?, self.pack(&value)?)));
+        let (description, mut empty_keys) = (self.description(), EmptyKeys::default());
+        let packed = entries.into_iter().map(|(key, value)| {
+            let key = key.into_key()?;
+            empty_keys.check(&key)?;
+            Ok((key, pack_whole(&description, &value)?))
+        });
         let packed: Vec<_> = packed.collect::<Result<_>>()?;
         self.put_all_raw(packed).await
     }

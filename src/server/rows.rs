@@ -76,7 +76,9 @@ fn pack(schema: &Schema, values: &HashMap<String, v1::Value>) -> Result<Bytes> {
             Some(Kind::Float(value)) => Scalar::F64(*value),
             Some(Kind::Str(text)) => Scalar::Str(text),
             Some(Kind::Bytes(bytes)) => Scalar::Bytes(bytes),
-            Some(Kind::TimestampMs(ms)) => Scalar::Timestamp(Timestamp(*ms)),
+            Some(Kind::TimestampMs(ms)) if Timestamp(*ms).is_in_range() => Scalar::Timestamp(Timestamp(*ms)),
+            // As a bare number it is refused with its likely unit.
+            Some(Kind::TimestampMs(ms)) => Scalar::I64(*ms),
             Some(Kind::Vector(elements)) => {
                 vector =
                     elements.elements.iter().flat_map(|element| element.to_le_bytes()).collect::<Vec<u8>>();

@@ -30,7 +30,7 @@ fn every_value_survives_both_formats() {
     let rows = [
         json!({ "id": "007", "a;b": "", "blob": "", "double": -0.0, "single": f64::from(7.038531e-26_f32) }),
         json!({ "id": "1", "a;b": " \"x\",\r\n\u{1b}ü", "double": 0.1 + 0.2, "__affinity": "card-17" }),
-        json!({ "id": "2", "a;b": null, "double": "NaN", "at": i64::MAX, "__affinity": "base64:/wA=" }),
+        json!({ "id": "2", "a;b": null, "double": "NaN", "at": "9999-12-31T23:59:59.999Z", "__affinity": "base64:/wA=" }),
         json!({ "id": "NA", "big": i64::MIN, "at": "2024-03-31T01:30:00.123Z", "v": [0.1, "-Infinity"] }),
     ];
     fs::write(path("0.jsonl"), rows.iter().map(|row| format!("{row}\n")).collect::<String>()).unwrap();

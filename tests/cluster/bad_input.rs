@@ -5,9 +5,9 @@ use embergrid_base::{
     row::{Builder, Column, Kind, Scalar, Schema, Writer},
     types::{Class, SchemaId},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::node;
+use crate::{http::json_of, node, scoring};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_do_not_fit_are_refused_by_the_sdk_before_they_leave() {
@@ -106,5 +106,62 @@ async fn a_map_that_is_not_there_is_named_with_its_nearest() {
     client.drop_map("payments").await.unwrap();
     let error = map.put_raw(1, Bytes::new()).await.unwrap_err();
     assert_eq!(error.class, Class::NotFound);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_names_every_column_that_a_model_reads() {
+    let node = node::start().await;
+    let client = node.client().await;
+    let schema = scoring::text("cluster/screening.schema.toml")
+        .replace(r#""mean_radius", type = "f64""#, r#""mean_radius", nullable = true, type = "f64""#);
+    client.create_map("screening", Some(&schema)).await.unwrap();
+    client.deploy(scoring::model()).await.unwrap();
+    let binding =
+        scoring::text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
+    client.apply_binding(&binding).await.unwrap();
+    let map = client.map("screening").await.unwrap();
+    let mut rows = scoring::patients()[..2].to_vec();
+    let post = async |rows: &[(i64, Value)]| {
+        let mut rows = rows.to_vec();
+        rows.iter_mut().for_each(|(key, row)| row["__key"] = json!(key));
+        let body: Value = rows.into_iter().map(|(_, row)| row).collect();
+        json_of(&node.address, "POST", "/v1/maps/screening/rows", &body.to_string()).await
+    };
+
+    rows[1].1.as_object_mut().unwrap().remove("mean_radius");
+    let lacks = "the column `mean_radius` is missing, and a model reads it";
+    assert_eq!(map.put_all(rows.clone()).await.unwrap_err().message, lacks);
+    let (status, answer) = post(&rows).await;
+    assert_eq!((status, &answer["error"]), (400, &json!(format!("nothing was done; at index 1: {lacks}"))));
+    assert_eq!(map.size().await.unwrap(), 0);
+
+    // About a null it is the model that decides.
+    rows[1].1["mean_radius"] = Value::Null;
+    assert!(map.put_all(rows.clone()).await.unwrap()[0].is_ok());
+    assert_eq!(post(&rows).await.0, 207);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn http_neither_guesses_a_unit_nor_rounds_nor_merges_keys() {
+    let node = node::start().await;
+    let send = async |method: &str, path: &str, body: &str| {
+        json_of(&node.address, method, &format!("/v1/maps/m{path}"), body).await
+    };
+    let columns = [("at", "timestamp"), ("x", "f64")]
+        .map(|(name, kind)| json!({ "name": name, "type": kind, "nullable": true }));
+    send("PUT", "", &json!({ "key": { "name": "id", "type": "str" }, "columns": columns }).to_string()).await;
+    let batch =
+        r#"[{"id": "a", "at": 1709251200}, {"id": "b", "x": 18446744073709551617}, {"id": ""}, {"id": ""}]"#;
+    let (_, answer) = send("POST", "/rows", batch).await;
+    for (at, why) in [(0, "looks like seconds"), (1, "would be rounded"), (3, "the key is empty")] {
+        assert!(answer["rows"][at]["error"].as_str().unwrap().contains(why), "{answer}");
+    }
+    assert_eq!(send("POST", "/rows?time_unit=s", batch).await.1["failed"], 2);
+    let (_, put) = send("PUT", "/rows/a?time_unit=ns", r#"{"at": 1709251200000000000}"#).await;
+    assert_eq!(put["old"]["at"], "2024-03-01T00:00:00Z");
+    assert_eq!(send("GET", "/rows/a", "").await.1["row"], put["old"]);
+    assert_eq!(send("PUT", "/rows/a?time_unit=days", "{}").await.0, 400);
     node.stop().await;
 }

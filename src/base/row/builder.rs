@@ -4,13 +4,14 @@ use super::{
     Kind, MAX_ROW_BYTES, Scalar, Schema, Writer, convert,
     layout::{HEADER_BYTES, Span},
 };
-use crate::types::{Error, Result};
+use crate::types::{Error, Result, TimeUnit};
 
 /// Packs one row, column by column, in any order. A column that is not set is null.
 #[derive(Debug)]
 pub struct Builder<'s> {
     schema: &'s Schema,
     writer: Writer,
+    time_unit: Option<TimeUnit>,
     /// Where the fixed section starts.
     fixed_at: usize,
     /// Header, bitmap, fixed section and offsets, as they will lie in the row.
@@ -41,11 +42,19 @@ impl<'s> Builder<'s> {
         Builder {
             schema,
             writer,
+            time_unit: None,
             fixed_at: layout.fixed_at,
             head,
             variable: Vec::new(),
             spans: vec![(0, 0); layout.variables()],
         }
+    }
+
+    /// Sets the unit of the numbers that timestamp columns are given. Without one they must be plausible as milliseconds.
+    #[must_use]
+    pub fn with_time_unit(mut self, unit: Option<TimeUnit>) -> Self {
+        self.time_unit = unit;
+        self
     }
 
     /// The schema of the row.
@@ -70,7 +79,7 @@ impl<'s> Builder<'s> {
             mark(&mut self.head, slot.rank(), false);
             return Ok(());
         }
-        let value = convert::fit(column, value)?;
+        let value = convert::fit(column, value, self.time_unit)?;
         if column.is_computed() && self.writer == Writer::Client && !value.is_null() {
             return Err(convert::computed_written(column));
         }
@@ -220,7 +229,8 @@ mod tests {
             ("single", Scalar::F64(0.1), Scalar::F32(0.1)),
             ("single", Scalar::F64(f64::INFINITY), Scalar::F32(f32::INFINITY)),
             ("double", Scalar::I64(1 << 60), Scalar::F64((1u64 << 60) as f64)),
-            ("at", Scalar::I64(5), Scalar::Timestamp(Timestamp(5))),
+            ("single", Scalar::I32(1 << 30), Scalar::F32((1 << 30) as f32)),
+            ("at", Scalar::I64(0), Scalar::Timestamp(Timestamp(0))),
             ("at", Scalar::Str("1970-01-01T01:00:00.5+01:00"), Scalar::Timestamp(Timestamp(500))),
         ];
         for (name, offered, stored) in cases {
@@ -248,6 +258,12 @@ mod tests {
             ("double", Scalar::F64(-0.5), "the column `double` takes at least 0, not -0.5"),
             ("big", Scalar::F64(9.3e18), "the column `big` is i64: 9300000000000000000 does not fit"),
             ("single", Scalar::F64(1e40), "does not fit"),
+            ("single", Scalar::I32((1 << 24) + 1), "16777217 would be rounded as a float"),
+            ("double", Scalar::I64(i64::MAX), "9223372036854775807 would be rounded as a float"),
+            ("at", Scalar::I32(1_709_251_198), "1709251198 looks like seconds since 1970"),
+            ("at", Scalar::F64(1_709_251_198.25), "`--time-unit s`"),
+            ("at", Scalar::I64(1_709_251_198_250_000), "looks like microseconds"),
+            ("at", Scalar::Str("9999-12-31T23:00:00-05:00"), "is out of range"),
             ("flag", Scalar::I32(1), "the column `flag` is bool: 1 is of another type"),
             ("name", Scalar::Null, "the column `name` is missing (it is str and not nullable)"),
             ("score", Scalar::F32(0.5), "the column `score` is a score, which clients cannot write"),

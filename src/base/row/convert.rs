@@ -1,20 +1,26 @@
 //! What value a column takes for what it is offered.
 //!
-//! A column takes what it can hold: integers that fit, floats rounded to its precision, whole floats below 2^53 as
-//! integers, integers as epoch milliseconds, RFC 3339 text as a timestamp. All writers (builder, JSON, structs, files)
-//! share these rules.
+//! A column takes what it can hold: integers that it holds exactly, floats rounded to its precision, whole floats below
+//! 2^53 as integers, epoch numbers and RFC 3339 text as timestamps. All writers (builder, JSON, structs, files) share
+//! these rules.
+
+use std::fmt;
 
 use super::{Column, Kind, Scalar};
-use crate::types::{Error, Result, Timestamp};
+use crate::types::{Error, Result, TimeUnit, Timestamp};
 
-/// The value as the column stores it, or a refusal that names column, value and bounds.
-pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>) -> Result<Scalar<'a>> {
+/// For an integer that no float equals.
+const INEXACT_HINT: &str =
+    "keep it in a column of i64 or str; if it may be rounded, write it as a float, with a decimal point";
+
+/// The value as the column stores it, or a refusal that names column, value and bounds. `unit` is that of epoch numbers.
+pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>, unit: Option<TimeUnit>) -> Result<Scalar<'a>> {
     if value.is_null() {
         return if column.nullable { Ok(Scalar::Null) } else { Err(missing(column)) };
     }
     let stored = match value.kind() == Some(column.kind) {
         true => value,
-        false => cast(column.kind, value).map_err(|why| misfit(column, value, why))?,
+        false => cast(column.kind, value, unit).map_err(|why| misfit(column, value, why))?,
     };
     if column.min.is_some() || column.max.is_some() {
         in_range(column, stored)?;
@@ -23,12 +29,18 @@ pub(super) fn fit<'a>(column: &Column, value: Scalar<'a>) -> Result<Scalar<'a>> 
 }
 
 #[cold]
-fn misfit(column: &Column, value: Scalar<'_>, why: Misfit) -> Error {
-    let error =
-        Error::invalid(format!("the column `{}` is {}: {value} {}", column.name, column.kind, why.text()));
+fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
+    let error = Error::invalid(format!("the column `{}` is {}: {value} {}", column.name, column.kind, why));
     match (column.kind, why) {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
-        (Kind::Timestamp, _) => error.hint("timestamps are RFC 3339 text or epoch milliseconds"),
+        (_, Misfit::Inexact) => error.hint(INEXACT_HINT),
+        (_, Misfit::Unit(likely)) => error.hint(format!(
+            "write RFC 3339 text, or give the unit: `--time-unit {0}`, over HTTP and in Python `time_unit={0}`",
+            likely.symbol()
+        )),
+        (Kind::Timestamp, Misfit::Type | Misfit::Fraction) => {
+            error.hint("timestamps are RFC 3339 text or epoch milliseconds")
+        }
         _ => error,
     }
 }
@@ -36,6 +48,40 @@ fn misfit(column: &Column, value: Scalar<'_>, why: Misfit) -> Error {
 /// The nearest 32-bit float; none if the number is finite and beyond the range of those.
 pub(super) fn narrow(number: f64) -> Option<f32> {
     Some(number as f32).filter(|narrow| narrow.is_finite() || !number.is_finite())
+}
+
+/// The 64-bit float that equals an integer of up to 64 bits, signed or not.
+pub(super) fn exact_f64(integer: impl Into<i128>) -> Option<f64> {
+    let integer = integer.into();
+    is_exact(integer, f64::MANTISSA_DIGITS).then_some(integer as f64)
+}
+
+/// The 32-bit float that equals an integer of up to 64 bits, signed or not.
+pub(super) fn exact_f32(integer: impl Into<i128>) -> Option<f32> {
+    let integer = integer.into();
+    is_exact(integer, f32::MANTISSA_DIGITS).then_some(integer as f32)
+}
+
+fn is_exact(integer: i128, mantissa_bits: u32) -> bool {
+    let magnitude = integer.unsigned_abs();
+    magnitude.leading_zeros() + magnitude.trailing_zeros() + mantissa_bits >= u128::BITS
+}
+
+/// An integer beyond `i64`, as the float that a column holds exactly.
+pub(super) fn unsigned<'a>(column: &Column, integer: u64) -> Result<Scalar<'a>> {
+    let exact = match column.kind {
+        Kind::F32 => exact_f32(integer).map(Scalar::F32),
+        Kind::F64 => exact_f64(integer).map(Scalar::F64),
+        Kind::Timestamp => return Err(misfit(column, integer, Misfit::Range)),
+        _ => return Err(misfit(column, integer, Misfit::Overflow)),
+    };
+    exact.ok_or_else(|| misfit(column, integer, Misfit::Inexact))
+}
+
+/// The refusal of an integer that the float of a column, or of an element `name[i]`, would round.
+pub(super) fn inexact(name: impl fmt::Display, integer: impl fmt::Display) -> Error {
+    Error::invalid(format!("the column `{name}`: {:.40} {}", integer.to_string(), Misfit::Inexact))
+        .hint(INEXACT_HINT)
 }
 
 /// Refuses a number outside the column's range; NaN passes.
@@ -75,49 +121,67 @@ enum Misfit {
     Overflow,
     Fraction,
     Rounded,
+    Inexact,
     Length,
+    /// An epoch number without a unit that is implausible as milliseconds, and its likely unit.
+    Unit(TimeUnit),
+    /// A time outside the calendar.
+    Range,
 }
 
-impl Misfit {
-    fn text(self) -> &'static str {
-        match self {
+impl fmt::Display for Misfit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
             Misfit::Type => "is of another type",
             Misfit::Overflow => "does not fit",
             Misfit::Fraction => "is not a whole number",
             Misfit::Rounded => "may have been rounded: it is a float",
+            Misfit::Inexact => "would be rounded as a float",
             Misfit::Length => "has another length",
-        }
+            Misfit::Unit(likely) => return write!(f, "looks like {likely} since 1970, not milliseconds"),
+            Misfit::Range => "is out of range, which is the years 1 to 9999",
+        })
     }
 }
 
-fn cast<'a>(kind: Kind, value: Scalar<'a>) -> std::result::Result<Scalar<'a>, Misfit> {
+fn cast<'a>(
+    kind: Kind,
+    value: Scalar<'a>,
+    unit: Option<TimeUnit>,
+) -> std::result::Result<Scalar<'a>, Misfit> {
     match (kind, value) {
+        (_, Scalar::I32(number)) => cast(kind, Scalar::I64(number.into()), unit),
+        (_, Scalar::F32(number)) => cast(kind, Scalar::F64(number.into()), unit),
+        (Kind::I64, Scalar::I64(_)) | (Kind::F64, Scalar::F64(_)) => Ok(value),
         (Kind::I32, Scalar::I64(number)) => {
             i32::try_from(number).map(Scalar::I32).map_err(|_| Misfit::Overflow)
         }
-        (Kind::I64, Scalar::I32(number)) => Ok(Scalar::I64(i64::from(number))),
-        (Kind::Timestamp, Scalar::I32(number)) => Ok(Scalar::Timestamp(Timestamp(i64::from(number)))),
-        (Kind::Timestamp, Scalar::I64(number)) => Ok(Scalar::Timestamp(Timestamp(number))),
-        (Kind::Timestamp, Scalar::Str(text)) => {
-            Timestamp::from_rfc3339(text).map(Scalar::Timestamp).ok_or(Misfit::Type)
-        }
-        (Kind::I32 | Kind::I64 | Kind::Timestamp, Scalar::F32(number)) => {
-            cast_whole(kind, whole(f64::from(number))?)
-        }
-        (Kind::I32 | Kind::I64 | Kind::Timestamp, Scalar::F64(number)) => cast_whole(kind, whole(number)?),
-        (Kind::F32, Scalar::I32(number)) => Ok(Scalar::F32(number as f32)),
-        (Kind::F32, Scalar::I64(number)) => Ok(Scalar::F32(number as f32)),
+        (Kind::I32 | Kind::I64, Scalar::F64(number)) => cast(kind, Scalar::I64(whole(number)?), unit),
+        (Kind::F32, Scalar::I64(number)) => exact_f32(number).map(Scalar::F32).ok_or(Misfit::Inexact),
         (Kind::F32, Scalar::F64(number)) => narrow(number).map(Scalar::F32).ok_or(Misfit::Overflow),
-        (Kind::F64, Scalar::I32(number)) => Ok(Scalar::F64(f64::from(number))),
-        (Kind::F64, Scalar::I64(number)) => Ok(Scalar::F64(number as f64)),
-        (Kind::F64, Scalar::F32(number)) => Ok(Scalar::F64(f64::from(number))),
+        (Kind::F64, Scalar::I64(number)) => exact_f64(number).map(Scalar::F64).ok_or(Misfit::Inexact),
+        (Kind::Timestamp, _) => timestamp(value, unit).map(Scalar::Timestamp),
         (Kind::Vector(_), Scalar::Vector(_)) => Err(Misfit::Length),
         _ => Err(Misfit::Type),
     }
 }
 
-fn cast_whole<'a>(kind: Kind, number: i64) -> std::result::Result<Scalar<'a>, Misfit> {
-    if kind == Kind::I64 { Ok(Scalar::I64(number)) } else { cast(kind, Scalar::I64(number)) }
+fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<Timestamp, Misfit> {
+    let plausible = |number| match TimeUnit::likely(number) {
+        TimeUnit::Milliseconds => Ok(Timestamp(number)),
+        likely => Err(Misfit::Unit(likely)),
+    };
+    match (value, unit) {
+        (Scalar::I64(number), Some(unit)) => unit.timestamp(number).ok_or(Misfit::Range),
+        (Scalar::F64(number), Some(unit)) => unit.timestamp_f64(number).ok_or(Misfit::Range),
+        (Scalar::I64(number), None) => plausible(number),
+        (Scalar::F64(number), None) => plausible(number as i64).and(whole(number).map(Timestamp)),
+        (Scalar::Str(text), _) => match Timestamp::from_rfc3339(text) {
+            Some(at) if at > Timestamp::LATEST => Err(Misfit::Range),
+            at => at.ok_or(Misfit::Type),
+        },
+        _ => Err(Misfit::Type),
+    }
 }
 
 fn whole(number: f64) -> std::result::Result<i64, Misfit> {

@@ -213,8 +213,11 @@ mod tests {
     #[test]
     fn structs_come_back() {
         let schema = samples::schema();
-        let bytes = to_row(&schema, &sample()).unwrap();
-        assert_eq!(from_row::<Sample>(RowRef::new(&schema, &bytes).unwrap()).unwrap(), sample());
+        // A `Timestamp` has its unit, so it need not be plausible.
+        for sample in [sample(), Sample { at: Timestamp(5), ..sample() }] {
+            let bytes = to_row(&schema, &sample).unwrap();
+            assert_eq!(from_row::<Sample>(RowRef::new(&schema, &bytes).unwrap()).unwrap(), sample);
+        }
     }
 
     #[test]
@@ -264,8 +267,10 @@ mod tests {
         );
         assert_eq!(
             refusal(serde_json::json!({"big": u64::MAX})),
-            "the column `big` takes no integer above 9223372036854775807, not 18446744073709551615"
+            "the column `big` is i64: 18446744073709551615 does not fit"
         );
+        assert!(refusal(serde_json::json!({"embedding": [1, 16_777_217, 2]})).contains("would be rounded"));
+        assert!(refusal(serde_json::json!({"at": 1_700_000_000})).contains("looks like seconds"));
         assert_eq!(
             refusal(serde_json::json!({"embedding": [0.5, 1e300, 0.5]})),
             "the column `embedding[1]` does not fit a 32-bit float: 1e300"

@@ -4,11 +4,13 @@
 //! milliseconds are taken too), vectors arrays.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Map, Value};
 
-use super::{Builder, Column, Kind, RowRef, Scalar, Schema, VectorRef, convert::narrow};
+use super::{
+    Builder, Column, Kind, RowRef, Scalar, VectorRef,
+    convert::{self, exact_f32, inexact, narrow},
+};
 use crate::types::{Error, Result};
 
 /// The row as a JSON object, nulls included.
@@ -33,9 +35,9 @@ pub fn scalar_to_json(value: Scalar<'_>) -> Value {
     }
 }
 
-/// Packs a JSON object. A column left out is null; an unknown one is refused with the nearest name.
-pub fn from_json(schema: &Schema, object: &Map<String, Value>) -> Result<Vec<u8>> {
-    let mut builder = Builder::new(schema);
+/// Packs a JSON object with `builder`. A column left out is null; an unknown one is refused with the nearest name.
+pub fn from_json(mut builder: Builder<'_>, object: &Map<String, Value>) -> Result<Vec<u8>> {
+    let schema = builder.schema();
     for (name, value) in object {
         set(&mut builder, schema.require(name)?, value)?;
     }
@@ -100,11 +102,7 @@ pub(super) fn set(builder: &mut Builder<'_>, i: usize, value: &Value) -> Result<
 fn number<'a>(column: &Column, number: &serde_json::Number) -> Result<Scalar<'a>> {
     match (number.as_i64(), number.as_u64(), number.as_f64()) {
         (Some(integer), ..) => Ok(Scalar::I64(integer)),
-        // Above i64: a float column rounds it, an integer column must not see it rounded.
-        (_, Some(large), _) if !matches!(column.kind, Kind::F32 | Kind::F64) => Err(Error::invalid(format!(
-            "the column `{}` is {}: {large} does not fit",
-            column.name, column.kind
-        ))),
+        (_, Some(large), _) => convert::unsigned(column, large),
         (.., Some(float)) => Ok(Scalar::F64(float)),
         _ => Err(mistyped(column, "a number beyond f64")),
     }
@@ -119,6 +117,10 @@ pub(super) fn base64(column: &Column, text: &str) -> Result<Vec<u8>> {
 pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(elements.len() * 4);
     for (at, element) in elements.iter().enumerate() {
+        let integer = element.as_i64().map(i128::from).or_else(|| element.as_u64().map(i128::from));
+        if integer.is_some_and(|integer| exact_f32(integer).is_none()) {
+            return Err(inexact(format_args!("{}[{at}]", column.name), element));
+        }
         let number = match element {
             Value::Number(number) => number.as_f64(),
             Value::String(text) => special(text),
@@ -149,43 +151,6 @@ impl Serialize for RowRef<'_> {
     }
 }
 
-/// Parses JSON as Python writes it, too: a missing number is the bare word `NaN` there, and null here.
-pub fn parse_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
-    with_bare_nan(text, |text| serde_json::from_slice(text))
-}
-
-/// Calls `parse` on the text, and if that fails, once more with `null` for each bare `NaN`.
-pub fn with_bare_nan<T>(
-    text: &[u8],
-    mut parse: impl FnMut(&[u8]) -> serde_json::Result<T>,
-) -> serde_json::Result<T> {
-    parse(text).or_else(|error| match without_nan(text) {
-        Some(text) => parse(&text),
-        None => Err(error),
-    })
-}
-
-/// The text with `null` for each `NaN` outside of strings; none if there is none.
-fn without_nan(text: &[u8]) -> Option<Vec<u8>> {
-    if !text.array_windows().any(|word| word == b"NaN") {
-        return None;
-    }
-    let (mut replaced, mut rest, mut is_string) = (Vec::new(), text, false);
-    while let [first, after @ ..] = rest {
-        if !is_string && let Some(after) = rest.strip_prefix(b"NaN") {
-            replaced.extend_from_slice(b"null");
-            rest = after;
-            continue;
-        }
-        // What a backslash escapes ends no string.
-        let len = if is_string && *first == b'\\' { 2.min(rest.len()) } else { 1 };
-        is_string ^= *first == b'"';
-        replaced.extend_from_slice(&rest[..len]);
-        rest = after.get(len - 1..).unwrap_or_default();
-    }
-    (replaced.len() > text.len()).then_some(replaced)
-}
-
 /// The rolling features of a row as a JSON object.
 pub fn features_to_json(row: RowRef<'_>) -> Value {
     row.features().map(|(name, value)| (name, scalar_to_json(value))).collect()
@@ -210,17 +175,9 @@ mod tests {
         let schema = samples::schema();
         let mut object = base();
         object.insert(name.into(), value);
-        let bytes = from_json(&schema, &object).map_err(|error| error.to_string())?;
+        let bytes = from_json(Builder::new(&schema), &object).map_err(|error| error.to_string())?;
         let row = RowRef::new(&schema, &bytes).unwrap();
         Ok(to_json(row).remove(name).unwrap())
-    }
-
-    #[test]
-    fn a_bare_nan_is_missing() {
-        let parse = |text: &str| parse_json::<Value>(text.as_bytes());
-        let read = parse(r#"{"x": NaN, "y": "NaN \" NaN", "z": [1, NaN]}"#).unwrap();
-        assert_eq!(read, json!({ "x": null, "y": "NaN \" NaN", "z": [1, null] }));
-        assert!(parse(r#"{"x": Infinity}"#).is_err() && parse(r#"{"x": "NaN"#).is_err());
     }
 
     #[test]
@@ -245,7 +202,9 @@ mod tests {
         assert_eq!(stored("at", json!("2024-02-29T13:00:00.25+01:00")), Ok(json!("2024-02-29T12:00:00.25Z")));
         assert_eq!(stored("big", json!(3.0)), Ok(json!(3)));
         assert_eq!(stored("big", json!(-9e15)), Ok(json!(-9_000_000_000_000_000_i64)));
-        assert_eq!(stored("at", json!(i64::MAX)), Ok(json!(i64::MAX.to_string())));
+        assert!(
+            stored("embedding", json!([1, 16_777_217, 2])).unwrap_err().contains("`embedding[1]`: 16777217")
+        );
     }
 
     #[test]
@@ -271,10 +230,10 @@ mod tests {
                  (write large integers without a decimal point or an exponent)",
             ),
             (
-                "at",
-                json!(1e17),
-                "the column `at` is timestamp: 100000000000000000 may have been rounded: it is a float \
-                 (write large integers without a decimal point or an exponent)",
+                "double",
+                json!(u64::MAX),
+                "the column `double` is f64: 18446744073709551615 would be rounded as a float (keep it in a column \
+                 of i64 or str; if it may be rounded, write it as a float, with a decimal point)",
             ),
             ("double", json!(-1), "the column `double` takes at least 0, not -1"),
             ("name", json!(null), "the column `name` is missing (it is str and not nullable)"),
@@ -299,9 +258,14 @@ mod tests {
         let schema = samples::schema();
         let mut object = base();
         object.remove("double");
-        assert_eq!(from_json(&schema, &object).unwrap_err().message, "the column `double` is missing");
+        assert_eq!(
+            from_json(Builder::new(&schema), &object).unwrap_err().message,
+            "the column `double` is missing"
+        );
         object.insert("score".into(), json!(0.5));
-        assert!(from_json(&schema, &object).unwrap_err().message.contains("clients cannot write"));
+        assert!(
+            from_json(Builder::new(&schema), &object).unwrap_err().message.contains("clients cannot write")
+        );
     }
 
     #[test]

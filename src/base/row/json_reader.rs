@@ -8,30 +8,32 @@ use serde::{
 };
 use serde_json::{Deserializer, Value};
 
-use super::{Builder, Kind, Schema, json, shallow::Depth};
-use crate::types::{Error, Result};
+use super::{Builder, Kind, Schema, WideIntegers, json, shallow::Depth, with_bare_words};
+use crate::types::{Error, Result, TimeUnit};
 
 /// Packs the text of a JSON object, by the rules of [`from_json`](super::from_json) and [`parse_json`](super::parse_json).
 ///
 /// A member that is no column is offered to `other` as a [`Shallow`](super::Shallow) value, and refused unless that returns
-/// true. It may be offered twice.
+/// true. It may be offered twice. `time_unit` is that of [`Builder::with_time_unit`].
 pub fn read_json(
     schema: &Schema,
+    time_unit: Option<TimeUnit>,
     text: &[u8],
     mut other: impl FnMut(&str, Value) -> bool,
 ) -> Result<Vec<u8>> {
-    json::with_bare_nan(text, |text| read(schema, text, &mut other)).map_err(|error| not_an_object(&error))?
+    with_bare_words(text, |text| read(Builder::new(schema).with_time_unit(time_unit), text, &mut other))
+        .map_err(|error| not_an_object(&error))?
 }
 
 /// The outer error is one of syntax, the inner one a row that does not fit the schema.
 fn read(
-    schema: &Schema,
+    builder: Builder<'_>,
     text: &[u8],
     other: &mut dyn FnMut(&str, Value) -> bool,
 ) -> serde_json::Result<Result<Vec<u8>>> {
     // UTF-8 is validated once, not name by name.
     let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
-    let mut reader = RowReader { builder: Builder::new(schema), other, next: 0, refusal: None };
+    let mut reader = RowReader { builder, wide: WideIntegers::of(text), other, next: 0, refusal: None };
     let read = json.deserialize_any(&mut reader).and_then(|()| json.end());
     match reader.refusal {
         Some(refusal) => Ok(Err(refusal)),
@@ -46,6 +48,7 @@ fn not_an_object(error: &serde_json::Error) -> Error {
 
 struct RowReader<'a> {
     builder: Builder<'a>,
+    wide: WideIntegers<'a>,
     other: &'a mut dyn FnMut(&str, Value) -> bool,
     /// The column after the last one. Most clients send them in order, which saves the search.
     next: usize,
@@ -70,6 +73,7 @@ impl RowReader<'_> {
             return if (self.other)(name, value) { Ok(()) } else { schema.require(name).map(drop) };
         };
         self.next = column + 1;
+        self.wide.check(name, &value)?;
         json::set(&mut self.builder, column, &value)
     }
 }
@@ -123,15 +127,15 @@ mod tests {
             r#""score": 0.5"#,
         ] {
             let text = format!(r#"{{{member}, "flag": true, "small": 1, "name": "x", "double": 0.5}}"#);
-            let expected = from_json(&schema, &parse_json(text.as_bytes()).unwrap());
-            assert_eq!(read_json(&schema, text.as_bytes(), |_, _| false), expected, "{member}");
+            let expected = from_json(Builder::new(&schema), &parse_json(text.as_bytes()).unwrap());
+            assert_eq!(read_json(&schema, None, text.as_bytes(), |_, _| false), expected, "{member}");
         }
     }
 
     #[test]
     fn refuses_everything_but_one_object() {
         for text in [&b""[..], b"{", b"[1]", b"{} {}", b"{\"name\": \"\xff\"}"] {
-            let error = read_json(&samples::schema(), text, |_, _| false).unwrap_err();
+            let error = read_json(&samples::schema(), None, text, |_, _| false).unwrap_err();
             assert!(error.message.starts_with("the row is not a JSON object"), "{error}");
         }
     }

@@ -7,6 +7,7 @@
 mod admission;
 mod affinity;
 mod builder;
+mod bulk;
 mod column;
 mod convert;
 mod de;
@@ -14,6 +15,7 @@ mod duration;
 mod expiry;
 mod json;
 mod json_reader;
+mod json_text;
 mod kind;
 mod layout;
 mod packed;
@@ -33,13 +35,13 @@ pub mod text;
 pub use admission::{Writer, check};
 pub use affinity::{require_affinity, with_affinity};
 pub use builder::Builder;
+pub use bulk::{EmptyKeys, require_inputs};
 pub use column::Column;
 pub use de::from_row;
 pub use expiry::Expiry;
-pub use json::{
-    features_to_json, from_json, parse_json, scalar_to_json, special as special_float, to_json, with_bare_nan,
-};
+pub use json::{features_to_json, from_json, scalar_to_json, special as special_float, to_json};
 pub use json_reader::read_json;
+pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
 pub use packed::RowRef;
 pub use scalar::{Scalar, VectorRef};

@@ -3,7 +3,7 @@
 use proptest::{collection::vec, prelude::*};
 
 use super::{
-    RowRef, Scalar, Writer, check, from_json, samples,
+    Builder, RowRef, Scalar, Writer, check, from_json, samples,
     samples::{Owned, pack, schema, values},
     to_json, with_scores,
 };
@@ -69,7 +69,7 @@ proptest! {
         let bytes = pack(&schema, &values);
         let object = to_json(RowRef::new(&schema, &bytes).unwrap());
         let text = serde_json::to_string(&object).unwrap();
-        let back = from_json(&schema, &serde_json::from_str(&text).unwrap()).unwrap();
+        let back = from_json(Builder::new(&schema), &serde_json::from_str(&text).unwrap()).unwrap();
         let back = RowRef::new(&schema, &back).unwrap();
         for (read, set) in back.values().zip(&values) {
             let (read_number, set_number) = (read.as_f64(), set.scalar().as_f64());

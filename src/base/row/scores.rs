@@ -28,7 +28,7 @@ fn patched(schema: &Schema, row: RowRef<'_>, scores: &[(usize, Scalar<'_>)]) -> 
     for (i, value) in scores {
         let (Some(column), Some(slot)) = (schema.columns().get(*i), schema.slot(*i)) else { return Ok(None) };
 
-        let value = convert::fit(column, *value)?;
+        let value = convert::fit(column, *value, None)?;
         match slot.span() {
             Span::Fixed { at, len } => store(&mut bytes[layout.fixed_at + at..][..len], value),
             Span::Variable { index } if splice(&mut bytes, layout, index, value).is_some() => {}

@@ -2,11 +2,16 @@
 
 use serde_json::Value;
 
-use super::{Builder, Column, Kind, Scalar, VectorRef, convert::narrow, json};
+use super::{
+    Builder, Column, Kind, Scalar, VectorRef, WideIntegers,
+    convert::{inexact, narrow},
+    json,
+    json_text::is_rounded,
+};
 use crate::types::{Error, Result};
 
 /// Sets column `i` from a cell: empty is null; bools are `true`, `false`, `1` or `0`; timestamps RFC 3339 or epoch
-/// milliseconds; bytes base64; vectors JSON arrays.
+/// numbers; bytes base64; vectors JSON arrays.
 pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     let Some(column) = builder.schema().columns().get(i) else { return builder.set(i, Scalar::Null) };
     if cell.is_empty() {
@@ -16,10 +21,17 @@ pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
         Kind::Str => builder.set(i, Scalar::Str(cell)),
         Kind::Bytes => builder.set(i, Scalar::Bytes(&json::base64(column, cell.trim())?)),
         Kind::Vector(_) => match serde_json::from_str::<Vec<Value>>(cell) {
-            Ok(elements) => json::set(builder, i, &Value::Array(elements)),
+            Ok(elements) => {
+                let vector = Value::Array(elements);
+                WideIntegers::of(cell.as_bytes()).check(&column.name, &vector)?;
+                json::set(builder, i, &vector)
+            }
             Err(_) => Err(mistyped(column, cell)),
         },
         kind => match simple(kind, cell.trim()) {
+            Some(Scalar::F64(number)) if loses_digits(kind, cell.trim(), number) => {
+                Err(inexact(&column.name, cell.trim()))
+            }
             Some(value) => builder.set(i, value),
             None => Err(mistyped(column, cell)),
         },
@@ -44,6 +56,9 @@ pub fn set_elements<'a>(
             Err(Error::invalid(format!("the column `{}_{at}` {what}: {}", column.name, Scalar::Str(cell))))
         };
         let Ok(number) = cell.parse::<f64>() else { return refuse("is not a number") };
+        if loses_digits(Kind::F32, cell, number) {
+            return Err(inexact(format_args!("{}_{at}", column.name), cell));
+        }
         let Some(number) = narrow(number).filter(|_| !is_beyond(number, cell)) else {
             return refuse("does not fit a 32-bit float");
         };
@@ -66,11 +81,26 @@ fn simple(kind: Kind, cell: &str) -> Option<Scalar<'_>> {
             _ if cell.eq_ignore_ascii_case("false") => Some(Scalar::Bool(false)),
             _ => None,
         },
-        Kind::Timestamp => Some(cell.parse().map_or(Scalar::Str(cell), Scalar::I64)),
+        Kind::Timestamp => {
+            let number = cell.parse().map(Scalar::I64).or_else(|_| cell.parse().map(Scalar::F64));
+            Some(number.unwrap_or(Scalar::Str(cell)))
+        }
         Kind::F32 | Kind::F64 => {
             cell.parse().ok().filter(|number| !is_beyond(*number, cell)).map(Scalar::F64)
         }
         _ => cell.parse().map(Scalar::I64).or_else(|_| cell.parse().map(Scalar::F64)).ok(),
+    }
+}
+
+/// Whether a cell, parsed as `number`, holds an integer that a float of this kind would round.
+fn loses_digits(kind: Kind, cell: &str, number: f64) -> bool {
+    // Up to 2^24 and 2^53 every integer is a float.
+    match kind {
+        Kind::F32 if number.abs() >= 16_777_216.0 => {
+            narrow(number).is_some_and(|single| single.is_finite() && is_rounded(cell, single.into()))
+        }
+        Kind::F64 if number.abs() >= 9_007_199_254_740_992.0 => is_rounded(cell, number),
+        _ => false,
     }
 }
 
@@ -116,6 +146,8 @@ mod tests {
             ("big", "", "null"),
             ("single", "0.1", "0.1"),
             ("double", "1e3", "1000.0"),
+            ("double", "18446744073709551616", "1.8446744073709552e+19"),
+            ("single", "16777217.0", "16777216.0"),
             ("double", "nan", "\"NaN\""),
             ("name", " kept ", "\" kept \""),
             ("blob", "AP8=", "\"AP8=\""),
@@ -142,6 +174,17 @@ mod tests {
                 "the column `big` is i64: 10000000000000000 may have been rounded: it is a float",
             ),
             ("embedding", "[1, 2, 1e39]", "the column `embedding[2]` does not fit a 32-bit float: 1e+39"),
+            ("single", "16777217", "the column `single`: 16777217 would be rounded as a float"),
+            (
+                "double",
+                "+9007199254740993",
+                "the column `double`: +9007199254740993 would be rounded as a float",
+            ),
+            (
+                "embedding",
+                "[1, 2, 18446744073709551617]",
+                "the column `embedding`: 18446744073709551617 would be rounded as a float",
+            ),
             ("small", "x", "the column `small` is i32, not \"x\""),
             ("small", "101", "the column `small` takes -100 to 100, not 101"),
             ("double", "1,5", "the column `double` is f64, not \"1,5\""),
@@ -164,6 +207,11 @@ mod tests {
         assert_eq!(spread(["1", "", "2"]), Err("the column `embedding_1` is empty".into()));
         assert_eq!(spread(["1", "x", "2"]), Err("the column `embedding_1` is not a number: \"x\"".into()));
         assert_eq!(spread(["inf", "-Infinity", "nan"]), Ok("[\"Infinity\",\"-Infinity\",\"NaN\"]".into()));
+        assert!(
+            spread(["1", "-16777217", "2"])
+                .unwrap_err()
+                .contains("`embedding_1`: -16777217 would be rounded")
+        );
         for beyond in ["4e38", "-1e400"] {
             let refusal = format!("the column `embedding_0` does not fit a 32-bit float: {beyond:?}");
             assert_eq!(spread([beyond, "2", "3"]), Err(refusal));

@@ -13,6 +13,7 @@ mod name;
 mod resume;
 mod text;
 mod time;
+mod time_unit;
 
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
@@ -30,3 +31,4 @@ pub use name::{MAX_NAME_CHARS, check_name};
 pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};
+pub use time_unit::TimeUnit;

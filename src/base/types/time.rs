@@ -2,9 +2,12 @@
 
 use std::{fmt, str::FromStr};
 
+use jiff::{SignedDuration, civil::DateTime, fmt::temporal::Pieces};
 use serde::{Deserialize, Serialize};
 
 use super::Error;
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// What the clocks said when an input was handed over.
 ///
@@ -20,12 +23,23 @@ pub struct Now {
 
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
+// The name tells the serializer of rows that this number has a unit.
+#[serde(rename = "embergrid::Timestamp")]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
     /// The time of a node whose clock no other has confirmed. It is before every other, so nothing expires by it.
     pub const UNKNOWN: Timestamp = Timestamp(i64::MIN);
+
+    /// The last millisecond of the year 9999.
+    pub const LATEST: Timestamp = Timestamp(253_402_300_799_999);
+    /// The first millisecond of the year 1.
+    const EARLIEST: Timestamp = Timestamp(-62_135_596_800_000);
+
+    /// Whether it lies in the years 1 to 9999.
+    pub fn is_in_range(self) -> bool {
+        (Timestamp::EARLIEST..=Timestamp::LATEST).contains(&self)
+    }
 
     /// This time, or the refusal of whatever needs it.
     pub fn known(self) -> Result<Self, Error> {
@@ -38,7 +52,11 @@ impl Timestamp {
 
     /// Reads RFC 3339, to the millisecond.
     pub fn from_rfc3339(text: &str) -> Option<Self> {
-        text.parse::<jiff::Timestamp>().ok().map(|at| Timestamp(at.as_millisecond()))
+        // Not through `jiff::Timestamp`, which ends before 9999-12-31, the usual "valid for ever".
+        let pieces = Pieces::parse(text).ok()?;
+        let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
+        let utc = local - SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
+        Some(Timestamp(utc.as_secs() * 1_000 + i64::from(utc.subsec_nanos().div_euclid(1_000_000))))
     }
 }
 
@@ -53,8 +71,8 @@ impl FromStr for Timestamp {
 /// RFC 3339 in UTC; the bare number of milliseconds where the calendar ends (years -9999 to 9999).
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match jiff::Timestamp::from_millisecond(self.0) {
-            Ok(at) => at.fmt(f),
+        match EPOCH.checked_add(SignedDuration::from_millis(self.0)) {
+            Ok(utc) => write!(f, "{utc}Z"),
             Err(_) => self.0.fmt(f),
         }
     }
@@ -65,4 +83,23 @@ pub fn rough_duration(ms: u64) -> String {
     let units = [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)];
     let (unit, unit_ms) = units.into_iter().find(|(_, unit_ms)| ms >= *unit_ms).unwrap_or(("s", 1_000));
     format!("{:.1} {unit}", ms as f64 / unit_ms as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rfc_3339_covers_the_whole_calendar() {
+        for (text, at) in [
+            ("0001-01-01T00:00:00Z", Timestamp::EARLIEST),
+            ("1969-12-31T23:59:59.75Z", Timestamp(-250)),
+            ("9999-12-31T23:59:59.999Z", Timestamp::LATEST),
+        ] {
+            assert_eq!((text.parse(), at.to_string()), (Ok(at), text.to_owned()));
+        }
+        assert_eq!("9999-12-31 23:59:59.9999999+00".parse(), Ok(Timestamp::LATEST));
+        assert_eq!(Timestamp::UNKNOWN.to_string(), i64::MIN.to_string());
+        assert_eq!(["2024-03-01", "2024-03-01T12:00:00"].map(Timestamp::from_rfc3339), [None; 2]);
+    }
 }

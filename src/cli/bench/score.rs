@@ -15,6 +15,7 @@ use crate::cli::{
     failure::Result,
     rows::{self, Dialect, Format, Shape},
 };
+use embergrid_base::row::Writer;
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::{Map, Put};
 
@@ -57,10 +58,12 @@ impl Score {
             key: self.key,
             key_kind: description.key_kind,
             ignored: self.ignore_columns,
+            model_inputs: description.model_inputs.clone(),
+            writer: Writer::Client,
             dialect: Dialect::default(),
         };
         let lines = rows::read_path(&self.rows, Format::of(&self.rows)?, &shape)?;
-        let rows = lines.map(|line| line.map(|line| (line.key, Bytes::from(line.row))));
+        let rows = lines.map(|line| line.map(|line| (line.key, Bytes::from(line.row))).map_err(Error::from));
         let rows: Vec<_> = rows.collect::<types::Result<_>>()?;
         if rows.is_empty() {
             return Err(Error::invalid(format!("{}: there are no rows in it", self.rows.display())).into());

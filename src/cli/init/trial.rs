@@ -8,7 +8,7 @@ use crate::cli::{
     rows::{self, Format, Line, Shape, WORDS, unreadable},
 };
 use embergrid_base::{
-    row::{RowRef, scalar_to_json, schema_file},
+    row::{RowRef, Writer, scalar_to_json, schema_file},
     types::{Digest, Error, NodeId, Result},
 };
 use embergrid_core::{
@@ -77,6 +77,8 @@ impl Trial {
             key: sketch.table.key.name().to_owned(),
             key_kind: map.key_kind,
             ignored: sketch.table.ignored.clone(),
+            model_inputs: Vec::new(),
+            writer: Writer::Client,
             dialect: folder.rows().1,
         };
         Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })
@@ -95,7 +97,7 @@ impl Trial {
         let mut lines = rows::read(file, Format::Csv, &self.shape)?.peekable();
         let mut not_numbers = 0;
         while lines.peek().is_some() {
-            let batch = lines.by_ref().take(BATCH).collect::<Result<Vec<_>>>()?;
+            let batch = lines.by_ref().take(BATCH).collect::<std::result::Result<Vec<_>, _>>()?;
             for (line, scores) in batch.iter().zip(self.score(&models, &batch)?) {
                 let scores = scores.iter().map(|score| score.value.scalar());
                 not_numbers += u64::from(scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)));

@@ -15,9 +15,12 @@ use crate::cli::{
     figures::{count, duration},
     interrupt::Interrupt,
     output::Output,
-    rows::{self, Dialect, Format, Line, Parsed, Shape},
+    rows::{self, Dialect, Fault, Format, Line, Parsed, Shape},
 };
-use embergrid_base::types::{self, Error, Key};
+use embergrid_base::{
+    row::Writer,
+    types::{self, Error, Key},
+};
 use embergrid_client::{Description, RetryingWriter};
 
 /// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
@@ -46,7 +49,8 @@ pub(super) struct Load {
     ignore_columns: Vec<String>,
     #[command(flatten)]
     dialect: Dialect,
-    /// Leave broken lines and refused rows out, and count them, instead of stopping.
+    /// Leave broken lines and refused rows out, and count them, instead of stopping. A stray quote, or a missing column
+    /// that a model reads, still stops the load.
     #[arg(long)]
     skip_errors: bool,
 }
@@ -71,6 +75,8 @@ impl Load {
             key: self.key_column(&description)?,
             key_kind: description.key_kind,
             ignored: self.ignore_columns.clone(),
+            model_inputs: description.model_inputs.clone(),
+            writer: Writer::Client,
             dialect: self.dialect.clone(),
         };
         let is_stdin = self.file.as_os_str() == "-";
@@ -120,8 +126,9 @@ impl Load {
             for line in batch {
                 match line {
                     Ok(_) => total += 1,
-                    Err(_) if self.skip_errors => {}
-                    Err(error) => return Err(self.broken(error).into()),
+                    Err(Fault::Line(_)) if self.skip_errors => {}
+                    Err(Fault::Line(error)) => return Err(self.broken(error).into()),
+                    Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
                 }
             }
         }
@@ -186,10 +193,13 @@ impl Sending {
                 self.loaded.read += 1;
                 match line {
                     Ok(line) => rows.push(line),
-                    Err(error) => {
+                    Err(fault) => {
                         // What came before the broken line is sent.
                         self.send(std::mem::take(&mut rows)).await?;
-                        self.skip(error)?;
+                        match fault {
+                            Fault::Line(error) => self.skip(error)?,
+                            Fault::File(error) => return Err(error.into()),
+                        }
                     }
                 }
             }

@@ -9,7 +9,10 @@ use crate::cli::{
     failure::{Failure, Result},
     shape,
 };
-use embergrid_base::types::{Error, Key};
+use embergrid_base::{
+    row::{Builder, WideIntegers, from_json, parse_json},
+    types::{Error, Key, TimeUnit},
+};
 use embergrid_client::{Map, Score};
 use embergrid_core::store::Lineage;
 
@@ -28,6 +31,9 @@ pub(super) struct Put {
     /// Keep the row in the partition of this affinity; it is part of the key. A map with an affinity column takes it from the row.
     #[arg(long)]
     affinity: Option<String>,
+    /// The unit of times that are numbers since 1970: `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
+    #[arg(long, value_name = "UNIT")]
+    time_unit: Option<TimeUnit>,
     /// Store nothing: print the row with the rolling features and the scores that it would get.
     #[arg(long)]
     dry_run: bool,
@@ -35,7 +41,7 @@ pub(super) struct Put {
 
 impl Put {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let value: Value = serde_json::from_str(&self.row).map_err(|error| {
+        let value: Value = parse_json(self.row.as_bytes()).map_err(|error| {
             Failure::Usage(
                 Error::invalid(format!("the row is not JSON: {error}"))
                     .hint("quote it for the shell: '{..}'"),
@@ -43,7 +49,7 @@ impl Put {
         })?;
         let map = context.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
-        let (row, is_plain) = (pack(&map, &value)?.into(), map.description().schema.is_none());
+        let (row, is_plain) = (self.pack(&map, &value)?.into(), map.description().schema.is_none());
         if self.dry_run {
             let object = shape::stored(&key, &map.predict_raw(&key, row).await?, is_plain)?;
             return Ok(context.output.answer(&object, shape::lines(&object))?);
@@ -58,17 +64,16 @@ impl Put {
         let scores: String = put.scores.iter().map(told).collect();
         Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
-}
 
-fn pack(map: &Map, value: &Value) -> Result<Vec<u8>> {
-    if map.description().schema.is_none() {
-        return Ok(shape::plain_value(value)?);
-    }
-    match value {
-        Value::Object(object) => Ok(map.pack_json(object)?.to_vec()),
-        other => Err(Error::invalid(format!("the row is {other}"))
-            .hint("a row is a JSON object: '{\"column\": 1}'")
-            .into()),
+    fn pack(&self, map: &Map, value: &Value) -> Result<Vec<u8>> {
+        let description = map.description();
+        let Some(schema) = &description.schema else { return Ok(shape::plain_value(value)?) };
+        let object = value.as_object().ok_or_else(|| {
+            Error::invalid(format!("the row is {value}")).hint("a row is a JSON object: '{\"column\": 1}'")
+        })?;
+        let wide = WideIntegers::of(self.row.as_bytes());
+        object.iter().try_for_each(|(name, value)| wide.check(name, value))?;
+        Ok(from_json(Builder::new(schema).with_time_unit(self.time_unit), object)?)
     }
 }
 

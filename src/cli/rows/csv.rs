@@ -1,31 +1,30 @@
 //! Comma-separated rows under a header.
 
-use std::{io::Read, sync::Arc};
+use std::io::Read;
 
-use super::{Cell, Cells, Line, Parsed, Record, Records, Shape, export};
+use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, export};
 use embergrid_base::{
     row::{
-        Builder, Kind, Scalar, Schema,
+        Builder, EmptyKeys, Kind, Scalar, Schema, Writer, require_inputs,
         text::{set_elements, set_text},
     },
-    types::{Error, Key, KeyKind, Result, nearest},
+    types::{Error, Key, Result, nearest},
 };
 
 /// The rows of a CSV file.
 #[derive(Debug)]
 pub(super) struct Lines<R> {
     records: Records<R>,
-    schema: Arc<Schema>,
+    shape: Shape,
     plan: Plan,
     cells: Cells,
+    empty_keys: EmptyKeys,
 }
 
 /// Which cells of a line become what.
 #[derive(Debug, PartialEq)]
 struct Plan {
     key: usize,
-    key_name: String,
-    key_kind: Option<KeyKind>,
     affinity: Option<usize>,
     /// Whether `map export` wrote the file.
     is_export: bool,
@@ -39,14 +38,34 @@ impl<R: Read> Lines<R> {
     pub(super) fn new(source: R, shape: &Shape) -> Result<Self> {
         let records = Records::open(source, &shape.dialect)?;
         let plan = Plan::new(&records.header, shape)?;
-        Ok(Lines { records, schema: Arc::clone(&shape.schema), plan, cells: shape.dialect.cells()? })
+        Ok(Lines {
+            records,
+            shape: shape.clone(),
+            plan,
+            cells: shape.dialect.cells()?,
+            empty_keys: EmptyKeys::default(),
+        })
     }
 
-    fn line(&self, record: &Record) -> Result<Line> {
-        let key = Key::parse(record.cell(self.plan.key).text, self.plan.key_kind, None)
-            .map_err(|error| error.within(format_args!("column `{}`", self.plan.key_name)))?;
+    fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
+        // An export quotes the empty key, and has no key twice.
+        let text = if self.plan.is_export { cell.text } else { cell.text.trim() };
+        if text.is_empty() && !cell.is_quoted {
+            return Err(Error::invalid("the key is missing: its cell is empty"));
+        }
+        let key = Key::parse(cell.text, self.shape.key_kind, None)?;
+        if !self.plan.is_export {
+            self.empty_keys.check(&key)?;
+        }
+        Ok(key)
+    }
+
+    fn line(&mut self, record: &Record) -> Result<Line> {
+        let key = self
+            .key(record.cell(self.plan.key))
+            .map_err(|error| error.within(format_args!("column `{}`", self.shape.key)))?;
         let key = export::with_affinity(key, self.plan.affinity.map_or("", |at| record.cell(at).text))?;
-        let mut builder = Builder::new(&self.schema);
+        let mut builder = self.shape.builder();
         for (from, to) in &self.plan.cells {
             self.set(&mut builder, *to, record.cell(*from))?;
         }
@@ -61,7 +80,7 @@ impl<R: Read> Lines<R> {
     }
 
     fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {
-        let column = &self.schema.columns()[at];
+        let column = &self.shape.schema.columns()[at];
         // Other writers, pandas among them, also quote the empty cell of a missing value.
         let is_empty_value = cell.is_quoted && cell.text.is_empty() && self.plan.is_export;
         match column.kind {
@@ -84,9 +103,11 @@ impl<R: Read> Iterator for Lines<R> {
 
     fn next(&mut self) -> Option<Parsed> {
         let record = self.records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
-        Some(record.and_then(|record| {
-            self.line(&record).map_err(|error| error.within(format_args!("line {}", record.line)))
-        }))
+        Some(
+            record.and_then(|record| {
+                self.line(&record).map_err(|error| Fault::Line(error).at_line(record.line))
+            }),
+        )
     }
 }
 
@@ -101,8 +122,6 @@ impl Plan {
         })?;
         let mut plan = Plan {
             key,
-            key_name: shape.key.clone(),
-            key_kind: shape.key_kind,
             affinity: None,
             is_export: header.iter().any(|name| name == export::VERSION),
             cells: Vec::new(),
@@ -114,7 +133,7 @@ impl Plan {
             }
         }
         plan.vectors.iter().try_for_each(|(cells, column)| complete(cells, *column, &shape.schema))?;
-        plan.nothing_missing(&shape.schema)?;
+        plan.nothing_missing(shape)?;
         Ok(plan)
     }
 
@@ -123,7 +142,7 @@ impl Plan {
         let schema = &shape.schema;
         if let Some(column) = schema.column(name) {
             return match &schema.columns()[column] {
-                described if described.is_computed() => {
+                described if described.is_computed() && shape.writer == Writer::Client => {
                     let what = if described.is_score { "a score" } else { "a rolling feature" };
                     Err(Error::invalid(format!("the column `{name}` is {what}: only the grid writes it"))
                         .hint(format!("leave it out with `--ignore-columns {name}`")))
@@ -161,14 +180,15 @@ impl Plan {
         Ok(())
     }
 
-    /// A column without which no line can be stored is told now, not once a line.
-    fn nothing_missing(&self, schema: &Schema) -> Result<()> {
+    /// A column without which no line can be stored or scored is told now, not once a line.
+    fn nothing_missing(&self, shape: &Shape) -> Result<()> {
+        let schema = &shape.schema;
         let given = |column: usize| {
             self.cells.iter().any(|(_, to)| *to == column) || self.vectors.iter().any(|(_, to)| *to == column)
         };
         let mut missing = schema.columns().iter().enumerate().filter(|(at, c)| !c.nullable && !given(*at));
         match missing.next() {
-            None => Ok(()),
+            None => require_inputs(schema, &shape.model_inputs, |at, _| given(at)),
             Some((_, column)) => Err(Error::invalid(format!("the header has no column `{}`", column.name))
                 .hint("the map's schema requires it; `nullable = true` would make it optional")),
         }

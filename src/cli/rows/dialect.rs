@@ -9,13 +9,16 @@ use std::{
 use clap::Args;
 use encoding_rs::Encoding;
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
-use jiff::{civil::DateTime, tz::TimeZone};
+use jiff::{
+    civil::DateTime,
+    tz::{AmbiguousOffset, TimeZone},
+};
 
 use super::{Cell, header};
 use crate::cli::shell::quoted;
 use embergrid_base::{
     row::Kind,
-    types::{Error, Result, Timestamp},
+    types::{Error, Result, TimeUnit, Timestamp},
 };
 
 /// Words that programs write where a value is missing.
@@ -40,6 +43,9 @@ pub(in crate::cli) struct Dialect {
     /// The time zone of times that do not say theirs, as `Europe/Paris`.
     #[arg(long, value_name = "ZONE")]
     pub(in crate::cli) timezone: Option<String>,
+    /// The unit of times that are numbers since 1970: `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
+    #[arg(long, value_name = "UNIT")]
+    pub(in crate::cli) time_unit: Option<TimeUnit>,
     /// The file's encoding, as `windows-1252` [default: UTF-8, or UTF-16 if the file says so].
     #[arg(long, value_name = "NAME")]
     pub(in crate::cli) encoding: Option<String>,
@@ -123,6 +129,9 @@ impl Dialect {
         if let Some(zone) = &self.timezone {
             add("timezone", zone.clone());
         }
+        if let Some(unit) = self.time_unit {
+            add("time-unit", unit.symbol().into());
+        }
         if let Some(encoding) = &self.encoding {
             add("encoding", encoding.clone());
         }
@@ -141,7 +150,9 @@ impl Cells {
     /// A cell as a column of this type reads it: of a number the decimal mark is a point, a time has its zone, and what stands for a
     /// missing value is empty.
     pub(in crate::cli) fn read<'c>(&self, cell: &'c str, kind: Kind) -> Result<Cow<'c, str>> {
-        let is_number = matches!(kind, Kind::F32 | Kind::F64 | Kind::I32 | Kind::I64 | Kind::Vector(_));
+        // Seconds with a fraction, as `1709251198,25`.
+        let is_epoch = kind == Kind::Timestamp && cell.contains(self.decimal) && !cell.contains(':');
+        let is_number = is_epoch || kind.is_numeric() || matches!(kind, Kind::Vector(_));
         if cell.trim().is_empty() || self.is_null(cell) {
             return Ok(Cow::Borrowed(""));
         }
@@ -205,11 +216,13 @@ pub(in crate::cli) fn civil(cell: &str) -> Option<DateTime> {
 
 /// The time in RFC 3339. Fails in the hour that is skipped or repeated when clocks change.
 fn zoned(time: DateTime, zone: &TimeZone) -> Result<String> {
-    let instant = zone.to_ambiguous_timestamp(time).unambiguous().map_err(|_| {
-        Error::invalid(format!("{time} is skipped or repeated when the clocks change in this time zone"))
-            .hint("write it with its offset, as `+02:00`")
-    })?;
-    Ok(instant.to_string())
+    match zone.to_ambiguous_timestamp(time).offset() {
+        AmbiguousOffset::Unambiguous { offset } => Ok(format!("{time}{offset}")),
+        _ => Err(Error::invalid(format!(
+            "{time} is skipped or repeated when the clocks change in this time zone"
+        ))
+        .hint("write it with its offset, as `+02:00`")),
+    }
 }
 
 #[cfg(test)]
@@ -269,8 +282,10 @@ mod tests {
             ("2,04", Kind::Str, "2,04"),
             (" NA", Kind::Str, ""),
             ("NAN", Kind::Str, "NAN"),
-            ("2024-07-01 12:00:00", Kind::Timestamp, "2024-07-01T10:00:00Z"),
-            ("2024-01-01T12:00:00", Kind::Timestamp, "2024-01-01T11:00:00Z"),
+            ("2024-07-01 12:00:00", Kind::Timestamp, "2024-07-01T12:00:00+02"),
+            ("2024-01-01T12:00:00", Kind::Timestamp, "2024-01-01T12:00:00+01"),
+            ("9999-12-31", Kind::Timestamp, "9999-12-31T00:00:00+01"),
+            ("1709251198,25", Kind::Timestamp, "1709251198.25"),
             ("2024-07-01T12:00:00Z", Kind::Timestamp, "2024-07-01T12:00:00Z"),
             ("2024-07-01T12:00:00-05:00", Kind::Timestamp, "2024-07-01T12:00:00-05:00"),
         ] {

@@ -16,7 +16,7 @@ use embergrid_base::{
 use embergrid_client::{Description, Row};
 
 pub(super) const AFFINITY: &str = "__affinity";
-pub(super) const VERSION: &str = "__version";
+pub(in crate::cli) const VERSION: &str = "__version";
 /// Before the name of a binding.
 const MODEL: &str = "__model.";
 /// Before an affinity that is not written as text.
@@ -74,10 +74,7 @@ impl ExportLayout {
         let mut values = vec![json!(key.payload()), key.affinity().map(affinity_text).into()];
         // By name: the schema may gain columns meanwhile.
         let places = self.schema.columns().iter().map(|column| stored.schema().column(&column.name));
-        values.extend(places.map(|at| match at.map_or(Scalar::Null, |at| stored.value(at)) {
-            Scalar::Timestamp(at) if jiff::Timestamp::from_millisecond(at.0).is_err() => at.0.into(),
-            value => scalar_to_json(value),
-        }));
+        values.extend(places.map(|at| scalar_to_json(at.map_or(Scalar::Null, |at| stored.value(at)))));
         values.push(row.version.0.into());
         for name in &self.bindings {
             let lineage = row.lineage.iter().find(|from| from.binding.name == *name);
@@ -87,11 +84,9 @@ impl ExportLayout {
     }
 }
 
-/// Whether the grid fills this column of an export.
-pub(super) fn is_computed(name: &str, schema: &Schema) -> bool {
-    name == VERSION
-        || name.starts_with(MODEL)
-        || schema.named(name).is_some_and(|column| column.is_computed())
+/// Whether this column of an export describes the row, and is none of the map's.
+pub(super) fn is_metadata(name: &str) -> bool {
+    name == VERSION || name.starts_with(MODEL)
 }
 
 fn affinity_text(affinity: &[u8]) -> String {

@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader, Read};
 
 use serde_json::{Map, Value};
 
-use super::{Line, Parsed, Shape, bounded::Bounded, export};
+use super::{Fault, Line, Parsed, Shape, bounded::Bounded, export};
 use embergrid_base::{
-    row::{from_json, parse_json},
+    row::{EmptyKeys, WideIntegers, from_json, parse_json, require_inputs},
     types::{Error, Key, Result, nearest},
 };
 
@@ -17,6 +17,7 @@ pub(super) struct Lines<R> {
     text: Vec<u8>,
     number: u64,
     shape: Shape,
+    empty_keys: EmptyKeys,
     ended: bool,
 }
 
@@ -27,11 +28,12 @@ impl<R: Read> Lines<R> {
             text: Vec::new(),
             number: 0,
             shape: shape.clone(),
+            empty_keys: EmptyKeys::default(),
             ended: false,
         }
     }
 
-    fn line(&self) -> Result<Line> {
+    fn line(&mut self) -> Parsed {
         let text = self.text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.text);
         let mut object: Map<String, Value> =
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
@@ -41,20 +43,29 @@ impl<R: Read> Lines<R> {
         }
         let is_export = object.contains_key(export::VERSION);
         object.retain(|name, _| !self.shape.skips(name, is_export));
+        require_inputs(&self.shape.schema, &self.shape.model_inputs, |_, name| object.contains_key(name))
+            .map_err(Fault::File)?;
+        let wide = WideIntegers::of(text);
+        object.iter().try_for_each(|(name, value)| wide.check(name, value))?;
+        if !is_export {
+            self.empty_keys.check(&key)?;
+        }
         let key = match object.remove(export::AFFINITY) {
             None | Some(Value::Null) => key,
             Some(Value::String(text)) => export::with_affinity(key, &text)?,
-            Some(other) => return Err(Error::invalid(format!("the affinity {other} is not a text"))),
+            Some(other) => return Err(Error::invalid(format!("the affinity {other} is not a text")).into()),
         };
-        Ok(Line { number: self.number, key, row: from_json(&self.shape.schema, &object)? })
+        Ok(Line { number: self.number, key, row: from_json(self.shape.builder(), &object)? })
     }
 
-    fn key(&self, object: &Map<String, Value>) -> Result<embergrid_base::types::Key> {
+    fn key(&self, object: &Map<String, Value>) -> Result<Key> {
         let text = match object.get(&self.shape.key) {
             Some(Value::String(text)) => text.clone(),
-            Some(Value::Number(number)) => number.to_string(),
+            // A float may have been rounded.
+            Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
             Some(other) => {
-                return Err(Error::invalid(format!("column `{}`: {other} is not a key", self.shape.key)));
+                return Err(Error::invalid(format!("column `{}`: {other} is not a key", self.shape.key))
+                    .hint("a key is a string, or an integer of up to 64 bits"));
             }
             None => {
                 let error = Error::invalid(format!("there is no `{}` for the key", self.shape.key));
@@ -80,13 +91,10 @@ impl<R: Read> Iterator for Lines<R> {
             match self.reader.read_until(b'\n', &mut self.text) {
                 Ok(0) => self.ended = true,
                 Ok(_) if self.text.trim_ascii().is_empty() => {}
-                Ok(_) => {
-                    let number = self.number;
-                    return Some(self.line().map_err(|error| error.within(format_args!("line {number}"))));
-                }
+                Ok(_) => return Some(self.line().map_err(|fault| fault.at_line(self.number))),
                 Err(error) => {
                     self.ended = true;
-                    return Some(Err(Error::invalid(format!("line {}: {error}", self.number))));
+                    return Some(Err(Fault::File(Error::invalid(error.to_string())).at_line(self.number)));
                 }
             }
         }

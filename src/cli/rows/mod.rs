@@ -19,10 +19,10 @@ use clap::ValueEnum;
 
 pub(super) use dialect::{Cells, Dialect, WORDS, civil};
 use embergrid_base::{
-    row::Schema,
+    row::{Builder, Column, Schema, Writer},
     types::{Error, Key, KeyKind, Result},
 };
-pub(super) use export::ExportLayout;
+pub(super) use export::{ExportLayout, VERSION};
 pub(super) use records::{Cell, Record, Records, csv_line};
 
 /// How rows stand in a file.
@@ -57,11 +57,20 @@ pub(super) struct Shape {
     pub(super) key_kind: Option<KeyKind>,
     /// Columns of the file that the map does not have.
     pub(super) ignored: Vec<String>,
-    /// Of a CSV file.
+    /// The columns that every row must name, because models read them.
+    pub(super) model_inputs: Vec<usize>,
+    /// [`Writer::Grid`] reads rolling features and scores from the file, too.
+    pub(super) writer: Writer,
+    /// Of a CSV file; the unit of times holds for JSONL, too.
     pub(super) dialect: Dialect,
 }
 
 impl Shape {
+    /// A builder for one row of the file.
+    fn builder(&self) -> Builder<'_> {
+        Builder::of(&self.schema, self.writer).with_time_unit(self.dialect.time_unit)
+    }
+
     /// Whether a column of the file is passed over: it is ignored, has no name (pandas' index), or is what the grid has
     /// computed for an exported row.
     fn skips(&self, name: &str, is_export: bool) -> bool {
@@ -70,7 +79,10 @@ impl Shape {
         name.is_empty()
             || self.ignored.iter().any(|ignored| ignored == name)
             || self.ignored.windows(parts.clone().count()).any(|ignored| parts.clone().eq(ignored))
-            || (is_export && export::is_computed(name, &self.schema))
+            || (is_export && export::is_metadata(name))
+            || (is_export
+                && self.writer == Writer::Client
+                && self.schema.named(name).is_some_and(Column::is_computed))
     }
 }
 
@@ -84,8 +96,39 @@ pub(super) struct Line {
     pub(super) row: Vec<u8>,
 }
 
-/// What one line came to. The error names the line and the column.
-pub(super) type Parsed = Result<Line>;
+/// Why a line gave no row. The error names the line and the column.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Fault {
+    /// This line alone is broken, and may be skipped.
+    Line(Error),
+    /// The fault concerns more than one row. Skipping it would lose rows that nobody has counted, or score them wrongly.
+    File(Error),
+}
+
+impl Fault {
+    fn at_line(self, number: u64) -> Self {
+        let within = |error: Error| error.within(format_args!("line {number}"));
+        match self {
+            Fault::Line(error) => Fault::Line(within(error)),
+            Fault::File(error) => Fault::File(within(error)),
+        }
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Fault::Line(error)
+    }
+}
+
+impl From<Fault> for Error {
+    fn from((Fault::Line(error) | Fault::File(error)): Fault) -> Self {
+        error
+    }
+}
+
+/// What one line came to.
+pub(super) type Parsed = std::result::Result<Line, Fault>;
 
 /// The lines of `source`. Fails if the header does not fit the map.
 pub(super) fn read<R: Read + Send + 'static>(

@@ -9,7 +9,7 @@ use std::{
 use csv_core::{ReadFieldResult, ReaderBuilder};
 
 use super::{
-    Dialect,
+    Dialect, Fault,
     bounded::Bounded,
     dialect::Decoded,
     header::{DELIMITERS, column_names},
@@ -80,11 +80,11 @@ impl<R: Read> Records<R> {
         Ok(records)
     }
 
-    fn read(&mut self) -> Result<Option<Record>> {
+    fn read(&mut self) -> std::result::Result<Option<Record>, Fault> {
         let mut record = Record { cells: Vec::with_capacity(self.header.len()), ..Record::default() };
         let bytes = self.split(&mut record).map_err(|error| {
             self.has_failed = true;
-            Error::invalid(format!("line {}: {error}", record.line))
+            Fault::File(Error::invalid(error.to_string())).at_line(record.line)
         })?;
         record.text = String::from_utf8(bytes).map_err(|error| {
             let cell =
@@ -123,15 +123,17 @@ impl<R: Read> Records<R> {
 
     /// Appends one cell to `bytes`, and says whether it ends its record; none at the end of the file.
     fn cell(&mut self, is_quoted: bool, part: &mut [u8], bytes: &mut Vec<u8>) -> io::Result<Option<bool>> {
-        let mut quotes = 0;
+        let mut is_open = false;
         loop {
             let input = self.source.fill_buf()?;
-            if input.is_empty() && quotes % 2 == 1 {
+            if input.is_empty() && is_open {
                 return Err(io::Error::other("a quote is left open until the end of the file"));
             }
             let (result, read, written) = self.parser.read_field(input, part);
-            if is_quoted {
-                quotes += input[..read].iter().filter(|byte| **byte == b'"').count();
+            if is_quoted && !follow_quotes(&input[..read], self.delimiter, &mut is_open) {
+                return Err(io::Error::other(
+                    "a quoted cell goes on after its closing quote (is a quote left open, or one within the cell not doubled?)",
+                ));
             }
             self.source.consume(read);
             bytes.extend_from_slice(&part[..written]);
@@ -144,24 +146,34 @@ impl<R: Read> Records<R> {
     }
 }
 
+/// Tracks whether a quote `is_open` through the next bytes of a quoted cell. False if text follows the closing quote, which
+/// RFC 4180 forbids and the parser would take: the lines between two stray quotes would become one cell.
+fn follow_quotes(bytes: &[u8], delimiter: u8, is_open: &mut bool) -> bool {
+    bytes.iter().all(|byte| {
+        *is_open ^= *byte == b'"';
+        *is_open || [b'"', b'\r', b'\n', delimiter].contains(byte)
+    })
+}
+
 /// After a broken record the next one is read, unless the source has failed.
 impl<R: Read> Iterator for Records<R> {
-    type Item = Result<Record>;
+    type Item = std::result::Result<Record, Fault>;
 
-    fn next(&mut self) -> Option<Result<Record>> {
+    fn next(&mut self) -> Option<Self::Item> {
         if self.has_failed {
             return None;
         }
         let expected = self.header.len();
         Some(self.read().transpose()?.and_then(|record| {
-            match record.cells.len() {
-                len if len == expected => Ok(record),
-                len => Err(Error::invalid(format!(
-                    "line {} has {len} cells, the header {expected}",
-                    record.line
-                ))
-                .hint("is a comma not quoted, or a quote left open?")),
+            let len = record.cells.len();
+            if len == expected {
+                return Ok(record);
             }
+            let error =
+                Error::invalid(format!("line {} has {len} cells, the header {expected}", record.line))
+                    .hint("is a comma not quoted, or a quote left open?");
+            // Over several lines it may have swallowed other rows.
+            Err(if record.text.contains(['\r', '\n']) { Fault::File(error) } else { Fault::Line(error) })
         }))
     }
 }

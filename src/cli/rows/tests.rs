@@ -17,6 +17,8 @@ fn shape() -> Shape {
         key: "id".to_owned(),
         key_kind: Some(KeyKind::I64),
         ignored: vec!["extra".to_owned()],
+        model_inputs: Vec::new(),
+        writer: Writer::Client,
         dialect: Dialect::default(),
     }
 }
@@ -26,12 +28,12 @@ fn lines(text: &'static str, format: Format) -> Vec<String> {
     let shape = shape();
     match read(text.as_bytes(), format, &shape) {
         Ok(lines) => lines.map(|line| show(line, &shape.schema)).collect(),
-        Err(error) => vec![show(Err(error), &shape.schema)],
+        Err(error) => vec![show(Err(error.into()), &shape.schema)],
     }
 }
 
 fn show(line: Parsed, schema: &Schema) -> String {
-    match line {
+    match line.map_err(Error::from) {
         Ok(line) => {
             let KeyRef::I64(key) = line.key.payload() else { panic!("an i64 key") };
             let row = to_json(RowRef::new(schema, &line.row).expect("a row"));
@@ -122,11 +124,11 @@ fn jsonl_is_read_line_by_line() {
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
     let endless = || std::io::Cursor::new(b"id,amount\n1,\"").chain(std::io::repeat(b'x'));
     let mut lines = read(endless(), Format::Csv, &shape()).expect("a header");
-    let error = lines.next().expect("a line").expect_err("too long");
+    let Some(Err(Fault::File(error))) = lines.next() else { panic!("the line is too long") };
     assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
     let mut lines = read(std::io::repeat(b'x'), Format::Jsonl, &shape()).expect("no header");
-    let error = lines.next().expect("a line").expect_err("too long");
+    let Some(Err(Fault::File(error))) = lines.next() else { panic!("the line is too long") };
     assert!(error.message.contains("more than 8388608 bytes"), "{}", error.message);
     assert!(lines.next().is_none());
 }
@@ -136,4 +138,51 @@ fn the_name_of_a_file_says_its_format() {
     assert_eq!(Format::of(Path::new("a/b.csv")), Ok(Format::Csv));
     assert_eq!(Format::of(Path::new("b.jsonl")), Ok(Format::Jsonl));
     assert!(Format::of(Path::new("b.txt")).is_err());
+}
+
+/// What each line comes to: a row, a fault of the line, or one of the file.
+fn outcomes(text: &'static str, format: Format, shape: &Shape) -> String {
+    let letter = |line: Parsed| match line {
+        Ok(_) => 'r',
+        Err(Fault::Line(_)) => 'l',
+        Err(Fault::File(_)) => 'F',
+    };
+    read(text.as_bytes(), format, shape)
+        .map_or_else(|_| "header".to_owned(), |lines| lines.map(letter).collect())
+}
+
+#[test]
+fn a_quote_that_may_have_swallowed_rows_is_a_fault_of_the_file() {
+    for (text, expected) in [
+        ("id,amount,note\n1,1,27\" wide\n2,2,\"a \"\"b\"\"\nc\"\r\n3,3,\"\"", "rrr"),
+        ("id,amount,note\n1,1,x\n2,2,\"open\n3,3,a \"b\" c\n4,4,x\n", "rF"),
+        ("id,note,amount\n1,\"open,1\n2,x,2\"\n3,x,3\n", "Fr"),
+    ] {
+        assert_eq!(outcomes(text, Format::Csv, &shape()), expected, "{text}");
+    }
+}
+
+#[test]
+fn missing_keys_do_not_overwrite_each_other() {
+    let shape = Shape { key_kind: Some(KeyKind::Str), ..shape() };
+    assert_eq!(outcomes("id,amount\n,1\n  ,2\n\"\",3\n\"\",4\n", Format::Csv, &shape), "llrl");
+    assert_eq!(outcomes("\"id\",\"amount\"\n\"\",\"1\"\n", Format::Csv, &shape), "l");
+    let export = "id,__affinity,amount,__version\n\"\",a,1,1\n\"\",b,1,1\n ,,1,1\n,,1,1\n";
+    assert_eq!(outcomes(export, Format::Csv, &shape), "rrrl");
+    let text = r#"{"id": "", "amount": 1}
+        {"id": "", "amount": 2}
+        {"id": null, "amount": 3}
+        {"id": 123456789012345678901, "amount": 4}"#;
+    assert_eq!(outcomes(text, Format::Jsonl, &shape), "rlll");
+}
+
+#[test]
+fn a_column_that_a_model_reads_must_be_there() {
+    let shape = Shape { model_inputs: vec![1, 2], ..shape() };
+    assert_eq!(outcomes("id,amount,note\n1,1,x\n", Format::Csv, &shape), "header");
+    assert_eq!(outcomes("id,amount,note,v_0,v_1\n1,1,,,\n", Format::Csv, &shape), "r");
+    let text = r#"{"id": 1, "amount": 1, "note": null, "v": NaN, "extra": 123456789012345678901}
+        {"id": 2, "amount": 123456789012345678901, "note": null, "v": null}
+        {"id": 3, "amount": 1, "v": null}"#;
+    assert_eq!(outcomes(text, Format::Jsonl, &shape), "rlF");
 }

@@ -61,23 +61,36 @@ pub struct MapView {
     pub rolling: Option<Arc<Plan>>,
 }
 
+impl MapView {
+    /// Compiles the bindings and the rolling features of one map of a catalog.
+    pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
+        let compiled = catalog.bindings_of(map.id).map(|binding| {
+            let model = catalog.model_version(&binding.file.model.name, binding.model_version)?;
+            compile(binding, map, model).map(Arc::new)
+        });
+        let mut bindings = compiled.collect::<Result<Vec<_>>>()?;
+        bindings.sort_by_key(|binding| binding.id);
+        let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
+        let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
+        Ok(MapView { map: map.clone(), bindings, rolling })
+    }
+
+    /// The columns that clients write and models read, directly or through a rolling feature, in ascending order.
+    pub fn model_inputs(&self) -> Vec<usize> {
+        let Some(schema) = self.map.schema() else { return Vec::new() };
+        let read = self.bindings.iter().flat_map(|binding| binding.input_columns());
+        let with_sources =
+            |column| self.rolling.iter().flat_map(move |plan| plan.sources(column)).chain([column]);
+        let is_written = |at: &usize| schema.columns().get(*at).is_some_and(|column| !column.is_computed());
+        read.flat_map(with_sources).filter(is_written).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
 impl View {
     /// Compiles the bindings of a catalog. An error is a bug: bindings that do not compile are refused
     /// before they are proposed.
     pub fn compile(catalog: &Catalog) -> Result<View> {
-        let mut bindings: BTreeMap<MapId, Vec<Arc<Compiled>>> = BTreeMap::new();
-        for binding in catalog.bindings() {
-            let Some(map) = catalog.map_by_id(binding.map) else { continue };
-            let model = catalog.model_version(&binding.file.model.name, binding.model_version)?;
-            bindings.entry(map.id).or_default().push(Arc::new(compile(binding, map, model)?));
-        }
-        let view = |map: &Arc<Map>| {
-            let mut bindings = bindings.remove(&map.id).unwrap_or_default();
-            bindings.sort_by_key(|binding| binding.id);
-            let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
-            let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
-            Ok((map.id, Arc::new(MapView { map: map.clone(), bindings, rolling })))
-        };
+        let view = |map: &Arc<Map>| Ok((map.id, Arc::new(MapView::compile(catalog, map)?)));
         let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
         let layouts =
             maps.iter().filter_map(|(id, map)| Some((*id, map.rolling.as_ref()?.layout.clone()))).collect();

@@ -165,6 +165,19 @@ impl Plan {
         active.chain(self.retired.iter().copied())
     }
 
+    /// The columns that the feature in `column` is computed from, beside entity and time. None for any other column.
+    pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
+        let computes =
+            move |series: &&SeriesPlan| series.features.iter().any(|feature| feature.column == column);
+        self.series.iter().filter(computes).flat_map(|series| {
+            series
+                .of
+                .iter()
+                .flat_map(Expr::columns)
+                .chain(series.condition.iter().flat_map(Predicate::columns))
+        })
+    }
+
     /// Whether all features are retired: then a write is no event.
     pub fn is_retired(&self) -> bool {
         self.series.iter().all(|series| series.features.is_empty())

@@ -45,7 +45,9 @@ impl Admin for Service {
         self.respond(request, async |_, caller| {
             let catalog = self.grid.catalog();
             let maps = catalog.maps().filter(|map| caller.may(Action::Describe(&map.name)));
-            Ok(v1::ListMapsReply { maps: maps.map(|map| describe::map(&catalog, map)).collect() })
+            Ok(v1::ListMapsReply {
+                maps: maps.map(|map| describe::map(&catalog, map)).collect::<Result<_>>()?,
+            })
         })
         .await
     }

@@ -9,7 +9,7 @@ use embergrid_core::{
         Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, Member, Mode, Model,
         ModelVersion, NullPolicy, Replica, User, supervisor::MemoryUse,
     },
-    partition::{Account, Progress},
+    partition::{Account, MapView, Progress},
 };
 use embergrid_node::{
     runtime::{Burden, Grid},
@@ -25,12 +25,13 @@ pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
     }
 }
 
-pub(super) fn map(catalog: &Catalog, map: &Map) -> v1::MapDescription {
+pub(super) fn map(catalog: &Catalog, map: &Arc<Map>) -> Result<v1::MapDescription> {
     let schemas = match &map.kind {
         MapKind::Plain => Vec::new(),
         MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
     };
-    v1::MapDescription {
+    let model_inputs = MapView::compile(catalog, map)?.model_inputs();
+    Ok(v1::MapDescription {
         id: map.id.0,
         name: map.name.clone(),
         key_name: map.key_name.clone().unwrap_or_default(),
@@ -40,7 +41,8 @@ pub(super) fn map(catalog: &Catalog, map: &Map) -> v1::MapDescription {
         ttl_ms: map.expiry.ttl_ms,
         max_idle_ms: map.expiry.max_idle_ms,
         rolling: map.rolling.as_ref().zip(map.schema()).map(|(rolling, schema)| rolling.to_toml(schema)),
-    }
+        model_inputs: model_inputs.into_iter().map(|column| column as u32).collect(),
+    })
 }
 
 pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
@@ -262,7 +264,7 @@ fn progress(catalog: &Catalog, account: &Account) -> v1::PartitionProgress {
 
 /// A map by its name.
 pub(super) fn named_map(catalog: &Catalog, name: &str) -> Result<v1::MapDescription> {
-    Ok(map(catalog, catalog.map(name)?))
+    map(catalog, catalog.map(name)?)
 }
 
 #[cfg(test)]

@@ -21,19 +21,27 @@ use crate::server::{
     pipeline::{ANSWER_BYTES, Bulk, Done},
     receive::{FREE_BYTES, charged},
 };
-use embergrid_base::types::{Error, Key, Result};
+use embergrid_base::{
+    row::EmptyKeys,
+    types::{Error, Key, Result},
+};
 use embergrid_client::wire::v1::{self, op::Verb};
-use embergrid_core::{catalog::Map, partition::MapView};
+use embergrid_core::partition::MapView;
 use embergrid_node::runtime::ReceiveShare;
 
 /// A batch with more malformed rows is refused whole: to explain a refusal costs more than to store a row.
 const MAX_MALFORMED: usize = 1_000;
 
 pub(super) async fn put(call: Call) -> Result<Response> {
-    let options = put_options(&call)?;
-    let decode = move |map: &Map, text: &[u8]| {
-        let (key, value) = decode::keyed_value(map, text)?;
-        Ok((key, Verb::Put(v1::PutOp { value, ..options.clone() })))
+    let (options, unit) = (put_options(&call)?, call.parse("time_unit")?);
+    let (mut inputs, mut empty_keys) = (None, EmptyKeys::default());
+    let decode = move |view: &MapView, text: &[u8]| {
+        let (key, value) = match decode::keyed_value(&view.map, unit, text) {
+            Ok(row) => row,
+            Err(malformed) => return Ok(Err(malformed)),
+        };
+        decode::require_members(&view.map, inputs.get_or_insert_with(|| view.model_inputs()), text, &value)?;
+        Ok(empty_keys.check(&key).map(|()| (key, Verb::Put(v1::PutOp { value, ..options.clone() }))))
     };
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Written::of(map, key, &done.written()?)?));
@@ -41,8 +49,9 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
-    let decode =
-        |map: &Map, text: &[u8]| Ok((decode::key(map, text)?, Verb::Remove(v1::RemoveOp::default())));
+    let decode = |view: &MapView, text: &[u8]| {
+        Ok(decode::key(&view.map, text).map(|key| (key, Verb::Remove(v1::RemoveOp::default()))))
+    };
     let encode: Encode =
         |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
     Batch::read(call, decode, encode).await?.write().await
@@ -50,7 +59,9 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
 
 /// Streams its answer, which may be far longer than the request.
 pub(super) async fn get(call: Call) -> Result<Response> {
-    let decode = |map: &Map, text: &[u8]| Ok((decode::key(map, text)?, Verb::Get(v1::GetOp::default())));
+    let decode = |view: &MapView, text: &[u8]| {
+        Ok(decode::key(&view.map, text).map(|key| (key, Verb::Get(v1::GetOp::default()))))
+    };
     let encode: Encode = |page, map, key, done| {
         page.push(&Row::optional(map, done.read()?.as_ref()).map(|row| keyed(key, row.stored())))
     };
@@ -65,6 +76,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 /// Adds the answer for one row to a page.
 type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
 
+/// What an element of a request comes to. The inner error refuses this element, the outer one the whole batch.
+type Element = Result<Result<(Key, Verb)>>;
+
 /// The elements of a request.
 struct Decoded {
     /// Of those that are well-formed.
@@ -76,10 +90,10 @@ struct Decoded {
 }
 
 impl Decoded {
-    fn collect(elements: impl Iterator<Item = Result<(Key, Verb)>>, memory: ReceiveShare) -> Result<Self> {
+    fn collect(elements: impl Iterator<Item = Element>, memory: ReceiveShare) -> Result<Self> {
         let (mut operations, mut malformed) = (Vec::new(), VecDeque::new());
         for (index, element) in elements.enumerate() {
-            match element {
+            match element.map_err(|error| error.within(format_args!("nothing was done; at index {index}")))? {
                 Ok(operation) => {
                     let value = if let Verb::Put(put) = &operation.1 { put.value.len() } else { 0 };
                     memory.take(size_of_val(&operation) + operation.0.packed().len() + value)?;
@@ -117,7 +131,7 @@ struct Batch {
 impl Batch {
     async fn read(
         call: Call,
-        decode: impl Fn(&Map, &[u8]) -> Result<(Key, Verb)> + Send + 'static,
+        mut decode: impl FnMut(&MapView, &[u8]) -> Element + Send + 'static,
         encode: Encode,
     ) -> Result<Self> {
         let map = call.map()?;
@@ -126,7 +140,7 @@ impl Batch {
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
                 Decoded::collect(
-                    texts.iter().map(|text| decode(&view.map, text)),
+                    texts.iter().map(|text| decode(&view, text)),
                     budget.share().with_allowance(FREE_BYTES),
                 )
             })

@@ -1,13 +1,15 @@
 //! Rows and keys from JSON.
 
+use std::{cell::LazyCell, collections::HashSet};
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, value::RawValue};
 
 use super::json::{List, for_each_member};
 use embergrid_base::{
-    row::{Shallow, read_json, with_bare_nan},
-    types::{Error, Key, Result, shown_name},
+    row::{RowRef, Shallow, read_json, require_inputs, with_bare_words},
+    types::{Error, Key, Result, TimeUnit, shown_name},
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
 use embergrid_core::catalog::Map;
@@ -20,15 +22,15 @@ const AFFINITY: &str = "__affinity";
 const VALUE: &str = "__value";
 
 /// The value to store: an object of columns, or a base64 string for a plain map.
-pub(super) fn value(map: &Map, text: &[u8]) -> Result<Bytes> {
+pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<Bytes> {
     match map.schema() {
-        Some(schema) => Ok(read_json(schema, text, |_, _| false)?.into()),
+        Some(schema) => Ok(read_json(schema, unit, text, |_, _| false)?.into()),
         None => plain_value(&parse(text)?),
     }
 }
 
 /// A row of a batch, which holds its key among its columns.
-pub(super) fn keyed_value(map: &Map, text: &[u8]) -> Result<(Key, Bytes)> {
+pub(super) fn keyed_value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<(Key, Bytes)> {
     let Some(schema) = map.schema() else {
         let mut value = None;
         let key = key_of(map, text, |name, text| name == VALUE && value.replace(text).is_none())?;
@@ -36,8 +38,22 @@ pub(super) fn keyed_value(map: &Map, text: &[u8]) -> Result<(Key, Bytes)> {
         return Ok((key, plain_value(&parse(value.get().as_bytes())?)?));
     };
     let mut members = KeyMembers::default();
-    let row = read_json(schema, text, |name, value| members.offer(map, name, value))?;
+    let row = read_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
     Ok((members.key(map)?, row.into()))
+}
+
+/// Refuses a row of a batch whose text leaves out one of the columns `inputs`. `packed` is that row.
+pub(super) fn require_members(map: &Map, inputs: &[usize], text: &[u8], packed: &[u8]) -> Result<()> {
+    let Some(schema) = map.schema() else { return Ok(()) };
+    let row = RowRef::trusted(schema, packed)?;
+    // The text is read again only if an input is null.
+    let named = LazyCell::new(|| {
+        let mut named = HashSet::new();
+        for_each_member(text, |name, _| named.extend(schema.column(name))).map(|()| named)
+    });
+    require_inputs(schema, inputs, |at, _| {
+        !row.is_null(at) || (*named).as_ref().is_ok_and(|named| named.contains(&at))
+    })
 }
 
 /// A key of a batch: bare, or an object with its affinity.
@@ -127,7 +143,7 @@ pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>)
         Error::invalid(format!("the batch cannot be read: {reason}"))
             .hint("a batch is a JSON array of rows or keys")
     };
-    let split = with_bare_nan(body, |text| {
+    let split = with_bare_words(body, |text| {
         let List::<&RawValue, MAX_BATCH_ROWS>(elements) = serde_json::from_slice(text)?;
         let texts: Vec<&[u8]> = elements.into_iter().map(|element| element.get().as_bytes()).collect();
         Ok(match texts.iter().any(|text| text.len() > MAX_FRAME_BYTES) {

@@ -29,6 +29,8 @@ use embergrid_node::runtime::ReceiveShare;
 
 /// The most rows that are offered to one run.
 const RUN_ROWS: usize = 4_096;
+/// A feature with integers beyond this gets a column of integers: one of floats would refuse them.
+const MAX_EXACT: u64 = 1 << f64::MANTISSA_DIGITS;
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
     let grid = &call.service.grid;
@@ -64,8 +66,8 @@ struct Packed {
 fn pack(model: &ModelVersion, texts: &[&[u8]], memory: ReceiveShare) -> Result<Packed> {
     let schema = Arc::new(infer_schema(model, texts)?);
     let pack = |(at, text): (usize, &&[u8])| {
-        let row =
-            read_json(&schema, text, |_, _| true).map_err(|error| error.within(format_args!("row {at}")))?;
+        let row = read_json(&schema, None, text, |_, _| true)
+            .map_err(|error| error.within(format_args!("row {at}")))?;
         memory.take(row.len()).map(|()| row.into())
     };
     Ok(Packed { rows: texts.iter().enumerate().map(pack).collect::<Result<_>>()?, schema, memory })
@@ -90,7 +92,10 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
     for (at, text) in texts.iter().enumerate() {
         let read = for_each_member(text, |name, value| {
             if let Some(Feature { wanted, found, last_row }) = features.get_mut(name) {
-                *found = found.or_else(|| kind_of(value.get(), *wanted));
+                let is_large =
+                    value.get().parse().is_ok_and(|integer: i64| integer.unsigned_abs() > MAX_EXACT);
+                *found =
+                    if is_large { Some(Kind::I64) } else { found.or_else(|| kind_of(value.get(), *wanted)) };
                 *last_row = Some(at);
             }
         });

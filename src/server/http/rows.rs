@@ -128,8 +128,9 @@ pub(super) async fn forget_idle(call: Call) -> Result<Response> {
 
 /// The value in the body.
 async fn value(call: &Call, map: &Arc<MapView>) -> Result<Bytes> {
+    let unit = call.parse("time_unit")?;
     let (body, map) = (call.body().await?, map.clone());
-    offload(body.len(), move || decode::value(&map.map, &body)).await
+    offload(body.len(), move || decode::value(&map.map, unit, &body)).await
 }
 
 /// The row that the primary has computed.

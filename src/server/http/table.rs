@@ -21,7 +21,7 @@ fn one_row() -> Vec<Route> {
     const ROW: &str = "/v1/maps/{map}/rows/{key}";
     let put = |name| {
         Route::new(name, ROW, Write, rows::put)
-            .query(&["affinity", "if", "if_version", "ttl_ms", "deadline_ms"])
+            .query(&["affinity", "if", "if_version", "ttl_ms", "deadline_ms", "time_unit"])
             .takes("Row")
             .gives(200, "Put")
     };
@@ -49,7 +49,7 @@ fn one_row() -> Vec<Route> {
             .gives(200, "Versioned"),
         Route::new("POST dry run", "/v1/maps/{map}/rows/{key}/predict", Read, rows::predict)
             .says("The row with the rolling features and the scores that it would get. Nothing is stored.")
-            .query(&["affinity"])
+            .query(&["affinity", "time_unit"])
             .takes("Row")
             .gives(200, "Stored"),
         Route::new("GET features", "/v1/maps/{map}/features/{entity}", Read, rows::features)
@@ -70,7 +70,7 @@ fn many_rows() -> Vec<Route> {
     vec![
         Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
             .says("Writes a batch of rows. Answers with the version and the scores of each.")
-            .query(&["if", "ttl_ms"])
+            .query(&["if", "ttl_ms", "time_unit"])
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),

@@ -42,7 +42,7 @@ pub fn read(bytes: &[u8]) {
     for (i, value) in row.values().enumerate() {
         let _ = (row.f64(i), row.f32(i), row.i64(i), value.as_str());
     }
-    let _ = from_json(&SCHEMA, &to_json(row));
+    let _ = from_json(Builder::new(&SCHEMA), &to_json(row));
     // A row has one form: its values, packed again, are it.
     let mut again = Builder::of(&SCHEMA, Writer::Grid);
     let fits = row.values().enumerate().all(|(i, value)| value.is_null() || again.set(i, value).is_ok());

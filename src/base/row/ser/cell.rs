@@ -4,8 +4,11 @@ use serde::ser::{self, Impossible, Serialize, SerializeSeq, SerializeTuple, Seri
 
 use super::{Done, Refusal, leaf::Leaf};
 use crate::{
-    row::{Builder, Column, Kind, Scalar, VectorRef, convert::narrow},
-    types::Error,
+    row::{
+        Builder, Column, Kind, Scalar, VectorRef,
+        convert::{self, exact_f32, inexact, narrow},
+    },
+    types::{Error, Timestamp},
 };
 
 /// Sets one column.
@@ -77,12 +80,8 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
     fn serialize_u64(self, value: u64) -> Done {
         match (i64::try_from(value), self.column()) {
             (Ok(value), _) => self.set(Scalar::I64(value)),
-            (Err(_), Some(Column { kind: Kind::F32 | Kind::F64, .. })) => self.set(Scalar::F64(value as f64)),
-            (Err(_), column) => Err(Refusal(Error::invalid(format!(
-                "the column `{}` takes no integer above {}, not {value}",
-                column.map_or("", |column| &column.name),
-                i64::MAX
-            )))),
+            (Err(_), Some(column)) => self.set(convert::unsigned(column, value).map_err(Refusal)?),
+            (Err(_), None) => Err(no_scalar(&self)),
         }
     }
 
@@ -122,8 +121,13 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
         self.set(Scalar::Str(name))
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Done {
-        value.serialize(self)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Done {
+        let is_time = name == "embergrid::Timestamp"
+            && self.column().is_some_and(|column| column.kind == Kind::Timestamp);
+        match is_time.then(|| Leaf::of(value)).transpose()? {
+            Some(Leaf::Integer(millis)) => self.set(Scalar::Timestamp(Timestamp(millis as i64))),
+            _ => value.serialize(self),
+        }
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -165,24 +169,26 @@ pub(super) struct Elements<'b, 's> {
 
 impl Elements<'_, '_> {
     fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        let Leaf::Number(number) = Leaf::of(value)? else { return Err(no_scalar(&self.cell)) };
-        match (self.cell.column().map(|column| column.kind), number) {
-            (Some(Kind::Vector(_)), number) => {
-                let element = match number {
-                    Scalar::F64(number) => narrow(number).ok_or_else(|| self.beyond(number))?,
-                    other => other.as_f32().ok_or_else(|| no_scalar(&self.cell))?,
-                };
-                self.bytes.extend_from_slice(&element.to_le_bytes());
+        let Some(column) = self.cell.column() else { return Err(no_scalar(&self.cell)) };
+        let at = self.bytes.len() / 4;
+        let element = match (column.kind, Leaf::of(value)?) {
+            (Kind::Bytes, Leaf::Integer(byte @ 0..=255)) => {
+                self.bytes.push(byte as u8);
+                return Ok(());
             }
-            (Some(Kind::Bytes), Scalar::I32(byte @ 0..=255)) => self.bytes.push(byte as u8),
+            (Kind::Vector(_), Leaf::Integer(integer)) => {
+                exact_f32(integer).ok_or_else(|| inexact(format_args!("{}[{at}]", column.name), integer))
+            }
+            (Kind::Vector(_), Leaf::Float(number)) => narrow(number).ok_or_else(|| {
+                Error::invalid(format!(
+                    "the column `{}[{at}]` does not fit a 32-bit float: {number:e}",
+                    column.name
+                ))
+            }),
             _ => return Err(no_scalar(&self.cell)),
-        }
+        };
+        self.bytes.extend_from_slice(&element.map_err(Refusal)?.to_le_bytes());
         Ok(())
-    }
-
-    fn beyond(&self, number: f64) -> Refusal {
-        let (name, at) = (self.cell.column().map_or("", |column| &column.name), self.bytes.len() / 4);
-        Refusal(Error::invalid(format!("the column `{name}[{at}]` does not fit a 32-bit float: {number:e}")))
     }
 
     fn finish(self) -> Done {

@@ -3,12 +3,14 @@
 use serde::ser::{self, Impossible, Serialize};
 
 use super::{Done, Refusal};
-use crate::{row::Scalar, types::Error};
+use crate::types::Error;
 
 /// What has no parts.
 pub(super) enum Leaf {
     Text(String),
-    Number(Scalar<'static>),
+    /// Of up to 64 bits, signed or not.
+    Integer(i128),
+    Float(f64),
 }
 
 impl Leaf {
@@ -24,10 +26,6 @@ fn no_leaf(_: &Plain) -> Refusal {
     Refusal(Error::invalid("expected text or a number, not a nested value"))
 }
 
-fn number(value: Scalar<'static>) -> Done<Leaf> {
-    Ok(Leaf::Number(value))
-}
-
 impl ser::Serializer for Plain {
     type Ok = Leaf;
     type Error = Refusal;
@@ -40,47 +38,47 @@ impl ser::Serializer for Plain {
     type SerializeStructVariant = Impossible<Leaf, Refusal>;
 
     fn serialize_bool(self, value: bool) -> Done<Leaf> {
-        number(Scalar::Bool(value))
+        Ok(Leaf::Float(u8::from(value).into()))
     }
 
     fn serialize_i8(self, value: i8) -> Done<Leaf> {
-        number(Scalar::I32(value.into()))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_i16(self, value: i16) -> Done<Leaf> {
-        number(Scalar::I32(value.into()))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_i32(self, value: i32) -> Done<Leaf> {
-        number(Scalar::I32(value))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_i64(self, value: i64) -> Done<Leaf> {
-        number(Scalar::I64(value))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_u8(self, value: u8) -> Done<Leaf> {
-        number(Scalar::I32(value.into()))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_u16(self, value: u16) -> Done<Leaf> {
-        number(Scalar::I32(value.into()))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_u32(self, value: u32) -> Done<Leaf> {
-        number(Scalar::I64(value.into()))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_u64(self, value: u64) -> Done<Leaf> {
-        number(Scalar::F64(value as f64))
+        Ok(Leaf::Integer(value.into()))
     }
 
     fn serialize_f32(self, value: f32) -> Done<Leaf> {
-        number(Scalar::F32(value))
+        Ok(Leaf::Float(value.into()))
     }
 
     fn serialize_f64(self, value: f64) -> Done<Leaf> {
-        number(Scalar::F64(value))
+        Ok(Leaf::Float(value))
     }
 
     fn serialize_char(self, value: char) -> Done<Leaf> {

@@ -8,7 +8,7 @@ use super::{JSON_LENGTH, data, response::Form};
 use crate::server::http::json::{List, Object, Short};
 use crate::server::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 use embergrid_base::{
-    row::with_bare_nan,
+    row::with_bare_words,
     types::{Error, Result},
 };
 use embergrid_core::catalog::{MAX_PORTS, ModelVersion};
@@ -69,7 +69,7 @@ pub(super) fn decode(
     let decode = |Object(request): Object<Request<'_>>| {
         Ok((inputs(Inputs::new(model, memory), &request.inputs.0, binary)?, form(model, request)?))
     };
-    with_bare_nan(json, |json| serde_json::from_slice(json).map(decode))
+    with_bare_words(json, |json| serde_json::from_slice(json).map(decode))
         .map_err(|error| Error::invalid(format!("the body is no inference request: {error}")))?
 }
 

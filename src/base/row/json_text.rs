@@ -1,0 +1,142 @@
+//! What serde_json cannot tell from the text of JSON: the bare words of Python's writer, and integers beyond 64 bits.
+
+use std::{cell::OnceCell, collections::HashMap};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::convert::inexact;
+use crate::types::{Result, shown_name};
+
+/// The words that Python writes for floats that JSON lacks, and what they are read as.
+const BARE_WORDS: [(&[u8], &[u8]); 3] =
+    [(b"NaN", b"null"), (b"Infinity", b"\"Infinity\""), (b"-Infinity", b"\"-Infinity\"")];
+/// 2^63. An integer of a lesser magnitude is parsed as an integer.
+const MIN_WIDE: f64 = 9_223_372_036_854_775_808.0;
+
+/// Parses JSON as Python writes it, too: a bare `NaN` is null, and a bare `Infinity` is that string.
+pub fn parse_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
+    with_bare_words(text, |text| serde_json::from_slice(text))
+}
+
+/// Calls `parse` on the text, and if that fails, once more with each bare `NaN` and `Infinity` replaced.
+pub fn with_bare_words<T>(
+    text: &[u8],
+    mut parse: impl FnMut(&[u8]) -> serde_json::Result<T>,
+) -> serde_json::Result<T> {
+    parse(text).or_else(|error| {
+        let replacement =
+            |token: &[u8]| BARE_WORDS.iter().find(|(word, _)| *word == token).map(|(_, with)| *with);
+        if tokens(text).all(|token| replacement(token).is_none()) {
+            return Err(error);
+        }
+        let replaced = tokens(text).flat_map(|token| replacement(token).unwrap_or(token));
+        parse(&replaced.copied().collect::<Vec<u8>>())
+    })
+}
+
+/// The integers of a JSON text that have more than 64 bits, and that the parser has rounded to floats.
+#[derive(Debug)]
+pub struct WideIntegers<'t> {
+    text: &'t [u8],
+    /// By the bits of their floats. The text is searched only once a value is large enough to be one of them.
+    rounded: OnceCell<HashMap<u64, &'t str>>,
+}
+
+impl<'t> WideIntegers<'t> {
+    /// Those of `text`.
+    pub fn of(text: &'t [u8]) -> Self {
+        WideIntegers { text, rounded: OnceCell::new() }
+    }
+
+    /// Refuses a value that was parsed from the text for the column `name`, if it or an element of it was rounded.
+    #[inline]
+    pub fn check(&self, name: &str, value: &Value) -> Result<()> {
+        let elements = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let floats = elements.iter().filter(|element| element.is_f64()).filter_map(Value::as_f64);
+        match floats.filter(|float| float.abs() >= MIN_WIDE).find_map(|float| self.written(float)) {
+            Some(integer) => Err(inexact(shown_name(name), integer)),
+            None => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn written(&self, float: f64) -> Option<&'t str> {
+        let rounded = |token: &'t [u8]| {
+            let literal = str::from_utf8(token).ok()?;
+            let float = literal.parse::<f64>().ok().filter(|float| float.abs() >= MIN_WIDE)?;
+            is_rounded(literal, float).then_some((float.to_bits(), literal))
+        };
+        self.rounded
+            .get_or_init(|| tokens(self.text).filter_map(rounded).collect())
+            .get(&float.to_bits())
+            .copied()
+    }
+}
+
+/// Whether `literal`, which was parsed as the large `float`, is an integer that differs from it.
+pub(super) fn is_rounded(literal: &str, float: f64) -> bool {
+    let digits = literal.trim_start_matches(['+', '-']).trim_start_matches('0');
+    digits.bytes().all(|byte| byte.is_ascii_digit()) && format!("{:.0}", float.abs()) != digits
+}
+
+/// Splits any text into strings with their quotes, numbers and words, and single other bytes.
+fn tokens(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+    std::iter::from_fn(move || {
+        let len = match rest.first()? {
+            b'"' => string_len(rest),
+            _ => rest.iter().take_while(|byte| is_word(byte)).count().max(1),
+        };
+        rest.split_off(..len)
+    })
+}
+
+/// The length of the string that a text begins with, or of all the text if the string does not end.
+fn string_len(text: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+    text.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn bare_words_are_read_outside_of_strings() {
+        let parse = |text: &str| parse_json::<Value>(text.as_bytes());
+        let read = parse(r#"{"x": NaN, "y": "NaN \" NaN", "z": [1, NaN,Infinity, -Infinity]}"#).unwrap();
+        assert_eq!(read, json!({ "x": null, "y": "NaN \" NaN", "z": [1, null, "Infinity", "-Infinity"] }));
+        assert!(parse(r#"{"x": Infinite}"#).is_err() && parse(r#"{"x": "NaN\"#).is_err());
+    }
+
+    #[test]
+    fn only_integers_that_were_rounded_are_refused() {
+        for (member, is_refused) in [
+            ("18446744073709551617", true),
+            ("-9223372036854775809", true),
+            ("[1, 100000000000000000000001]", true),
+            ("18446744073709551616", false),
+            ("18446744073709551617.0", false),
+            ("1e23", false),
+        ] {
+            let text =
+                format!(r#"{{"x": {member}, "y": "18446744073709551617", "z": 333333333333333333333}}"#);
+            let object: Value = parse_json(text.as_bytes()).unwrap();
+            assert_eq!(
+                WideIntegers::of(text.as_bytes()).check("x", &object["x"]).is_err(),
+                is_refused,
+                "{member}"
+            );
+        }
+    }
+}
