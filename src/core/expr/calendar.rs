@@ -1,10 +1,24 @@
-//! `EXTRACT`, in UTC or a time zone.
+//! Dates in expressions: their literals, and `EXTRACT` in UTC or a time zone.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use sqlparser::ast::DateTimeField;
 
 use super::value::{Type, Value};
 use embergrid_base::types::{Error, Result, Timestamp};
+
+/// The Gregorian calendar repeats after 400 years, weekdays included.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_MS: i64 = 146_097 * 86_400_000;
+
+/// Reads RFC 3339, or a date alone as its midnight in UTC.
+pub(super) fn parse(text: &str) -> Option<Timestamp> {
+    let is_date = text.len() == "2024-01-31".len();
+    if is_date {
+        Timestamp::from_rfc3339(&format!("{text}T00:00:00Z"))
+    } else {
+        Timestamp::from_rfc3339(text)
+    }
+}
 
 /// The time zone of an IANA name, as `Europe/Paris`.
 pub(super) fn zone(name: &str) -> Result<TimeZone> {
@@ -64,11 +78,15 @@ impl Field {
         if self == Field::Epoch {
             return Value::Float(at.0 as f64 / 1000.0);
         }
-        let Ok(instant) = jiff::Timestamp::from_millisecond(at.0) else { return Value::Null };
+        // The instants of jiff end on 9999-12-30.
+        let cycles = i64::from(at.is_in_range() && at.0 >= jiff::Timestamp::MAX.as_millisecond());
+        let Ok(instant) = jiff::Timestamp::from_millisecond(at.0 - cycles * CYCLE_MS) else {
+            return Value::Null;
+        };
         let civil = zone.to_datetime(instant);
         let date = civil.date();
         Value::Int(match self {
-            Field::Year => civil.year().into(),
+            Field::Year => i64::from(civil.year()) + cycles * CYCLE_YEARS,
             Field::Quarter => (i64::from(civil.month()) - 1) / 3 + 1,
             Field::Month => civil.month().into(),
             Field::Week => date.iso_week_date().week().into(),

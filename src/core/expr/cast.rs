@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use sqlparser::ast::DataType;
 
 use super::{
+    calendar,
     eval::Fault,
     scope::Source,
     value::{Type, Value},
@@ -151,7 +152,7 @@ fn timestamp(value: &Value<'_>) -> Result<Timestamp, Fault> {
     match value {
         Value::Timestamp(at) => Ok(*at),
         Value::Int(millis) => Ok(Timestamp(*millis)),
-        Value::Str(text) => Timestamp::from_rfc3339(text).ok_or(Fault::Cast("an RFC 3339 timestamp")),
+        Value::Str(text) => calendar::parse(text).ok_or(Fault::Cast("an RFC 3339 timestamp")),
         _ => Err(Fault::Cast("a timestamp")),
     }
 }

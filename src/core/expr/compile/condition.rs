@@ -8,7 +8,7 @@ use crate::expr::{
     node::{Comparand, Comparison, Node},
     value::{Type, Value},
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, TimeUnit};
 
 impl Compiler<'_> {
     /// `a AND b AND c`, which sqlparser nests to the left, as one node.
@@ -161,6 +161,16 @@ fn literal_as(other: Type, literal: &Node, tree: &Expr) -> Result<Option<(Value<
         (Node::Constant(Value::Str(text)), Type::Timestamp) => {
             Some((Value::Timestamp(timestamp(text, start(tree))?), Type::Timestamp))
         }
+        (Node::Constant(Value::Int(number)), Type::Timestamp) => match TimeUnit::likely(*number) {
+            TimeUnit::Milliseconds => None,
+            likely => {
+                return Err(Error::invalid(format!(
+                    "{number} looks like {likely} since 1970, not milliseconds{}",
+                    at(tree)
+                ))
+                .hint("compare with a time such as '2024-01-31T12:00:00Z'"));
+            }
+        },
         _ => None,
     })
 }

@@ -61,6 +61,7 @@ impl Compiler<'_> {
             Expr::Value(literal) => constant(literal),
             Expr::TypedString(typed) => match Target::of(&typed.data_type) {
                 Some(Target::Timestamp) => timestamp_literal(&typed.value),
+                None if typed.data_type == sqlparser::ast::DataType::Date => timestamp_literal(&typed.value),
                 _ => Err(unsupported(tree)),
             },
             Expr::Interval(interval) => time::interval(interval),
@@ -189,9 +190,9 @@ fn timestamp_literal(literal: &ValueWithSpan) -> Result<Typed> {
 }
 
 fn timestamp(text: &str, location: Location) -> Result<Timestamp> {
-    Timestamp::from_rfc3339(text).ok_or_else(|| {
+    super::calendar::parse(text).ok_or_else(|| {
         Error::invalid(format!("'{text}' is not a timestamp{}", place(location)))
-            .hint("timestamps are RFC 3339, for example '2024-01-31T12:00:00Z'")
+            .hint("timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31'")
     })
 }
 

@@ -37,7 +37,7 @@ fn refusals_name_place_and_nearest_name() {
         ("embedding = embedding", "vector cannot be compared with vector at column 1"),
         (
             "at > 'May'",
-            "'May' is not a timestamp at column 6 (timestamps are RFC 3339, for example '2024-01-31T12:00:00Z')",
+            "'May' is not a timestamp at column 6 (timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31')",
         ),
         ("name LIKE gone", "the pattern of LIKE must be a literal at column 11"),
         ("small LIKE 'x'", "LIKE takes text, not integer at column 1"),

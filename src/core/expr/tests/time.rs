@@ -38,3 +38,32 @@ fn now_is_an_argument() {
     assert!(value("at < now()").starts_with("now() at column 6 would change the result"));
     assert!(value("now(3)").starts_with("now takes no arguments"));
 }
+
+#[test]
+fn a_date_alone_is_its_midnight_in_utc() {
+    for text in [
+        "at BETWEEN '2024-02-29' AND '2024-03-01'",
+        "TIMESTAMP '2024-02-29' = TIMESTAMP '2024-02-29T01:00:00+01:00'",
+        "DATE '2024-03-01' - at = 1750",
+        "CAST('2024-03-01' AS TIMESTAMP) > at",
+    ] {
+        assert_eq!(value(text), "true", "{text}");
+    }
+    for text in ["2024-02-30", "20240229", "2024-02-29 12:00"] {
+        assert!(value(&format!("at < '{text}'")).contains("is not a timestamp"), "{text}");
+    }
+}
+
+#[test]
+fn an_epoch_number_of_another_unit_is_not_compared() {
+    assert!(value("at > 1709251198").starts_with("1709251198 looks like seconds"));
+    assert!(value("at IN (0, 1709251198250000000)").contains("looks like nanoseconds"));
+}
+
+#[test]
+fn the_last_day_of_the_calendar_has_its_parts() {
+    for (part, expected) in [("YEAR", "9999"), ("DOY", "365"), ("ISODOW", "5"), ("HOUR", "23")] {
+        assert_eq!(value(&format!("EXTRACT({part} FROM TIMESTAMP '9999-12-31T23:59:59Z')")), expected);
+    }
+    assert_eq!(value("EXTRACT(HOUR FROM TIMESTAMP '9999-12-31' AT TIME ZONE 'Europe/Paris')"), "1");
+}
