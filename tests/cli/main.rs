@@ -9,6 +9,7 @@ mod challengers;
 mod demo;
 mod drain;
 mod export;
+mod inputs;
 mod job;
 mod memory;
 mod node;

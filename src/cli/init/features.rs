@@ -98,7 +98,9 @@ impl Features {
 
     /// What the schema says of a column: what the model reads it as, whatever the sample happens to hold.
     pub(super) fn kind_of(&self, column: &Seen) -> Kind {
-        let Some((input, at)) = self.reader(column) else { return column.kind() };
+        let Some((input, at)) = self.reader(column) else {
+            return if column.is_epoch { Kind::Timestamp } else { column.kind() };
+        };
         match input.text_categories.get(at).copied().flatten() {
             Some(true) => Kind::Str,
             // Codes stand for whole numbers.
@@ -207,7 +209,7 @@ impl Input {
         if self.passes_missing { NullPolicy::Nan } else { NullPolicy::Reject }
     }
 
-    /// Refuses a file whose own rows the model could not take.
+    /// Refuses fractions that an input of integers would cut off.
     fn check_cells(&self, table: &Table) -> Result<()> {
         let is_cut = |column: &&Seen| column.has_fractions && self.columns.contains(&column.name);
         if let (ElementKind::I32 | ElementKind::I64, Some(column)) =
@@ -219,16 +221,6 @@ impl Input {
             ))
             .hint("export the model with an input of floats, or round the column as its training did"));
         }
-        let is_missing = |column: &&Seen| column.blanks() > 0 && self.columns.contains(&column.name);
-        match table.columns.iter().find(is_missing) {
-            Some(column) if !self.passes_missing && self.missing.is_none() => Err(Error::invalid(format!(
-                "the column `{}` has {} empty cells, and the model has no {} for a missing one",
-                column.name,
-                column.empty,
-                if self.kind == ElementKind::Str { "category" } else { "number" }
-            ))
-            .hint("fill them as the model's training did, or leave these rows out")),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use super::{existing::Document, files::Sketch};
+use super::{existing::Document, files::Sketch, trial::Outcome};
 use crate::cli::{
     rows::{Cell, Dialect, Format, Records, csv_line, unreadable, unwritable},
     shell::quoted,
@@ -96,7 +96,7 @@ impl<'a> Folder<'a> {
         Ok(files.into_iter().map(|(path, _)| path).collect())
     }
 
-    pub(super) fn commands(&self) -> Vec<String> {
+    pub(super) fn commands(&self, outcome: &Outcome) -> Vec<String> {
         let Sketch { map, model, table, rows, .. } = self.sketch;
         let word = |path: &Path| quoted(&path.to_string_lossy());
         let alias = if self.is_pinned { String::new() } else { format!(" --alias {ALIAS}") };
@@ -113,8 +113,12 @@ impl<'a> Folder<'a> {
         if Format::of(rows) != Ok(Format::Csv) {
             load += " --format csv";
         }
-        if !table.ignored.is_empty() {
-            load += &format!(" --ignore-columns {}", quoted(&table.ignored.join(",")));
+        let ignored: Vec<&str> = table.ignored.iter().chain(&outcome.computed).map(String::as_str).collect();
+        if !ignored.is_empty() {
+            load += &format!(" --ignore-columns {}", quoted(&ignored.join(",")));
+        }
+        if outcome.refused.rows > 0 {
+            load += " --skip-errors";
         }
         commands.push(load + &self.rows().1.options());
         commands

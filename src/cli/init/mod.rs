@@ -41,7 +41,7 @@ use embergrid_node::scoring::Signature;
 /// Write the schema, manifest and binding for a model of your own and a CSV file of rows like those it was trained on.
 ///
 /// Features are found by name where the model names them, else by order; what was guessed says so in the files. Every row is
-/// scored on trial before anything is written. If the folder or the cluster has the model already, its next version is written.
+/// scored on trial, and those that the model cannot take are named. If the folder or the cluster has the model already, its next version is written.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
@@ -162,7 +162,7 @@ impl Init {
 
 /// Writes the files, and says what comes next. Scores that differ fail the command after that: the manifest can be corrected.
 fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
-    let (written, commands) = (folder.write()?, folder.commands());
+    let (written, commands) = (folder.write()?, folder.commands(outcome));
     let mut text = String::new();
     for path in &written {
         let _ = writeln!(text, "wrote {}", path.display());
@@ -173,6 +173,7 @@ fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
         "commands": commands,
         "version": folder.sketch.version(),
         "comparison": outcome.report,
+        "refused": { "rows": outcome.refused.rows, "reasons": outcome.refused.reasons },
     });
     context.output.answer(&object, text)?;
     notes(folder, outcome).iter().for_each(|note| context.output.note(note));
@@ -215,6 +216,12 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
             column.name
         ));
     }
+    for column in table.columns.iter().filter(|column| column.is_epoch && !existing.has_column(&column.name))
+    {
+        if features.kind_of(column) == Kind::Timestamp {
+            notes.push(format!("`{}` became a timestamp: its numbers are times in that unit.", column.name));
+        }
+    }
     let texts = table.columns.iter().filter(|column| features.kind_of(column) == Kind::Str);
     for column in texts.filter(|column| column.words > 0 && !table.dialect.verbatim.contains(&column.name)) {
         let (words, name) = (table.dialect.nulls.join("`, `"), &column.name);
@@ -227,6 +234,11 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
             "{} rows score NaN: does the model take missing values?",
             count(outcome.not_numbers)
         ));
+    }
+    if outcome.refused.rows > 0 {
+        let reasons: String = outcome.refused.reasons.iter().map(|reason| format!("\n  {reason}")).collect();
+        let (refused, rows) = (count(outcome.refused.rows), count(table.rows));
+        notes.push(format!("{refused} of {rows} rows cannot be scored, among them:{reasons}"));
     }
     notes.extend(outcome.report.iter().map(|report| report.text()));
     notes

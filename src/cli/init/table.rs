@@ -1,12 +1,12 @@
 //! What a CSV file of rows holds.
 
-use std::{collections::HashSet, fs::File, path::Path};
+use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
 use super::survey;
-use crate::cli::rows::{Cells, Dialect, Records, civil, unreadable};
+use crate::cli::rows::{Cells, Dialect, Records, VERSION, civil, unreadable};
 use embergrid_base::{
     row::{Column, Kind, schema_file::check_column},
-    types::{Error, KeyKind, Result, nearest},
+    types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
 };
 use embergrid_core::catalog::ElementKind;
 
@@ -41,6 +41,8 @@ pub(super) struct Seen {
     ints: bool,
     floats: bool,
     timestamps: bool,
+    /// Whether its numbers are plausible times in the unit that the user gave.
+    pub(super) is_epoch: bool,
     /// Whether a number is written as no number would be: it tells something apart, as a post code does.
     is_identifier: bool,
     pub(super) empty: u64,
@@ -82,6 +84,11 @@ impl Table {
         let open = || File::open(path).map_err(|error| unreadable(path, &error));
         let dialect = survey::dialect(open()?, given).map_err(|error| error.within(path.display()))?;
         Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))
+    }
+
+    /// Whether `map export` wrote the file.
+    pub(super) fn is_export(&self) -> bool {
+        self.ignored.iter().any(|name| name == VERSION)
     }
 
     pub(super) fn parse(
@@ -127,6 +134,9 @@ impl Table {
             // Once they are numbered, blank lines are rows.
             columns.iter_mut().for_each(|column| column.empty += blank);
         }
+        if let Some(unit) = dialect.time_unit {
+            columns.iter_mut().for_each(|column| column.is_epoch = column.holds_times(unit));
+        }
         let (columns, key_column, ignored) = usable(columns, key.name());
         Ok(Table { columns, key, key_column, ignored, rows, dialect })
     }
@@ -144,6 +154,9 @@ fn chosen(columns: &[Seen], name: &str) -> Result<Key> {
 
 /// Up to here a float holds every whole number: 2^53.
 const LARGEST_EXACT: f64 = 9_007_199_254_740_992.0;
+
+/// The years 1990 to 2099: numbers outside of them are not taken for times.
+const USUAL_TIMES: Range<Timestamp> = Timestamp(631_152_000_000)..Timestamp(4_102_444_800_000);
 
 /// Whether a number is written with leading zeros, with a plus, or with more digits than an integer keeps.
 fn is_identifier(cell: &str) -> bool {
@@ -215,6 +228,7 @@ impl Seen {
             ints: true,
             floats: true,
             timestamps: true,
+            is_epoch: false,
             is_identifier: false,
             empty: 0,
             filled: 0,
@@ -257,6 +271,11 @@ impl Seen {
         (self.min, self.max) = (self.min.min(number), self.max.max(number));
     }
 
+    fn holds_times(&self, unit: TimeUnit) -> bool {
+        let is_usual = |number| unit.timestamp_f64(number).is_some_and(|at| USUAL_TIMES.contains(&at));
+        matches!(self.kind(), Kind::I64 | Kind::F64) && is_usual(self.min) && is_usual(self.max)
+    }
+
     /// Whether a few texts spoil a column of numbers.
     pub(super) fn is_mostly_numbers(&self) -> bool {
         !self.floats && !self.is_identifier && self.numbers * 10 >= self.filled * 9
@@ -297,7 +316,7 @@ impl Seen {
 
     /// What the schema calls the column if a model reads it as a number.
     pub(super) fn number_kind(&self) -> Kind {
-        let is_exact = |number: f64| number.abs() <= LARGEST_EXACT || !number.is_finite();
+        let is_exact = |number: f64| number.abs() < LARGEST_EXACT || !number.is_finite();
         match (self.filled, self.ints) {
             (1.., _) if self.bools => Kind::Bool,
             // A float would lose digits that other readers may want.

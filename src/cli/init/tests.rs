@@ -241,10 +241,6 @@ fn texts_are_matched_apart_from_numbers() {
     let table = table(ROWS, None);
     let refusal =
         |ports: &[Port]| Features::find(&table, ports, Trained::default()).unwrap_err().message.into_owned();
-    assert_eq!(
-        refusal(&[port("words", DType::Str, 1), port("X", DType::F32, 2)]),
-        "the column `note` has 1 empty cells, and the model has no category for a missing one"
-    );
     let trained = Trained { missing: &[Some(embergrid_engine::Missing::Text("none"))], ..Trained::default() };
     let ports = [port("words", DType::Str, 1), port("X", DType::F32, 2)];
     let inputs = Features::find(&table, &ports, trained).unwrap().inputs;

@@ -2,13 +2,17 @@
 
 use std::{fs::File, sync::Arc};
 
-use super::folder::{ALIAS, Folder};
+use super::{
+    folder::{ALIAS, Folder},
+    table::Table,
+};
 use crate::cli::{
     expect::{self, Comparison, Report},
-    rows::{self, Format, Line, Shape, WORDS, unreadable},
+    figures::count,
+    rows::{self, Fault, Format, Line, Parsed, Shape, WORDS, unreadable},
 };
 use embergrid_base::{
-    row::{RowRef, Writer, scalar_to_json, schema_file},
+    row::{Column, RowRef, Writer, scalar_to_json, schema_file},
     types::{Digest, Error, NodeId, Result},
 };
 use embergrid_core::{
@@ -20,6 +24,8 @@ use embergrid_node::scoring::{Batch, Batcher, Loaded, Models, Signature, kind_of
 
 /// Rows that run together.
 const BATCH: usize = 1024;
+/// The most refused rows that are named.
+const NAMED: usize = 10;
 
 /// A binding that was compiled from the files' texts. Its scores are all elements of all outputs.
 pub(super) struct Trial {
@@ -30,10 +36,42 @@ pub(super) struct Trial {
 
 /// What the scores of all rows were like.
 pub(super) struct Outcome {
+    pub(super) refused: Refused,
+    /// The file's columns that the grid computes, if `map load` would not pass over them by itself.
+    pub(super) computed: Vec<String>,
     /// Rows with a score that is NaN.
     pub(super) not_numbers: u64,
     /// None without `--expect`.
     pub(super) report: Option<Report>,
+}
+
+/// The rows that the map or the model cannot take.
+#[derive(Default)]
+pub(super) struct Refused {
+    pub(super) rows: u64,
+    /// Why, for the first of them. Each names its line.
+    pub(super) reasons: Vec<Error>,
+}
+
+impl Refused {
+    fn add(&mut self, reason: Error) {
+        self.rows += 1;
+        if self.reasons.len() < NAMED {
+            self.reasons.push(reason);
+        }
+    }
+
+    /// Fails if they are most of all `rows`: then the model does not fit the file.
+    fn check(&self, rows: u64) -> Result<()> {
+        match self.reasons.first().filter(|_| self.rows * 2 > rows) {
+            Some(first) => Err(first.clone().within(format_args!(
+                "{} of {} rows are refused",
+                count(self.rows),
+                count(rows)
+            ))),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Trial {
@@ -78,13 +116,14 @@ impl Trial {
             key_kind: map.key_kind,
             ignored: sketch.table.ignored.clone(),
             model_inputs: Vec::new(),
-            writer: Writer::Client,
+            // An export has the rolling features that were served, and the scores to expect.
+            writer: Writer::Grid,
             dialect: folder.rows().1,
         };
         Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })
     }
 
-    /// Scores every row, and compares with the columns `expect`. Fails at a row that `map load` would stop at.
+    /// Scores every row, and compares with the columns `expect`. Fails if most rows are refused.
     pub(super) fn run(&self, folder: &Folder<'_>, model: Model, expect: &[String]) -> Result<Outcome> {
         let schema = &self.shape.schema;
         let columns = expect.iter().map(|name| schema.require(name)).collect::<Result<Vec<_>>>()?;
@@ -95,34 +134,59 @@ impl Trial {
         let (path, _) = folder.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         let mut lines = rows::read(file, Format::Csv, &self.shape)?.peekable();
-        let mut not_numbers = 0;
+        let (mut not_numbers, mut refused) = (0, Refused::default());
         while lines.peek().is_some() {
-            let batch = lines.by_ref().take(BATCH).collect::<std::result::Result<Vec<_>, _>>()?;
-            for (line, scores) in batch.iter().zip(self.score(&models, &batch)?) {
+            for line in self.score(&models, lines.by_ref().take(BATCH))? {
+                let Some((line, scores)) = line.map_err(|reason| refused.add(reason)).ok() else { continue };
                 let scores = scores.iter().map(|score| score.value.scalar());
                 not_numbers += u64::from(scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)));
-                let Some(comparison) = &mut comparison else { continue };
                 let row = RowRef::trusted(schema, &line.row)?;
+                let is_unscored = columns.iter().any(|at| schema.columns()[*at].is_score && row.is_null(*at));
+                let Some(comparison) = comparison.as_mut().filter(|_| !is_unscored) else { continue };
                 let expected: Vec<_> = columns.iter().map(|at| scalar_to_json(row.value(*at))).collect();
                 let name = format!("line {} (key {})", line.number, line.key);
                 comparison.add(&name, &scores.map(scalar_to_json).collect::<Vec<_>>(), &expected);
             }
         }
-        Ok(Outcome { not_numbers, report: comparison.map(Comparison::finish).transpose()? })
+        let table = folder.sketch.table;
+        refused.check(table.rows)?;
+        let report = comparison.map(Comparison::finish).transpose()?;
+        Ok(Outcome { refused, computed: self.computed(table), not_numbers, report })
     }
 
-    fn score(&self, models: &Models, lines: &[Line]) -> Result<Vec<Scores>> {
-        let mut batcher = Batcher::default();
-        for Line { number, key, row } in lines {
-            batcher
-                .add(models, &self.binding, &self.shape.schema, key, row, *number)
-                .map_err(|error| refused(*number, error))?;
+    fn computed(&self, table: &Table) -> Vec<String> {
+        let is_computed = |name: &&String| self.shape.schema.named(name).is_some_and(Column::is_computed);
+        let names = table.columns.iter().map(|column| &column.name).filter(is_computed);
+        names.filter(|_| !table.is_export()).cloned().collect()
+    }
+
+    /// Each line with its scores, or why it has none, in the order of the file.
+    fn score(
+        &self,
+        models: &Models,
+        lines: impl Iterator<Item = Parsed>,
+    ) -> Result<Vec<Result<(Line, Scores)>>> {
+        let (mut batcher, mut scored) = (Batcher::default(), Vec::new());
+        for (at, line) in lines.enumerate() {
+            scored.push(match line {
+                Ok(line) => {
+                    match batcher.add(models, &self.binding, &self.shape.schema, &line.key, &line.row, at) {
+                        Ok(_) => Ok((line, Scores::default())),
+                        Err(error) => Err(refused(line.number, error)),
+                    }
+                }
+                Err(Fault::Line(error)) => Err(error),
+                Err(Fault::File(error)) => return Err(error),
+            });
         }
-        batcher
-            .take()
-            .flat_map(Batch::run)
-            .map(|(number, scores)| scores.map_err(|error| refused(number, error)))
-            .collect()
+        for (at, result) in batcher.take().flat_map(Batch::run) {
+            let Ok((line, scores)) = &mut scored[at] else { continue };
+            match result {
+                Ok(computed) => *scores = computed,
+                Err(error) => scored[at] = Err(refused(line.number, error)),
+            }
+        }
+        Ok(scored)
     }
 }
 
