@@ -13,7 +13,7 @@ from ._frames import Frame, listed, wrap
 from ._results import Put, Rows
 from ._session import Session
 from ._subscription import AsyncSubscription
-from ._values import Key, Row, Seconds, Zone, duration, normalize, to_tzinfo
+from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
 from .errors import InvalidError, PutAllError, _of_class
 
 
@@ -35,12 +35,13 @@ class AsyncMap:
         *,
         ttl: Seconds | None = None,
         timezone: Zone = None,
+        time_unit: TimeUnit = None,
         affinity: Key | None = None,
     ) -> Put:
         """See `Map.put`."""
         native = await self._open()
         lifetime = None if ttl is None else duration("ttl", ttl)
-        arguments = (key, affinity), dict(row), lifetime, timezone or self._timezone
+        arguments = (key, affinity), dict(row), lifetime, timezone or self._timezone, time_unit
         schema = native.schema_id()
         try:
             return Put(*await self._session.run(native.put(*arguments)))
@@ -51,12 +52,14 @@ class AsyncMap:
                 raise
         return Put(*await self._session.run(native.put(*arguments)))
 
-    async def put_all(self, frame: Any, *, timezone: Zone = None, affinity: str | None = None) -> Any:
+    async def put_all(
+        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+    ) -> Any:
         """See `Map.put_all`."""
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        columns, refusals = await self._session.run(native.put_all(*encoded))
+        columns, refusals = await self._session.run(native.put_all(*encoded, time_unit))
         scores = rows.like(to_table(columns))
         if errors := {position: _of_class(kind, text) for position, kind, text in refusals}:
             raise PutAllError(rows.take(list(errors)), errors, scores)
@@ -76,7 +79,10 @@ class AsyncMap:
             raise InvalidError(f"the map `{self.name}` has no column {listed(unknown)}", hint)
         if scores := [name for name in frame.names if is_score.get(name)]:
             raise InvalidError(f"the frame has the score {listed(scores)}, which the grid writes", "drop or rename it")
-        columns = (frame.find(name) for name in is_score if not is_score[name])
+        inputs = set(info["model_inputs"])
+        columns = (
+            frame.feature(name) if name in inputs else frame.find(name) for name in is_score if not is_score[name]
+        )
         return keys, [(column.name, column.encode(zone)) for column in columns if column]
 
     async def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
@@ -91,9 +97,12 @@ class AsyncMap:
         """See `Map.execute`."""
         return await self._session.run((await self._open()).execute((key, affinity), update))
 
-    async def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None) -> Row:
+    async def predict(
+        self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
+    ) -> Row:
         """See `Map.predict`."""
-        return await self._session.run((await self._open()).predict((key, None), dict(row), timezone or self._timezone))
+        native = await self._open()
+        return await self._session.run(native.predict((key, None), dict(row), timezone or self._timezone, time_unit))
 
     async def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""

@@ -8,7 +8,7 @@ from ._async_map import AsyncMap
 from ._results import Put, Rows
 from ._session import complete
 from ._subscription import Subscription
-from ._values import Key, Row, Seconds, Zone
+from ._values import Key, Row, Seconds, TimeUnit, Zone
 
 
 class Map:
@@ -29,6 +29,7 @@ class Map:
         *,
         ttl: Seconds | None = None,
         timezone: Zone = None,
+        time_unit: TimeUnit = None,
         affinity: Key | None = None,
     ) -> Put:
         """Stores a row together with its scores, and returns them. Columns that are left out are null.
@@ -36,6 +37,7 @@ class Map:
         Args:
             ttl: Seconds after which the row expires, in place of the map's `ttl`.
             timezone: The zone of times that have none.
+            time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
 
         Raises:
             InvalidError: The map or the model does not take the row. Nothing is stored.
@@ -45,29 +47,33 @@ class Map:
 
             payments.put(17, {"card": "c-17", "amount": 120.0}).scores["fraud"]
         """
-        return complete(self._rows.put(key, row, ttl=ttl, timezone=timezone, affinity=affinity))
+        return complete(self._rows.put(key, row, ttl=ttl, timezone=timezone, time_unit=time_unit, affinity=affinity))
 
-    def put_all(self, frame: Any, *, timezone: Zone = None, affinity: str | None = None) -> Any:
+    def put_all(
+        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+    ) -> Any:
         """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
 
         Args:
             frame: A frame of pandas or polars, an Arrow table, or a list of dicts (answered as pandas). The key is the
                 column with the name of the map's key, else the index of that name.
             timezone: The zone of times that have none.
+            time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
             affinity: The column with the keys' affinities.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
 
         Raises:
-            InvalidError: The frame's columns do not fit the map. Nothing is stored.
+            InvalidError: The frame's columns do not fit the map, one that a model reads is missing, or several keys are
+                empty. Nothing is stored.
             PutAllError: Some rows were refused. The others are stored.
 
         Example::
 
             scored = frame.join(payments.put_all(frame))
         """
-        return complete(self._rows.put_all(frame, timezone=timezone, affinity=affinity))
+        return complete(self._rows.put_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity))
 
     def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""
@@ -86,9 +92,9 @@ class Map:
         """
         return complete(self._rows.execute(key, update, affinity=affinity))
 
-    def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None) -> Row:
+    def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None) -> Row:
         """The row with the rolling features and the scores that `put` would give it. Nothing is stored or counted."""
-        return complete(self._rows.predict(key, row, timezone=timezone))
+        return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
     def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
         """The rolling features of an entity, for windows that end now or `at` that time.

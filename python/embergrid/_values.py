@@ -2,7 +2,7 @@
 
 from datetime import date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
-from typing import Any
+from typing import Any, Literal
 from uuid import UUID
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -14,10 +14,13 @@ from .errors import InvalidError
 Key = int | str | bytes | UUID
 Row = dict[str, Any]
 Zone = str | tzinfo | None
+TimeUnit = Literal["s", "ms", "us", "ns"] | None
 Seconds = float | timedelta
 
 #: A 64-bit float holds every integer up to this magnitude.
 EXACT_INTEGER = 2**53
+#: So does a 32-bit float up to this one.
+EXACT_SINGLE = 2**24
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 ZONE_HINT = 'say where the clock stood: timezone="UTC", or timezone="Europe/Paris"'
@@ -44,8 +47,23 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
     if isinstance(value, list | tuple | np.ndarray):
         vector = np.asarray(value)
         if vector.ndim == 1 and vector.dtype.kind in "biuf":
-            return "vector", vector.astype("<f4").tobytes()
+            return "vector", _singles(value, vector).tobytes()
     raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a text")
+
+
+def _singles(given: Any, vector: Any) -> Any:
+    """`vector`, the array of the elements `given`, as 32-bit floats. Refuses to round an integer or to overflow."""
+    with np.errstate(over="ignore"):
+        singles = vector.astype("<f4")
+    for at in np.flatnonzero(np.abs(singles) >= EXACT_SINGLE):
+        element, single = given[at], float(singles[at])
+        if isinstance(element, int | np.integer) and int(element) != single:
+            raise InvalidError(
+                f"the element {element} would be rounded as a 32-bit float", "convert it to a float first"
+            )
+        if np.isinf(single) and np.isfinite(element):
+            raise InvalidError(f"the element {element} does not fit a 32-bit float")
+    return singles
 
 
 def _is_integer(value: Decimal) -> bool:

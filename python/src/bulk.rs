@@ -1,7 +1,8 @@
 //! Bulk load: a frame is stored in its order, and the next batch is packed while the nodes score this one.
 
 use bytes::Bytes;
-use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar};
+use embergrid_base::row::EmptyKeys;
+use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar, TimeUnit};
 use pyo3::prelude::*;
 
 use crate::{
@@ -27,6 +28,15 @@ impl Keys {
     fn get(&self, row: usize) -> Result<Key> {
         let affinity = self.affinities.as_ref().map_or(Ok(Scalar::Null), |column| column.get(row))?;
         value::key(self.payloads.get(row).map_err(|error| error.within("the key"))?, affinity)
+    }
+
+    /// Refuses a frame with several empty keys.
+    fn check_empty(&self) -> Result<()> {
+        let mut empty_keys = EmptyKeys::default();
+        let mut keys = (0..self.rows).filter_map(|row| Some((row, self.get(row).ok()?)));
+        keys.try_for_each(|(row, key)| {
+            empty_keys.check(&key).map_err(|error| error.within(format_args!("position {row}")))
+        })
     }
 }
 
@@ -64,9 +74,11 @@ pub(crate) async fn put_all(
     map: Map,
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
+    time_unit: Option<TimeUnit>,
 ) -> Result<(Vec<OutputColumn>, Vec<Refusal>)> {
     let schema = map.description().require_schema()?.clone();
-    let puts = store(map, &keys, &Packer::new(&schema, columns)?).await?;
+    keys.check_empty()?;
+    let puts = store(map, &keys, &Packer::new(&schema, columns)?.with_time_unit(time_unit)).await?;
     let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
         let values = puts.iter().map(|put| put.as_ref().ok()?.score(&column.name));
         OutputColumn::new(&column.name, column.kind, values.map(|value| value.unwrap_or(Scalar::Null)))

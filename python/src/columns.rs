@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use embergrid_base::row::Builder;
-use embergrid_client::{Error, Kind, Result, Scalar, Schema, Timestamp};
+use embergrid_client::{Error, Kind, Result, Scalar, Schema, TimeUnit, Timestamp};
 use pyo3::{prelude::*, pybacked::PyBackedBytes};
 
 use crate::{
@@ -75,16 +75,22 @@ pub(crate) struct Packer<'s> {
     schema: &'s Schema,
     /// Each with its place in the schema.
     columns: Vec<(usize, InputColumn)>,
+    time_unit: Option<TimeUnit>,
 }
 
 impl<'s> Packer<'s> {
     pub(crate) fn new(schema: &'s Schema, columns: Vec<(String, InputColumn)>) -> Result<Self> {
         let columns = columns.into_iter().map(|(name, column)| Ok((schema.require(&name)?, column)));
-        Ok(Packer { schema, columns: columns.collect::<Result<_>>()? })
+        Ok(Packer { schema, columns: columns.collect::<Result<_>>()?, time_unit: None })
+    }
+
+    /// Sets the unit of numbers in timestamp columns.
+    pub(crate) fn with_time_unit(self, time_unit: Option<TimeUnit>) -> Self {
+        Packer { time_unit, ..self }
     }
 
     pub(crate) fn pack(&self, row: usize) -> Result<Bytes> {
-        let mut builder = Builder::new(self.schema);
+        let mut builder = Builder::new(self.schema).with_time_unit(self.time_unit);
         for (at, column) in &self.columns {
             let value =
                 column.get(row).map_err(|error| in_column(error, &self.schema.columns()[*at].name))?;

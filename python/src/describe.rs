@@ -16,6 +16,8 @@ pub(crate) struct MapInfo {
     ttl_ms: Option<u64>,
     max_idle_ms: Option<u64>,
     columns: Vec<ColumnInfo>,
+    /// The columns that clients write and models read.
+    model_inputs: Vec<String>,
     bindings: Vec<BindingInfo>,
 }
 
@@ -64,6 +66,11 @@ impl MapInfo {
             ttl_ms: map.expiry.ttl_ms,
             max_idle_ms: map.expiry.max_idle_ms,
             columns: columns.collect(),
+            model_inputs: map
+                .model_inputs
+                .iter()
+                .filter_map(|at| Some(schema.columns().get(*at)?.name.clone()))
+                .collect(),
             bindings: bindings.collect(),
         })
     }

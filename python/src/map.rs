@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use embergrid_base::row::Builder;
 use embergrid_client::{
-    Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, Timestamp,
+    Description, Error, Key, Kind, Put, Result, Row, RowRef, Scalar, Score, Subscribe, TimeUnit, Timestamp,
 };
 use pyo3::{
     IntoPyObjectExt,
@@ -20,7 +20,7 @@ use crate::{
     exception,
     runtime::{Call, ForkSafe},
     subscription::Subscription,
-    value::{self, PyKey, PyRow, Value},
+    value::{self, PyKey, PyRow, PyTimeUnit, Value},
 };
 
 #[pyclass(frozen)]
@@ -43,9 +43,10 @@ impl Map {
         row: &Bound<'_, PyDict>,
         ttl: Option<Duration>,
         timezone: &Bound<'_, PyAny>,
+        time_unit: PyTimeUnit,
     ) -> PyResult<Call> {
         let map = self.0.clone();
-        let row = pack(&map.description(), &key.0, row, timezone)?;
+        let row = pack(&map.description(), &key.0, row, timezone, time_unit.0)?;
         Ok(Call::new(async move {
             Ok(PyPut(match ttl {
                 Some(ttl) => map.set_raw_expiring(key.0, row, ttl).await?,
@@ -54,9 +55,15 @@ impl Map {
         }))
     }
 
-    fn predict(&self, key: PyKey, row: &Bound<'_, PyDict>, timezone: &Bound<'_, PyAny>) -> PyResult<Call> {
+    fn predict(
+        &self,
+        key: PyKey,
+        row: &Bound<'_, PyDict>,
+        timezone: &Bound<'_, PyAny>,
+        time_unit: PyTimeUnit,
+    ) -> PyResult<Call> {
         let map = self.0.clone();
-        let row = pack(&map.description(), &key.0, row, timezone)?;
+        let row = pack(&map.description(), &key.0, row, timezone, time_unit.0)?;
         Ok(Call::new(async move { map.predict_raw(key.0, row).await.map(PyRow) }))
     }
 
@@ -75,8 +82,8 @@ impl Map {
         Call::new(async move { map.forget_idle(idle).await })
     }
 
-    fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>) -> Call {
-        Call::new(bulk::put_all(self.0.clone(), keys, columns))
+    fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>, time_unit: PyTimeUnit) -> Call {
+        Call::new(bulk::put_all(self.0.clone(), keys, columns, time_unit.0))
     }
 
     fn get(&self, key: PyKey) -> Call {
@@ -124,8 +131,9 @@ fn pack(
     key: &Key,
     row: &Bound<'_, PyDict>,
     timezone: &Bound<'_, PyAny>,
+    time_unit: Option<TimeUnit>,
 ) -> PyResult<Bytes> {
-    let mut builder = Builder::new(map.require_schema().map_err(exception)?);
+    let mut builder = Builder::new(map.require_schema().map_err(exception)?).with_time_unit(time_unit);
     for (name, object) in row {
         let name = name.cast_into::<PyString>().or_else(|other| other.into_inner().str())?;
         let name = name.to_str()?;

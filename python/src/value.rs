@@ -1,7 +1,7 @@
 //! Single values, keys and rows between Python and the SDK.
 
 use embergrid_base::{row::VectorRef, types::KeyRef};
-use embergrid_client::{Error, Key, Result, Row, Scalar, Timestamp};
+use embergrid_client::{Error, Key, Result, Row, Scalar, TimeUnit, Timestamp};
 use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},
@@ -144,6 +144,22 @@ impl<'py> FromPyObject<'_, 'py> for PyKey {
             Value::read(&pair.get_item(at)?, &no_zone)?.map_err(|error| exception(error.within("the key")))
         };
         key(part(0)?.scalar(), part(1)?.scalar()).map(PyKey).map_err(exception)
+    }
+}
+
+/// The argument `time_unit`: a text, or `None`.
+pub(crate) struct PyTimeUnit(pub(crate) Option<TimeUnit>);
+
+impl<'py> FromPyObject<'_, 'py> for PyTimeUnit {
+    type Error = PyErr;
+
+    fn extract(unit: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let parse = |text: String| {
+            text.parse::<TimeUnit>().map_err(|units| {
+                exception(Error::invalid(format!("time_unit={text:?} is unknown")).hint(units))
+            })
+        };
+        unit.extract::<Option<String>>()?.map(parse).transpose().map(PyTimeUnit)
     }
 }
 

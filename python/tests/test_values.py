@@ -55,3 +55,43 @@ def test_every_dict_names_every_feature(grid, name):
     assert len(grid.predict(name, [{"a": 1, "b": 1}, {"a": 1, "b": None}])) == 2
     with pytest.raises(embergrid.InvalidError, match="position 1 lacks the feature `b`"):
         grid.predict(name, [{"a": 1, "b": 1}, {"a": 1}])
+
+
+def test_epoch_numbers_need_their_unit(events):
+    seconds = NOON.timestamp()
+    with pytest.raises(embergrid.InvalidError, match="`at`.*looks like seconds"):
+        events.put("a", {"at": seconds})
+    with pytest.raises(embergrid.InvalidError, match="minutes"):
+        events.put("a", {"at": seconds}, time_unit="minutes")
+    events.put("a", {"at": seconds + 0.123}, time_unit="s")
+    assert events.get("a")["at"] == NOON + timedelta(milliseconds=123)
+    frame = pd.DataFrame({"id": ["a", "b"], "at": [seconds * 1e6, None]})
+    with pytest.raises(embergrid.PutAllError, match="looks like microseconds"):
+        events.put_all(frame)
+    events.put_all(frame, time_unit="us")
+    assert events.get("a")["at"] == events.predict("c", {"at": int(seconds)}, time_unit="s")["at"] == NOON
+
+
+def test_elements_of_vectors_are_not_rounded(grid, name):
+    rows = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "v", "type": "vector<f32,2>"}])
+    for vector, why in [([0.5, 2**24 + 1], "would be rounded"), ([1e39, 0], "does not fit")]:
+        with pytest.raises(embergrid.InvalidError, match=f"`v`.*{why}"):
+            rows.put(1, {"v": vector})
+    rows.put(1, {"v": [2**40, float("inf")]})
+    assert rows.get(1)["v"] == [2**40, float("inf")]
+
+
+def test_empty_keys_do_not_overwrite_each_other(events):
+    with pytest.raises(embergrid.InvalidError, match="position 2: the key is empty"):
+        events.put_all(pd.DataFrame({"id": ["", "a", ""], "x": [1.0, 2.0, 3.0]}))
+    assert events.size() == 0
+
+
+def test_every_dict_names_the_columns_that_a_model_reads(grid, name):
+    sample = pd.DataFrame({"id": [1, 2], "x": [1.0, 2.0], "y": [3.0, 4.0]})
+    features = sample[["x", "y"]]
+    grid.deploy(name, DecisionTreeRegressor().fit(features, [0, 1]), sample=features)
+    rows = grid.score_on_write(name, key="id", model=name, sample=sample)
+    with pytest.raises(embergrid.InvalidError, match="position 1 lacks the feature `y`"):
+        rows.put_all([{"id": 1, "x": 1.0, "y": 3.0}, {"id": 2, "x": 2.0}])
+    assert rows.size() == 0
