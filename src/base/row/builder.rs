@@ -258,7 +258,7 @@ mod tests {
             ("double", Scalar::F64(-0.5), "the column `double` takes at least 0, not -0.5"),
             ("big", Scalar::F64(9.3e18), "the column `big` is i64: 9300000000000000000 does not fit"),
             ("single", Scalar::F64(1e40), "does not fit"),
-            ("single", Scalar::I32((1 << 24) + 1), "16777217 would be rounded as a float"),
+            ("single", Scalar::I64((1 << 53) + 1), "9007199254740993 would be rounded as a float"),
             ("double", Scalar::I64(i64::MAX), "9223372036854775807 would be rounded as a float"),
             ("at", Scalar::I32(1_709_251_198), "1709251198 looks like seconds since 1970"),
             ("at", Scalar::F64(1_709_251_198.25), "`--time-unit s`"),

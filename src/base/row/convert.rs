@@ -1,6 +1,6 @@
 //! What value a column takes for what it is offered.
 //!
-//! A column takes what it can hold: integers that it holds exactly, floats rounded to its precision, whole floats below
+//! A column takes what it can hold: integers that fit, numbers rounded to its precision (but no integer beyond 2^53), whole floats below
 //! 2^53 as integers, epoch numbers and RFC 3339 text as timestamps. All writers (builder, JSON, structs, files) share
 //! these rules.
 
@@ -51,15 +51,17 @@ pub(super) fn narrow(number: f64) -> Option<f32> {
 }
 
 /// The 64-bit float that equals an integer of up to 64 bits, signed or not.
-pub(super) fn exact_f64(integer: impl Into<i128>) -> Option<f64> {
+fn integer_f64(integer: impl Into<i128>) -> Option<f64> {
     let integer = integer.into();
     is_exact(integer, f64::MANTISSA_DIGITS).then_some(integer as f64)
 }
 
-/// The 32-bit float that equals an integer of up to 64 bits, signed or not.
-pub(super) fn exact_f32(integer: impl Into<i128>) -> Option<f32> {
+/// The nearest 32-bit float of an integer of up to 64 bits, signed or not. Up to 2^53 an integer is a quantity, which is
+/// rounded like any other number; beyond, it is likely an id, and must be exact.
+pub(super) fn integer_f32(integer: impl Into<i128>) -> Option<f32> {
     let integer = integer.into();
-    is_exact(integer, f32::MANTISSA_DIGITS).then_some(integer as f32)
+    (integer.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS || is_exact(integer, f32::MANTISSA_DIGITS))
+        .then_some(integer as f32)
 }
 
 fn is_exact(integer: i128, mantissa_bits: u32) -> bool {
@@ -70,8 +72,8 @@ fn is_exact(integer: i128, mantissa_bits: u32) -> bool {
 /// An integer beyond `i64`, as the float that a column holds exactly.
 pub(super) fn unsigned<'a>(column: &Column, integer: u64) -> Result<Scalar<'a>> {
     let exact = match column.kind {
-        Kind::F32 => exact_f32(integer).map(Scalar::F32),
-        Kind::F64 => exact_f64(integer).map(Scalar::F64),
+        Kind::F32 => integer_f32(integer).map(Scalar::F32),
+        Kind::F64 => integer_f64(integer).map(Scalar::F64),
         Kind::Timestamp => return Err(misfit(column, integer, Misfit::Range)),
         _ => return Err(misfit(column, integer, Misfit::Overflow)),
     };
@@ -157,9 +159,9 @@ fn cast<'a>(
             i32::try_from(number).map(Scalar::I32).map_err(|_| Misfit::Overflow)
         }
         (Kind::I32 | Kind::I64, Scalar::F64(number)) => cast(kind, Scalar::I64(whole(number)?), unit),
-        (Kind::F32, Scalar::I64(number)) => exact_f32(number).map(Scalar::F32).ok_or(Misfit::Inexact),
+        (Kind::F32, Scalar::I64(number)) => integer_f32(number).map(Scalar::F32).ok_or(Misfit::Inexact),
         (Kind::F32, Scalar::F64(number)) => narrow(number).map(Scalar::F32).ok_or(Misfit::Overflow),
-        (Kind::F64, Scalar::I64(number)) => exact_f64(number).map(Scalar::F64).ok_or(Misfit::Inexact),
+        (Kind::F64, Scalar::I64(number)) => integer_f64(number).map(Scalar::F64).ok_or(Misfit::Inexact),
         (Kind::Timestamp, _) => timestamp(value, unit).map(Scalar::Timestamp),
         (Kind::Vector(_), Scalar::Vector(_)) => Err(Misfit::Length),
         _ => Err(Misfit::Type),

@@ -269,7 +269,10 @@ mod tests {
             refusal(serde_json::json!({"big": u64::MAX})),
             "the column `big` is i64: 18446744073709551615 does not fit"
         );
-        assert!(refusal(serde_json::json!({"embedding": [1, 16_777_217, 2]})).contains("would be rounded"));
+        assert!(
+            refusal(serde_json::json!({"embedding": [1, 9_007_199_254_740_993_i64, 2]}))
+                .contains("would be rounded")
+        );
         assert!(refusal(serde_json::json!({"at": 1_700_000_000})).contains("looks like seconds"));
         assert_eq!(
             refusal(serde_json::json!({"embedding": [0.5, 1e300, 0.5]})),

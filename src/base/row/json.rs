@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::{
     Builder, Column, Kind, RowRef, Scalar, VectorRef,
-    convert::{self, exact_f32, inexact, narrow},
+    convert::{self, inexact, integer_f32, narrow},
 };
 use crate::types::{Error, Result};
 
@@ -118,7 +118,7 @@ pub(super) fn vector(column: &Column, elements: &[Value]) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(elements.len() * 4);
     for (at, element) in elements.iter().enumerate() {
         let integer = element.as_i64().map(i128::from).or_else(|| element.as_u64().map(i128::from));
-        if integer.is_some_and(|integer| exact_f32(integer).is_none()) {
+        if integer.is_some_and(|integer| integer_f32(integer).is_none()) {
             return Err(inexact(format_args!("{}[{at}]", column.name), element));
         }
         let number = match element {
@@ -203,7 +203,9 @@ mod tests {
         assert_eq!(stored("big", json!(3.0)), Ok(json!(3)));
         assert_eq!(stored("big", json!(-9e15)), Ok(json!(-9_000_000_000_000_000_i64)));
         assert!(
-            stored("embedding", json!([1, 16_777_217, 2])).unwrap_err().contains("`embedding[1]`: 16777217")
+            stored("embedding", json!([1, 9_007_199_254_740_993_i64, 2]))
+                .unwrap_err()
+                .contains("`embedding[1]`: 9007199254740993")
         );
     }
 

@@ -92,14 +92,15 @@ fn simple(kind: Kind, cell: &str) -> Option<Scalar<'_>> {
     }
 }
 
-/// Whether a cell, parsed as `number`, holds an integer that a float of this kind would round.
+/// Whether a cell, parsed as `number`, holds an integer beyond 2^53 that a float of this kind would round.
 fn loses_digits(kind: Kind, cell: &str, number: f64) -> bool {
-    // Up to 2^24 and 2^53 every integer is a float.
+    const LARGE: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
     match kind {
-        Kind::F32 if number.abs() >= 16_777_216.0 => {
+        _ if number.abs() < LARGE => false,
+        Kind::F32 => {
             narrow(number).is_some_and(|single| single.is_finite() && is_rounded(cell, single.into()))
         }
-        Kind::F64 if number.abs() >= 9_007_199_254_740_992.0 => is_rounded(cell, number),
+        Kind::F64 => is_rounded(cell, number),
         _ => false,
     }
 }
@@ -147,7 +148,7 @@ mod tests {
             ("single", "0.1", "0.1"),
             ("double", "1e3", "1000.0"),
             ("double", "18446744073709551616", "1.8446744073709552e+19"),
-            ("single", "16777217.0", "16777216.0"),
+            ("single", "16777217", "16777216.0"),
             ("double", "nan", "\"NaN\""),
             ("name", " kept ", "\" kept \""),
             ("blob", "AP8=", "\"AP8=\""),
@@ -174,7 +175,11 @@ mod tests {
                 "the column `big` is i64: 10000000000000000 may have been rounded: it is a float",
             ),
             ("embedding", "[1, 2, 1e39]", "the column `embedding[2]` does not fit a 32-bit float: 1e+39"),
-            ("single", "16777217", "the column `single`: 16777217 would be rounded as a float"),
+            (
+                "single",
+                "9007199254740993",
+                "the column `single`: 9007199254740993 would be rounded as a float",
+            ),
             (
                 "double",
                 "+9007199254740993",
@@ -208,9 +213,9 @@ mod tests {
         assert_eq!(spread(["1", "x", "2"]), Err("the column `embedding_1` is not a number: \"x\"".into()));
         assert_eq!(spread(["inf", "-Infinity", "nan"]), Ok("[\"Infinity\",\"-Infinity\",\"NaN\"]".into()));
         assert!(
-            spread(["1", "-16777217", "2"])
+            spread(["1", "-9007199254740993", "2"])
                 .unwrap_err()
-                .contains("`embedding_1`: -16777217 would be rounded")
+                .contains("`embedding_1`: -9007199254740993 would be rounded")
         );
         for beyond in ["4e38", "-1e400"] {
             let refusal = format!("the column `embedding_0` does not fit a 32-bit float: {beyond:?}");

@@ -6,7 +6,7 @@ use super::{Done, Refusal, leaf::Leaf};
 use crate::{
     row::{
         Builder, Column, Kind, Scalar, VectorRef,
-        convert::{self, exact_f32, inexact, narrow},
+        convert::{self, inexact, integer_f32, narrow},
     },
     types::{Error, Timestamp},
 };
@@ -177,7 +177,7 @@ impl Elements<'_, '_> {
                 return Ok(());
             }
             (Kind::Vector(_), Leaf::Integer(integer)) => {
-                exact_f32(integer).ok_or_else(|| inexact(format_args!("{}[{at}]", column.name), integer))
+                integer_f32(integer).ok_or_else(|| inexact(format_args!("{}[{at}]", column.name), integer))
             }
             (Kind::Vector(_), Leaf::Float(number)) => narrow(number).ok_or_else(|| {
                 Error::invalid(format!(
