@@ -63,8 +63,8 @@ impl<'p> Gathering<'p> {
     pub(super) fn add_json(&mut self, object: &Map<String, Value>) -> Result<()> {
         let alike = |name: &str| object.values().nth(find_feature(name, object.keys().map(String::as_str))?);
         self.add(&|feature| match object.get(&feature.name).or_else(|| alike(&feature.name)) {
-            None => Err(Error::invalid(format!("there is no `{}`, which the model reads", feature.name))
-                .hint("write null for a missing value")),
+            None => Err(Error::invalid(format!("`{}` is missing", feature.name))
+                .hint("the model reads it; where there is no value, write null")),
             Some(Value::Null) => Ok(Given::Null),
             Some(Value::String(text)) if feature.is_text => Ok(Given::Text(text.clone())),
             Some(Value::Bool(flag)) if feature.is_text => {
