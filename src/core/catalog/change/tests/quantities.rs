@@ -1,10 +1,7 @@
 //! A score column keeps its meaning from version to version.
 
 use super::metadata::{binding, toured, version};
-use crate::{
-    binding::{admit, compile_all},
-    catalog::{Catalog, Command, ElementKind, ModelVersion, OutputRole, OutputSignature},
-};
+use crate::catalog::{Catalog, Command, ElementKind, ModelVersion, OutputRole, OutputSignature};
 use embergrid_base::types::Result;
 
 fn output(name: &str, role: OutputRole, labels: &[&str]) -> OutputSignature {
@@ -45,10 +42,13 @@ impl Bound {
     }
 
     fn change(&mut self, command: &Command) -> Result<(usize, bool)> {
-        admit(&self.0, command)?;
-        self.0.apply(command)?;
-        let plan = compile_all(&self.0)?[0].outputs[0];
-        Ok((plan.element, plan.is_complement))
+        let mut after = self.0.clone();
+        after.apply(command)?;
+        let binding = after.binding("screen")?;
+        let version = after.model_version("cancer", binding.model_version)?;
+        let location = binding.quantities["malignant"].locate(version)?;
+        self.0 = after;
+        Ok((location.element, location.is_complement))
     }
 
     fn promote(&mut self, output: OutputSignature) -> Result<(usize, bool)> {
@@ -70,8 +70,7 @@ fn a_position_stands_for_the_class_that_it_had() {
     bound.change(&bound.next_version(vec![classifier("p", &["abuse", "ok"])], None)).unwrap();
     assert_eq!(
         bound.bind("cancer@4", "p[0]").unwrap_err().message,
-        "binding `screen`: [outputs] malignant: the column holds `probabilities.fraud`, and `cancer@4` has no label `fraud`, only \
-         `abuse`, `ok`"
+        "the column holds `probabilities.fraud`, and `cancer@4` has no label `fraud`, only `abuse`, `ok`"
     );
     assert_eq!(bound.bind("cancer@4", "probabilities.abuse"), Ok((0, false)));
 }
