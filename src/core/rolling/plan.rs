@@ -97,7 +97,7 @@ impl Plan {
         if time.0.saturating_sub(now.0) > MAX_AHEAD_MS {
             return Some(Untimely::Future);
         }
-        let late_ms = history.newest()?.saturating_sub(time.0);
+        let late_ms = history.at(time.0).newest()?.saturating_sub(time.0);
         (late_ms > 0).then_some(if late_ms > self.lateness_ms { Untimely::TooLate } else { Untimely::Late })
     }
 
@@ -150,7 +150,7 @@ impl Plan {
         Timestamp(until): Timestamp,
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
-        let mut features = Features::new();
+        let (history, mut features) = (history.at(until), Features::new());
         if history.newest().is_none_or(|newest| newest - until <= self.lateness_ms) {
             for (series, timeline) in self.series.iter().zip(history.timelines(&self.layout)).take(ready) {
                 series.read(timeline, until, row, &mut features);

@@ -81,6 +81,38 @@ fn an_event_from_the_future_is_refused_or_taken_as_now() {
     assert_eq!(map.pay("a2", 0), ["a2 n=1"]);
 }
 
+const DAY_MS: i64 = 86_400_000;
+const LAST_YEAR: i64 = -365 * DAY_MS;
+
+#[test]
+fn one_event_that_is_far_ahead_makes_no_other_too_late() {
+    let mut map = Payments::new();
+    map.pay("a1", LAST_YEAR);
+    assert_eq!(map.pay("a2", 0), ["a2 n=0"]);
+    assert_eq!(map.pay("a3", LAST_YEAR + 9_000), ["a3 n=1"]);
+    assert_eq!(map.pay("a4", LAST_YEAR + 1), ["too_late", "a4 n=null"], "the others still do");
+    assert_eq!(map.pay("a5", LAST_YEAR + 9_000), ["a5 n=3"]);
+    // The events reach its time, and from then on count it.
+    for (row, ms) in [("a6", -31 * DAY_MS), ("a7", -16 * DAY_MS), ("a8", -9 * DAY_MS)] {
+        assert_eq!(map.pay(row, ms), [format!("{row} n=0")]);
+    }
+    map.pay("a9", -5_000);
+    assert_eq!(map.pay("a10", 1), ["a10 n=2"]);
+    assert_eq!(map.pay("a11", LAST_YEAR), ["too_late", "a11 n=null"]);
+}
+
+#[test]
+fn neither_does_a_first_event_that_is_far_ahead_or_far_behind() {
+    let mut map = Payments::new();
+    for (card, wild_ms) in [('a', 0), ('b', 60 * LAST_YEAR)] {
+        map.pay(&format!("{card}0"), wild_ms);
+        for id in 1..4 {
+            let row = format!("{card}{id}");
+            assert_eq!(map.pay(&row, LAST_YEAR + id), [format!("{row} n={}", id - 1)]);
+        }
+    }
+}
+
 #[test]
 fn a_row_that_is_removed_or_expires_still_counts_and_its_key_takes_another_event() {
     let mut map = Payments::new();
