@@ -54,12 +54,20 @@ impl<'a, 'b> Events<'a, 'b> {
         }
     }
 
-    /// An overwrite keeps the features of the first write.
+    /// An overwrite keeps the features of the first write. A time that it changes is checked as that of an event; where that
+    /// would take the present time, the row keeps its own, so that a repeated write changes nothing.
     fn inherit(&self, write: Write, old: &Record) -> Result<Write> {
         let plan = self.plan;
         let row = RowRef::trusted(&plan.schema, old.value())?;
         let mut features: Features<'_> = plan.columns().map(|column| (column, row.value(column))).collect();
         features.push((plan.created, Scalar::I64(created(plan, old))));
+        let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?));
+        if stated != stored && !plan.is_retired() {
+            self.log.context.now.wall.known()?;
+            if plan.event_time(stated, self.log.partition_time())? != stated {
+                features.push((plan.time, Scalar::Timestamp(stored)));
+            }
+        }
         Ok(Write { value: with_scores(&plan.schema, &write.value, &features)?.into(), ..write })
     }
 

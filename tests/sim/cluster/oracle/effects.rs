@@ -73,9 +73,7 @@ fn may_refuse(
     match error.class {
         Class::Conflict => !condition(&request.op, before),
         Class::NotFound => matches!(request.op, Op::Update(_)) && before.is_none(),
-        Class::Invalid => {
-            of.is_payments(request.map) && before.is_none() && of.ledger.refuses(&request.op, entry)
-        }
+        Class::Invalid => of.is_payments(request.map) && of.ledger.refuses(&request.op, entry),
         // There was no score.
         Class::Deadline => is_write && strict,
         _ => false,

@@ -81,6 +81,22 @@ fn an_event_from_the_future_is_refused_or_taken_as_now() {
     assert_eq!(map.pay("a2", 0), ["a2 n=1"]);
 }
 
+#[test]
+fn no_overwrite_or_update_moves_a_row_into_the_future() {
+    let mut map = Payments::new();
+    let postpone = |map: &Payments| {
+        let update = Update::parse("SET time = time + INTERVAL '1 day'", map.schema(), None, Default::default());
+        about("a1", Op::Update(Arc::new(update.unwrap())))
+    };
+    map.pay("a1", -5);
+    assert_eq!(map.pay("a1", 60_001), ["invalid"]);
+    assert_eq!(map.request(postpone(&map)), ["invalid"]);
+    map.apply(payments(&(rolling(&[COUNT]) + "future = 'now'")));
+    assert_eq!(map.pay("a1", 60_001), ["a1 n=0"]);
+    assert_eq!(map.request(postpone(&map)), ["a1 n=0"]);
+    assert_eq!(map.integer("a1", "time"), Some(WALL - 5));
+}
+
 const DAY_MS: i64 = 86_400_000;
 const LAST_YEAR: i64 = -365 * DAY_MS;
 

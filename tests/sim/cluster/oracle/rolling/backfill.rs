@@ -28,7 +28,7 @@ impl Ledger {
             let payment = Payment::of(row);
             let of_card = snapshot.rows.entry(payment.card).or_default();
             snapshot.left.insert(payment.card);
-            // A correction may have any time.
+            // The job's clock may be behind partition time.
             if payment.time <= now + AHEAD_MS {
                 of_card.insert(created(row), payment);
             } else if !payments::refuses_future(self.defined) {

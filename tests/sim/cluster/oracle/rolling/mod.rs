@@ -94,7 +94,7 @@ impl Ledger {
         })
     }
 
-    /// Whether a write that would create a row has to be refused for its time.
+    /// Whether a write has to be refused for its time.
     pub(super) fn refuses(&self, op: &Op, entry: &Entry) -> bool {
         payments::refuses_future(self.defined)
             && self.stated(op).is_some_and(|payment| payment.time > entry.time.0 + AHEAD_MS)
