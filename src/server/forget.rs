@@ -9,6 +9,7 @@ use super::{
     scan::{Order, PartitionScan},
 };
 use embergrid_base::{
+    row::require_affinity,
     topology::partition_of_packed,
     types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp},
 };
@@ -36,7 +37,9 @@ enum Entities {
 
 /// Forgets one entity. Returns 1 if it had a history, else 0.
 pub(super) async fn entity(grid: &Grid, map: &Map, entity: &str) -> Result<u64> {
-    let partition = partition_of_packed(Key::of_entity(entity.as_bytes())?.packed(), grid.partition_count());
+    let key = Key::of_entity(entity.as_bytes())?;
+    map.schema().map_or(Ok(()), |schema| require_affinity(schema, &key))?;
+    let partition = partition_of_packed(key.packed(), grid.partition_count());
     let history = Key::new(KeyRef::Bytes(entity.as_bytes()), None)?;
     forget(grid, map, Entities::One(history), [partition]).await
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{RowRef, Scalar, Schema};
+use super::{Column, Kind, RowRef, Scalar, Schema};
 use crate::types::{Error, Key, Result, shown_name};
 
 /// The key under which a row is stored: `key` with the value of the row's affinity column, if the schema has one.
@@ -30,11 +30,30 @@ pub fn with_affinity(key: Key, row: RowRef<'_>) -> Result<Key> {
     }
 }
 
-/// Refuses a key without an affinity where the schema has an affinity column: no row has such a key.
+/// Refuses a key that no row can have where the schema has an affinity column: one without an affinity, or with one that is
+/// no value of that column.
 pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
-    let Some(at) = schema.affinity().filter(|_| key.affinity().is_none()) else { return Ok(()) };
+    let Some(at) = schema.affinity() else { return Ok(()) };
+    if let Some(affinity) = key.affinity() {
+        return check_affinity(&schema.columns()[at], affinity);
+    }
     let column = &schema.columns()[at].name;
     Err(Error::invalid(format!("the key {key} lacks its affinity, the row's `{column}`")).hint(format!(
         "give the `{column}` with the key (`--affinity VALUE`), or find the row with `map query --where`"
     )))
+}
+
+/// Affinities are compared as text, so an integer has one spelling: `17.0` and `017` would find nothing of `17`.
+fn check_affinity(column: &Column, affinity: &[u8]) -> Result<()> {
+    let is_decimal = match affinity {
+        [b'0'] => true,
+        [b'-', b'1'..=b'9', rest @ ..] | [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
+        _ => false,
+    };
+    if is_decimal || column.kind == Kind::Str {
+        return Ok(());
+    }
+    let shown = String::from_utf8_lossy(affinity);
+    Err(Error::invalid(format!("`{}` is no value of `{}`, which is {}", shown_name(&shown), column.name, column.kind))
+        .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
 }

@@ -124,6 +124,9 @@ impl<'a> BatchContext<'a> {
         if !matches!(verb, Verb::Features(_)) {
             check_key(map, &key)?;
         }
+        if let Some(schema) = map.map.schema() {
+            row::require_affinity(schema, &key)?;
+        }
         let op = match verb {
             Verb::Get(get) => {
                 // The node that has forwarded it may not know of the restore yet.
@@ -165,7 +168,7 @@ pub(in crate::server) fn no_map(grid: &Grid, id: MapId) -> Error {
         .hint("retry in a moment, or open the map by its name again")
 }
 
-/// Refuses a key of another type than the map's, or without the affinity that the map's keys have.
+/// Refuses a key of another type than the map's.
 fn check_key(map: &MapView, key: &Key) -> Result<()> {
     let kind = key.payload().kind();
     match map.map.key_kind {
@@ -181,7 +184,7 @@ fn check_key(map: &MapView, key: &Key) -> Result<()> {
                 name(expected)
             )))
         }
-        _ => map.map.schema().map_or(Ok(()), |schema| row::require_affinity(schema, key)),
+        _ => Ok(()),
     }
 }
 
