@@ -120,6 +120,7 @@ impl Grid {
             key,
             op: Op::Put { value, mode: PutMode::Always, want_old: false, ttl: None },
             deadline_us: None,
+            precedence: Default::default(),
         }))
     }
 

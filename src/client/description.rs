@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
-    row::{Expiry, Schema},
+    row::{EventOrder, Expiry, Schema},
     types::{Error, KeyKind, MapId, Result},
 };
 
@@ -30,16 +30,23 @@ pub struct Description {
     pub expiry: Expiry,
     /// The `[rolling]` section of its schema file, as TOML.
     pub rolling: Option<String>,
+    /// The order in which bulk writes admit its rows, if it has that section.
+    pub event_order: Option<EventOrder>,
 }
 
 impl Description {
     pub(super) fn new(wire: v1::MapDescription) -> Result<Self> {
+        let schema = present_schema(&wire.schemas)?;
         Ok(Description {
             id: MapId(wire.id),
             name: wire.name,
             key_name: (!wire.key_name.is_empty()).then_some(wire.key_name),
             key_kind: key_kind(wire.key_kind)?,
-            schema: present_schema(&wire.schemas)?,
+            event_order: schema
+                .as_ref()
+                .zip(wire.event_time)
+                .and_then(|(schema, time)| EventOrder::new(schema, &time)),
+            schema,
             bindings: wire.bindings.into_iter().map(|binding| Arc::new(Binding::new(binding))).collect(),
             model_inputs: wire.model_inputs.into_iter().map(|column| column as usize).collect(),
             expiry: Expiry { ttl_ms: wire.ttl_ms, max_idle_ms: wire.max_idle_ms },

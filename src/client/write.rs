@@ -5,7 +5,10 @@ use std::{cell::LazyCell, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{Description, IntoKey, Map, calls::Answer, map, row::Row, score::Score};
+use super::{
+    Description, IntoKey, Map, RetryingWriter, calls::Answer, connection::EncodedOps, map, row::Row,
+    score::Score,
+};
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
     row::{EmptyKeys, RowRef, Scalar, require_inputs, to_row},
@@ -23,6 +26,8 @@ pub struct Put {
     pub old: Option<Row>,
     /// The scores that the map's bindings computed for the row.
     pub scores: Vec<Score>,
+    /// Whether the row is an event that came too late to get rolling features: it is stored with nulls for them.
+    pub too_late: bool,
 }
 
 impl Put {
@@ -101,6 +106,9 @@ impl Map {
     /// Stores rows in one batch; each has its own result. Rows of one partition are admitted in their order, unless one
     /// has to be sent again.
     ///
+    /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
+    /// retries and failovers. If a row times out or finds no room, the later ones of its entity fail too. See [`Put::too_late`].
+    ///
     /// # Errors
     /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
     /// several keys are empty.
@@ -119,13 +127,23 @@ impl Map {
         self.put_all_raw(packed).await
     }
 
-    /// Stores packed rows, or a plain map's bytes, in one batch; each has its own result.
+    /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does.
     pub async fn put_all_raw<K: IntoKey>(
         &self,
         entries: impl IntoIterator<Item = (K, Bytes)>,
     ) -> Result<Vec<Result<Put>>> {
+        if self.description().event_order.is_some() {
+            let rows = entries.into_iter().map(|(key, value)| Ok((key.into_key()?, value)));
+            let rows: Vec<_> = rows.collect::<Result<_>>()?;
+            return RetryingWriter::new(self.clone(), rows.len()).without_retries().put(&rows).await;
+        }
         let put = |value| Verb::Put(v1::PutOp { value, ..Default::default() });
         let ops = self.encode(entries.into_iter().map(|(key, value)| (key, put(value))))?;
+        self.put_batch(ops).await
+    }
+
+    /// Sends puts together; their results come in their order.
+    pub(super) async fn put_batch(&self, ops: EncodedOps) -> Result<Vec<Result<Put>>> {
         let answers = self.call_all(ops).await;
         let written: Vec<Result<v1::Written>> =
             answers.into_iter().map(|answer| answer.and_then(self::written)).collect();
@@ -209,6 +227,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         version: RowVersion(written.version),
         old: None,
         scores: Vec::new(),
+        too_late: written.too_late,
     };
     if written.old.is_some() || !written.scores.is_empty() {
         let description = description.as_ref().map_err(Clone::clone)?;

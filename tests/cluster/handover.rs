@@ -25,6 +25,7 @@ fn put(map: MapId, key: i64, session: SessionId, number: u64) -> Request {
         key: Key::from(key),
         op: Op::Put { value, mode: PutMode::Always, want_old: true, ttl: None },
         deadline_us: None,
+        precedence: Default::default(),
     }
 }
 

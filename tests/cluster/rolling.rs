@@ -145,3 +145,31 @@ async fn entities_are_forgotten_on_every_replica() {
     }
     assert_eq!(map.size().await.unwrap(), 5 * CARDS as u64 + 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
+    let cluster = Cluster::found(1).await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    let hours_ago = |card, hours: i64| payment(card, Timestamp(now.0 - hours * 3_600_000));
+    let keyed = |card, hours| {
+        let mut row = hours_ago(card, hours);
+        row["id"] = json!(hours);
+        row
+    };
+
+    let puts = map.put_all((0..100).map(|hours| (hours, hours_ago(1, hours)))).await.unwrap();
+    assert!(puts.iter().all(|put| !put.as_ref().unwrap().too_late));
+    assert!(map.put(100, &hours_ago(1, 100)).await.unwrap().too_late);
+
+    let mut rows: Vec<Value> = (0..100).map(|hours| keyed(2, hours)).chain([keyed(1, 101)]).collect();
+    rows[70]["__affinity"] = json!("3");
+    let (address, body) = (&cluster.nodes[0].address, Value::from(rows).to_string());
+    let (status, answer) = json_of(address, "POST", "/v1/maps/payments/rows", &body).await;
+    assert_eq!((status, &answer["failed"], &answer["late"]), (207, &json!(1), &json!(1)));
+    assert_eq!((&answer["rows"][100]["too_late"], &answer["rows"][7]["key"]), (&json!(true), &json!(7)));
+    for (card, before) in [(1, 99), (2, 98)] {
+        assert_eq!(number(&map.get_raw((card, 0)).await.unwrap().unwrap(), "n"), Some(before));
+    }
+}

@@ -54,6 +54,11 @@ fn check_affinity(column: &Column, affinity: &[u8]) -> Result<()> {
         return Ok(());
     }
     let shown = String::from_utf8_lossy(affinity);
-    Err(Error::invalid(format!("`{}` is no value of `{}`, which is {}", shown_name(&shown), column.name, column.kind))
-        .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
+    Err(Error::invalid(format!(
+        "`{}` is no value of `{}`, which is {}",
+        shown_name(&shown),
+        column.name,
+        column.kind
+    ))
+    .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
 }

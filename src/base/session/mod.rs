@@ -11,6 +11,7 @@
 //!
 //! The session does not know how operations and answers are encoded: the client packs frames, the simulator does not.
 
+mod bulk;
 mod limits;
 mod link;
 mod machine;
@@ -24,6 +25,7 @@ mod tests;
 mod timers;
 mod topology;
 
+pub use bulk::{Attempt, BulkWrite, Sequencer};
 pub use limits::Limits;
 pub use link::LinkId;
 pub use machine::Session;

@@ -10,6 +10,7 @@ mod key;
 mod key_text;
 mod label;
 mod name;
+mod precedence;
 mod resume;
 mod text;
 mod time;
@@ -28,6 +29,7 @@ pub use id::{
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
 pub use label::{is_same_class, label_words};
 pub use name::{MAX_NAME_CHARS, check_name};
+pub use precedence::Precedence;
 pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};

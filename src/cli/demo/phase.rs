@@ -113,7 +113,8 @@ mod tests {
 
     fn answer(start: Instant, key: i64, [due, answered]: [u64; 2]) -> Answer {
         let at = |ms| start + Duration::from_millis(ms);
-        let put = Put { applied: true, version: RowVersion(1), old: None, scores: Vec::new() };
+        let put =
+            Put { applied: true, version: RowVersion(1), old: None, scores: Vec::new(), too_late: false };
         Answer { key: Key::from(key), due: at(due), answered: at(answered), put: Ok(put) }
     }
 

@@ -1,5 +1,8 @@
 //! One operation of a frame, read where it lies.
 
+use std::num::NonZeroU64;
+
+use embergrid_base::types::Precedence;
 use prost::{
     DecodeError, Message,
     encoding::{self, DecodeContext, WireType},
@@ -72,6 +75,19 @@ impl Verb {
     }
 }
 
+impl v1::PutOp {
+    /// Its place among other puts.
+    pub fn precedence(&self) -> Precedence {
+        Precedence { after: NonZeroU64::new(self.after), token: NonZeroU64::new(self.token) }
+    }
+
+    /// The same put at this place.
+    #[must_use]
+    pub fn with_precedence(self, Precedence { after, token }: Precedence) -> Self {
+        v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
+    }
+}
+
 fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> {
     let mut put = v1::PutOp::default();
     while !rest.is_empty() {
@@ -120,7 +136,9 @@ mod tests {
                     mode,
                     expected_version,
                     want_old,
-                    ttl_ms
+                    ttl_ms,
+                    after: ttl_ms,
+                    token: expected_version
                 }))
             ),
             (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(expected_version, want_old)| Some(

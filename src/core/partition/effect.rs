@@ -123,4 +123,6 @@ pub struct Outcome {
     /// The row as committed, with its scores and their lineage. Present if it holds values that the client
     /// did not send: in a map with bindings, and after an update.
     pub record: Option<Record>,
+    /// The write was an event that came too late to get rolling features.
+    pub too_late: bool,
 }

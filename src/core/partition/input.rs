@@ -15,7 +15,7 @@ use crate::{
     expr::Update,
 };
 use embergrid_base::types::{
-    Epoch, Error, JoinId, Key, MapId, NodeId, RequestId, RowVersion, SessionId, Timestamp,
+    Epoch, Error, JoinId, Key, MapId, NodeId, Precedence, RequestId, RowVersion, SessionId, Timestamp,
 };
 
 /// An event that a core handles.
@@ -93,6 +93,8 @@ pub struct Request {
     pub op: Op,
     /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
     pub deadline_us: Option<u64>,
+    /// Its place among other writes of its client.
+    pub precedence: Precedence,
 }
 
 /// Where a reply goes. It is opaque to the core.

@@ -155,7 +155,7 @@ fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
         applied: false,
         version: current.map(Record::row_version),
         old: current.filter(|_| want_old).cloned(),
-        record: None,
+        ..Outcome::default()
     }
 }
 
@@ -189,5 +189,6 @@ pub(super) fn outcome(op: &Op, change: &Change, show_record: bool) -> Outcome {
         version: new.map(Record::row_version),
         old: old.filter(|_| want_old).cloned(),
         record: new.filter(|_| show_record).cloned(),
+        too_late: false,
     }
 }

@@ -38,6 +38,7 @@ struct WrittenOutcome<R> {
     version: Option<RowVersion>,
     old: Shown<R>,
     record: Shown<R>,
+    too_late: bool,
 }
 
 /// An optional row in an answer.
@@ -87,6 +88,7 @@ impl Serialize for Entry {
                 version: outcome.version,
                 old: Shown::of(outcome.old.as_ref(), old),
                 record: Shown::of(outcome.record.as_ref(), new),
+                too_late: outcome.too_late,
             }),
         });
         let Entry { position, time, view, .. } = *self;
@@ -116,8 +118,8 @@ fn read(answer: WrittenAnswer<Record, Box<Error>>, changes: &[Change]) -> Option
     let [old, new] = rows(changes);
     let WrittenAnswer { id, acknowledged_below, result } = answer;
     let answer = match result {
-        Ok(WrittenOutcome { applied, version, old: shown, record }) => {
-            Ok(Outcome { applied, version, old: shown.resolve(old)?, record: record.resolve(new)? })
+        Ok(WrittenOutcome { applied, version, old: shown, record, too_late }) => {
+            Ok(Outcome { applied, version, old: shown.resolve(old)?, record: record.resolve(new)?, too_late })
         }
         Err(error) => Err(error),
     };
@@ -171,7 +173,13 @@ mod tests {
     }
 
     fn entry(old: Option<Record>, shown: Option<Record>, record: Record) -> Entry {
-        let outcome = Outcome { applied: true, old: shown, record: Some(record.clone()), version: None };
+        let outcome = Outcome {
+            applied: true,
+            old: shown,
+            record: Some(record.clone()),
+            version: None,
+            too_late: true,
+        };
         let id = RequestId { session: SessionId(1), number: 2 };
         Entry {
             position: Position::default(),

@@ -11,8 +11,8 @@ use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use super::{grid::Grid, threads::outcome};
 use crate::net::{Call, Net, Raw};
 use embergrid_base::types::{
-    CatalogVersion, Error, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, RequestId, Result,
-    RowVersion, Timestamp,
+    CatalogVersion, Error, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, Precedence, RequestId,
+    Result, RowVersion, Timestamp,
 };
 use embergrid_core::{
     expr::Update,
@@ -54,6 +54,7 @@ struct Packed {
     op: PackedOp,
     /// How much longer the client waits: the clocks of two nodes have nothing in common.
     left_us: Option<u64>,
+    precedence: Precedence,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -177,7 +178,7 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
 
 impl Packed {
     fn pack(partition: PartitionId, request: Request, now_us: u64) -> Self {
-        let Request { id, acknowledged_below, map, key, op, deadline_us, .. } = request;
+        let Request { id, acknowledged_below, map, key, op, deadline_us, precedence, .. } = request;
         let op = match op {
             Op::Put { value, mode, want_old, ttl } => {
                 PackedOp::Put { value: Raw(value), mode, want_old, ttl }
@@ -189,7 +190,7 @@ impl Packed {
             Op::Features { at } => PackedOp::Features(at),
         };
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
-        Packed { partition, id, acknowledged_below, map, key, op, left_us }
+        Packed { partition, id, acknowledged_below, map, key, op, left_us, precedence }
     }
 
     fn bytes(&self) -> usize {
@@ -205,7 +206,7 @@ impl Packed {
     }
 
     fn unpack(self, view: &View, now: Now) -> Result<(PartitionId, Request)> {
-        let Packed { partition, id, acknowledged_below, map, key, op, left_us } = self;
+        let Packed { partition, id, acknowledged_below, map, key, op, left_us, precedence } = self;
         let op = match op {
             PackedOp::Put { value: Raw(value), mode, want_old, ttl } => {
                 Op::Put { value, mode, want_old, ttl }
@@ -218,7 +219,7 @@ impl Packed {
         };
         let deadline_us = left_us.map(|left_us| now.mono_us.saturating_add(left_us));
         let origin = Origin::default();
-        Ok((partition, Request { origin, id, acknowledged_below, map, key, op, deadline_us }))
+        Ok((partition, Request { origin, id, acknowledged_below, map, key, op, deadline_us, precedence }))
     }
 }
 

@@ -38,7 +38,16 @@ pub(super) fn put(map: MapId, key: i64, value: &'static str) -> Request {
 
 fn request(map: MapId, key: i64, op: Op) -> Request {
     let origin = Origin::default();
-    Request { origin, id: None, acknowledged_below: 0, map, key: Key::from(key), op, deadline_us: None }
+    Request {
+        origin,
+        id: None,
+        acknowledged_below: 0,
+        map,
+        key: Key::from(key),
+        op,
+        deadline_us: None,
+        precedence: Default::default(),
+    }
 }
 
 fn stored(grid: &Grid, map: MapId, key: i64) -> Option<Vec<u8>> {

@@ -41,6 +41,7 @@ pub(super) fn map(catalog: &Catalog, map: &Arc<Map>) -> Result<v1::MapDescriptio
         ttl_ms: map.expiry.ttl_ms,
         max_idle_ms: map.expiry.max_idle_ms,
         rolling: map.rolling.as_ref().zip(map.schema()).map(|(rolling, schema)| rolling.to_toml(schema)),
+        event_time: map.rolling.as_ref().map(|rolling| rolling.time.clone()),
         model_inputs: model_inputs.into_iter().map(|column| column as u32).collect(),
     })
 }

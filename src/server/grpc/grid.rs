@@ -40,6 +40,7 @@ impl Grid for Service {
                 expected_version: request.expected_version,
                 want_old: true,
                 ttl_ms: request.ttl_ms,
+                ..Default::default()
             };
             let key = rows::key(request.key)?;
             let outcome = self.put(&caller, &map, &key, put, request.deadline_ms).await?;
@@ -49,6 +50,7 @@ impl Grid for Service {
                 version: outcome.version.map_or(0, |version| version.0),
                 old: old(&map, outcome.old.as_ref())?,
                 scores: scores.unwrap_or_default(),
+                too_late: outcome.too_late,
             })
         })
         .await

@@ -22,7 +22,7 @@ use crate::server::{
     receive::{FREE_BYTES, charged},
 };
 use embergrid_base::{
-    row::EmptyKeys,
+    row::{EmptyKeys, EventOrder, event_order},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -45,7 +45,16 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     };
     let encode: Encode =
         |page, map, key, done| page.push(&keyed(key, Written::of(map, key, &done.written()?)?));
-    Batch::read(call, decode, encode).await?.write().await
+    let batch = Batch::read(call, decode, encode).await?;
+    let map = &batch.map.map;
+    match map
+        .schema()
+        .zip(map.rolling.as_ref())
+        .and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time))
+    {
+        Some(order) => batch.write_events(order).await,
+        None => batch.write("").await,
+    }
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
@@ -54,7 +63,7 @@ pub(super) async fn remove(call: Call) -> Result<Response> {
     };
     let encode: Encode =
         |page, _, key, done| page.push(&keyed(key, json!({ "removed": done.written()?.applied })));
-    Batch::read(call, decode, encode).await?.write().await
+    Batch::read(call, decode, encode).await?.write("").await
 }
 
 /// Streams its answer, which may be far longer than the request.
@@ -71,6 +80,11 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         Ok((page.bytes() > 0).then_some((page, batch)))
     });
     encode::stream_rows(pages, caller).await
+}
+
+/// The value of a put; other operations have none.
+fn value(verb: &Verb) -> &[u8] {
+    if let Verb::Put(put) = verb { &put.value } else { &[] }
 }
 
 /// Adds the answer for one row to a page.
@@ -95,8 +109,9 @@ impl Decoded {
         for (index, element) in elements.enumerate() {
             match element.map_err(|error| error.within(format_args!("nothing was done; at index {index}")))? {
                 Ok(operation) => {
-                    let value = if let Verb::Put(put) = &operation.1 { put.value.len() } else { 0 };
-                    memory.take(size_of_val(&operation) + operation.0.packed().len() + value)?;
+                    memory.take(
+                        size_of_val(&operation) + operation.0.packed().len() + value(&operation.1).len(),
+                    )?;
                     operations.push(operation);
                 }
                 Err(error) if malformed.len() < MAX_MALFORMED => {
@@ -150,10 +165,28 @@ impl Batch {
         Ok(Batch { call, map, bulk, decoded, encode, answered: 0, results: VecDeque::new(), failed: 0 })
     }
 
-    /// Executes all writes before it answers, whether or not the client reads.
-    async fn write(mut self) -> Result<Response> {
+    /// Executes the puts of a map with rolling features in the order of their events, and counts those that are too late.
+    async fn write_events(mut self, order: EventOrder) -> Result<Response> {
+        let operations = std::mem::take(&mut self.decoded.operations);
+        let sorting = offload(size_of_val(operations.as_slice()), move || {
+            let sort_key = |(key, verb): &(Key, Verb)| order.sort_key(key, value(verb));
+            let sort_keys: Vec<_> = operations.iter().map(sort_key).collect();
+            let order = event_order(&sort_keys);
+            Ok((sort_keys.into_iter().map(|row| row.key).collect(), order, operations))
+        });
+        let (keys, order, operations) = sorting.await?;
+        self.results = self.bulk.execute_events(keys, order, &operations).await.into();
+        (self.decoded.operations, self.map) = (operations, self.call.service.latest(&self.map));
+        let is_late =
+            |result: &&Result<Done>| matches!(result, Ok(Done::Written(outcome)) if outcome.too_late);
+        let late = self.results.iter().filter(is_late).count();
+        self.write(&format!(r#""late":{late},"#)).await
+    }
+
+    /// Executes all writes before it answers, whether or not the client reads. `members` are more of the answer, each with a comma.
+    async fn write(mut self, members: &str) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
-        let head = format!(r#"{{"failed":{},"rows":["#, self.failed);
+        let head = format!(r#"{{"failed":{},{members}"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
         // The writes are done, so their answer is sent even if the budget has no room for it.
         drop(self.decoded.memory.take(page.bytes()));

@@ -32,6 +32,8 @@ use embergrid_core::{
 pub(super) struct Written<'a> {
     version: Option<RowVersion>,
     scores: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    too_late: bool,
 }
 
 impl<'a> Written<'a> {
@@ -40,7 +42,7 @@ impl<'a> Written<'a> {
         match (outcome.applied, outcome.version) {
             (true, version) => {
                 let scores = Row::optional(map, outcome.record.as_ref()).map(Row::scores).unwrap_or_default();
-                Ok(Written { version, scores })
+                Ok(Written { version, scores, too_late: outcome.too_late })
             }
             (false, Some(version)) => {
                 Err(Error::conflict(format!("the row {key} exists, in version {version}")))

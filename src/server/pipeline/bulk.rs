@@ -9,7 +9,10 @@ use super::{
     single::{Done, Failure, RETRY_FOR, SingleAnswer, unexpected, unknown_outcome},
 };
 use crate::server::{access::Caller, service::Service};
-use embergrid_base::types::{Class, Error, Key, Result, SessionId};
+use embergrid_base::{
+    session::{Attempt, BulkWrite, Sequencer},
+    types::{Class, Error, Key, Result, SessionId},
+};
 use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::RetryBudget;
@@ -29,6 +32,32 @@ pub(in crate::server) struct Bulk {
 impl Bulk {
     pub(in crate::server) fn new(service: Arc<Service>, caller: Caller, map: Arc<MapView>) -> Self {
         Bulk { service, caller, map, retries: None }
+    }
+
+    /// Executes the puts of a map with rolling features in this order of their indices, which each entity keeps through retries.
+    /// Returns a result for each. The keys must have their affinities.
+    pub(in crate::server) async fn execute_events(
+        &mut self,
+        keys: Vec<Key>,
+        order: Vec<usize>,
+        operations: &[(Key, Verb)],
+    ) -> Vec<Result<Done>> {
+        let mut sequencer = Sequencer::new(fastrand::u64(..));
+        let mut write = BulkWrite::new(keys.clone(), order, Some(&mut sequencer));
+        while let Some(batch) = write.next_batch(WINDOW) {
+            let chained = |Attempt { row, precedence }: &Attempt| {
+                let verb = match operations[*row].1.clone() {
+                    Verb::Put(put) => Verb::Put(put.with_precedence(*precedence)),
+                    other => other,
+                };
+                (keys[*row].clone(), verb)
+            };
+            let window: Vec<_> = batch.iter().map(chained).collect();
+            for (attempt, result) in batch.into_iter().zip(self.execute_window(&window).await) {
+                write.answer(attempt, result);
+            }
+        }
+        write.finish()
     }
 
     /// Executes the first operations, at least one if there is one, and returns a result for each of those.

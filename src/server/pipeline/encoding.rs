@@ -30,6 +30,7 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         old: outcome.old.as_ref().map(|old| Box::new(stored(old))),
         scores,
         row,
+        too_late: outcome.too_late,
     })
 }
 
@@ -88,6 +89,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         version: (written.version > 0).then_some(RowVersion(written.version)),
         old: record(written.old)?,
         record: record(written.row)?,
+        too_late: written.too_late,
     })
 }
 

@@ -6,7 +6,7 @@ use prost::DecodeError;
 
 use embergrid_base::{
     row::{self, MAX_ROW_BYTES, RowRef, Writer},
-    types::{Error, Key, KeyKind, MapId, RequestId, Result, RowVersion, SessionId, Timestamp},
+    types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
 };
 use embergrid_client::wire::{
     Element, OpRef,
@@ -127,6 +127,7 @@ impl<'a> BatchContext<'a> {
         if let Some(schema) = map.map.schema() {
             row::require_affinity(schema, &key)?;
         }
+        let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let op = match verb {
             Verb::Get(get) => {
                 // The node that has forwarded it may not know of the restore yet.
@@ -151,6 +152,7 @@ impl<'a> BatchContext<'a> {
             key,
             op,
             deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
+            precedence,
         });
         Ok(Checked::Write { map, request })
     }

@@ -67,6 +67,7 @@ impl Client {
             key: Key::from(dice.below(KEYS) as i64),
             op,
             deadline_us: dice.percent(10).then(|| now_us + dice.between(500, 20_000)),
+            precedence: Default::default(),
         };
         self.next += 1;
         self.outstanding.insert(number, request.clone());

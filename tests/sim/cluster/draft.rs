@@ -74,6 +74,7 @@ impl Sent {
             key: self.draft.key.clone(),
             op: op.clone(),
             deadline_us: None,
+            precedence: Default::default(),
         })
     }
 }

@@ -23,6 +23,8 @@ pub(in crate::partition) struct AdmittedEvent {
     pub(super) definition: Arc<Definition>,
     /// Whether its write is in the entity's queue. One that need not wait never is.
     pub(super) is_queued: bool,
+    /// Whether it is too late to get features.
+    pub(super) is_too_late: bool,
 }
 
 /// The entities with uncommitted changes.

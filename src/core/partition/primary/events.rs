@@ -21,7 +21,7 @@ use crate::{
         histories::{entity_of, history_in},
         operation::Write,
     },
-    rolling::{Features, Plan},
+    rolling::{Features, Plan, Untimely},
     store::{Parts, Record},
 };
 
@@ -61,7 +61,8 @@ impl<'a, 'b> Events<'a, 'b> {
         let row = RowRef::trusted(&plan.schema, old.value())?;
         let mut features: Features<'_> = plan.columns().map(|column| (column, row.value(column))).collect();
         features.push((plan.created, Scalar::I64(created(plan, old))));
-        let (stored, stated) = (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?));
+        let (stored, stated) =
+            (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?));
         if stated != stored && !plan.is_retired() {
             self.log.context.now.wall.known()?;
             if plan.event_time(stated, self.log.partition_time())? != stated {
@@ -83,7 +84,8 @@ impl<'a, 'b> Events<'a, 'b> {
         };
         let (history, row) = (history_in(record.as_ref()), RowRef::trusted(&plan.schema, &write.value)?);
         let stated = plan.stated_time(row);
-        if let Some(how) = plan.untimely(history, stated, now).filter(|_| !is_dry_run) {
+        let untimely = plan.untimely(history, stated, now);
+        if let Some(how) = untimely.filter(|_| !is_dry_run) {
             effects.push(Effect::Untimely(self.view.map.clone(), how));
         }
         let time = plan.event_time(stated, now)?;
@@ -103,11 +105,9 @@ impl<'a, 'b> Events<'a, 'b> {
             return Ok(Write { value, ..write });
         }
         self.log.head.entities.admit(map, record, HistoryChange::Event(event.clone()), definition.clone());
-        Ok(Write {
-            value,
-            event: Some(Box::new(AdmittedEvent { entity, event, definition, is_queued: false })),
-            ..write
-        })
+        let is_too_late = untimely == Some(Untimely::TooLate);
+        let event = AdmittedEvent { entity, event, definition, is_queued: false, is_too_late };
+        Ok(Write { value, event: Some(Box::new(event)), ..write })
     }
 
     /// The features of an entity's committed events, as a row that has nothing else but their time.

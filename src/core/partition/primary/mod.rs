@@ -26,6 +26,7 @@ mod jobs;
 mod log_writer;
 mod maintenance;
 mod operations;
+mod predecessors;
 mod requests;
 mod rescoring;
 mod scoring;

@@ -8,10 +8,14 @@ use embergrid_base::{
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::log_writer::{LogWriter, NewEntry};
+use super::{
+    entities::AdmittedEvent,
+    log_writer::{LogWriter, NewEntry},
+    predecessors::Predecessors,
+};
 use crate::{
     partition::{
-        Answer, Answered, Change, Effect, HistoryChange, Request,
+        Answer, Answered, Change, Effect, HistoryChange, Outcome, Request,
         admission::Cost,
         int_map::IntMap,
         key_locks::{KeyLocks, OpId},
@@ -30,6 +34,7 @@ pub(in crate::partition) struct OperationTable {
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
     /// Operations that have got their key locks and are yet to run, in order of arrival.
     pub(super) runnable: Vec<OpId>,
+    pub(super) predecessors: Predecessors,
     last_id: u64,
 }
 
@@ -52,12 +57,17 @@ pub(super) enum Completion {
     /// The row changes, and the reply carries the new row with its scores.
     Scored(Change),
     /// The same, and this event is folded into the history of the row's entity.
-    Event(Change, Record),
+    Event(Change, Box<AdmittedEvent>),
 }
 
 impl Completion {
     pub(super) fn refusal(error: Error) -> Self {
         Completion::Answer(Err(Box::new(error)))
+    }
+
+    /// Whether it is a refusal after which the client may try again.
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Completion::Answer(Err(error)) if error.is_transient())
     }
 }
 
@@ -139,9 +149,13 @@ impl Operations<'_> {
             Completion::Answer(answer) => (answer, SmallVec::new()),
             Completion::Change(change) => (answer_to(&change, false), smallvec![change]),
             Completion::Scored(change) => (answer_to(&change, true), smallvec![change]),
-            Completion::Event(change, event) => {
+            Completion::Event(change, admitted) => {
+                let AdmittedEvent { event, is_too_late: too_late, .. } = *admitted;
                 let event = Change::History { map: op.request.map, change: HistoryChange::Event(event) };
-                (answer_to(&change, true), smallvec![change, event])
+                (
+                    answer_to(&change, true).map(|outcome| Outcome { too_late, ..outcome }),
+                    smallvec![change, event],
+                )
             }
         };
         let cost = Cost::of(&op.request);

@@ -159,6 +159,10 @@ impl<'a> Requests<'a> {
 
     /// Runs an operation whose key is free, or locked under `held`: to its end, or until it waits for scores.
     pub(super) fn start(&mut self, op: Operation, held: Option<OpId>, effects: &mut Vec<Effect>) {
+        let precedence = op.request.precedence;
+        if let Err(error) = self.operations().table.predecessors.check(precedence) {
+            return self.operations().complete(op, held, Completion::refusal(error), effects);
+        }
         let completion = match self.resolve(&op) {
             Step::Complete(completion) => completion,
             Step::Compute(write, map, replaced) => {
@@ -167,7 +171,10 @@ impl<'a> Requests<'a> {
                     None => Ok(write),
                 };
                 match write {
-                    Ok(write) => return self.scoring.begin(op, held, write, map, effects),
+                    Ok(write) => {
+                        self.operations().table.predecessors.decided(precedence);
+                        return self.scoring.begin(op, held, write, map, effects);
+                    }
                     Err(error) => Completion::refusal(error),
                 }
             }
@@ -176,6 +183,9 @@ impl<'a> Requests<'a> {
                 Completion::Answer(events.and_then(|events| events.read(&op.request, at)).map_err(Box::new))
             }
         };
+        if !completion.is_transient() {
+            self.operations().table.predecessors.decided(precedence);
+        }
         self.operations().complete(op, held, completion, effects);
     }
 

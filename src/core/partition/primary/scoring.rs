@@ -217,7 +217,7 @@ impl Scoring<'_> {
         let old = log.latest(op.request.map, op.hash, op.request.key.packed());
         let change = Change::Put { map: op.request.map, old, new };
         Ok(match write.event {
-            Some(admitted) => Completion::Event(change, admitted.event),
+            Some(admitted) => Completion::Event(change, admitted),
             None => Completion::Scored(change),
         })
     }

@@ -301,7 +301,16 @@ pub(crate) fn cards(id: SchemaId) -> Schema {
 
 pub(crate) fn op(tag: u64, map: MapId, key: &str, op: Op) -> Request {
     let origin = Origin { connection: 0, tag };
-    Request { origin, id: None, acknowledged_below: 0, map, key: self::key(key), op, deadline_us: None }
+    Request {
+        origin,
+        id: None,
+        acknowledged_below: 0,
+        map,
+        key: self::key(key),
+        op,
+        deadline_us: None,
+        precedence: Default::default(),
+    }
 }
 
 /// The same request as the `number`-th of session 1.

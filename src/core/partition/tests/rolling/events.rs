@@ -85,7 +85,8 @@ fn an_event_from_the_future_is_refused_or_taken_as_now() {
 fn no_overwrite_or_update_moves_a_row_into_the_future() {
     let mut map = Payments::new();
     let postpone = |map: &Payments| {
-        let update = Update::parse("SET time = time + INTERVAL '1 day'", map.schema(), None, Default::default());
+        let update =
+            Update::parse("SET time = time + INTERVAL '1 day'", map.schema(), None, Default::default());
         about("a1", Op::Update(Arc::new(update.unwrap())))
     };
     map.pay("a1", -5);

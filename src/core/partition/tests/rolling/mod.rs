@@ -5,6 +5,7 @@ mod definitions;
 mod events;
 mod forget;
 mod order;
+mod precedence;
 mod reads;
 
 use std::sync::Arc;

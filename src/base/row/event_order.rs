@@ -1,0 +1,64 @@
+//! The order in which a bulk write admits the events of a map with rolling features: by event time, then key.
+
+use std::{collections::HashMap, sync::Arc};
+
+use super::{RowRef, Schema, with_affinity};
+use crate::types::{Key, Timestamp};
+
+/// The sort order of one map's rows.
+#[derive(Clone, Debug)]
+pub struct EventOrder {
+    schema: Arc<Schema>,
+    time: usize,
+}
+
+/// What a row is sorted by.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SortKey {
+    /// The event time.
+    pub time: Timestamp,
+    /// The key, with the entity as its affinity.
+    pub key: Key,
+}
+
+impl EventOrder {
+    /// The order by this column of event times; none if the schema lacks it.
+    pub fn new(schema: &Arc<Schema>, time: &str) -> Option<Self> {
+        Some(EventOrder { time: schema.column(time)?, schema: schema.clone() })
+    }
+
+    /// The sort key of a packed row. A malformed row, which will be refused, comes first.
+    pub fn sort_key(&self, key: &Key, row: &[u8]) -> SortKey {
+        let of_row = |row: RowRef<'_>| {
+            Some(SortKey { time: Timestamp(row.i64(self.time)?), key: with_affinity(key.clone(), row).ok()? })
+        };
+        let sort_key = RowRef::trusted(&self.schema, row).ok().and_then(of_row);
+        sort_key.unwrap_or_else(|| SortKey { time: Timestamp(i64::MIN), key: key.clone() })
+    }
+}
+
+/// The indices of rows in the order of their sort keys. Rows with equal keys keep their order whatever their times: the first
+/// is the event, and the last wins.
+pub fn event_order(rows: &[SortKey]) -> Vec<usize> {
+    let mut latest = HashMap::with_capacity(rows.len());
+    let mut sorted = Vec::with_capacity(rows.len());
+    for (index, SortKey { time, key }) in rows.iter().enumerate() {
+        let latest = latest.entry(key).or_insert(*time);
+        *latest = (*time).max(*latest);
+        sorted.push((*latest, key, index));
+    }
+    sorted.sort_unstable();
+    sorted.into_iter().map(|(.., index)| index).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sorts_by_time_then_key_and_keeps_the_order_of_equal_keys() {
+        let rows = [(5, 9), (5, 3), (1, 7), (0, 9), (2, 7)];
+        let rows = rows.map(|(time, key)| SortKey { time: Timestamp(time), key: Key::from(key) });
+        assert_eq!(event_order(&rows), [2, 4, 1, 0, 3]);
+    }
+}

@@ -1,0 +1,16 @@
+//! Precedence constraints between writes (protocol rule 57).
+
+use std::num::NonZeroU64;
+
+use serde::{Deserialize, Serialize};
+
+/// The place of a write in a chain of writes to one partition. The default is no constraint.
+///
+/// The client chooses the tokens, at random and anew for every attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Precedence {
+    /// The token of the write that must have been decided before this one.
+    pub after: Option<NonZeroU64>,
+    /// The token by which the next write names this one.
+    pub token: Option<NonZeroU64>,
+}
