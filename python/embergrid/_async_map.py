@@ -14,7 +14,7 @@ from ._results import Put, Rows
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
-from .errors import InvalidError, PutAllError, _of_class
+from .errors import InvalidError, LateRowsError, PutAllError, _of_class
 
 
 class AsyncMap:
@@ -53,16 +53,24 @@ class AsyncMap:
         return Put(*await self._session.run(native.put(*arguments)))
 
     async def put_all(
-        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+        self,
+        frame: Any,
+        *,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        affinity: str | None = None,
+        allow_late: bool = False,
     ) -> Any:
         """See `Map.put_all`."""
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        columns, refusals = await self._session.run(native.put_all(*encoded, time_unit))
+        columns, refusals, late = await self._session.run(native.put_all(*encoded, time_unit))
         scores = rows.like(to_table(columns))
         if errors := {position: _of_class(kind, text) for position, kind, text in refusals}:
-            raise PutAllError(rows.take(list(errors)), errors, scores)
+            raise PutAllError(rows.take(list(errors)), errors, scores, late)
+        if late and not allow_late:
+            raise LateRowsError(late, scores)
         return scores
 
     def _encode(

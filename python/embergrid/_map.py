@@ -50,9 +50,17 @@ class Map:
         return complete(self._rows.put(key, row, ttl=ttl, timezone=timezone, time_unit=time_unit, affinity=affinity))
 
     def put_all(
-        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+        self,
+        frame: Any,
+        *,
+        timezone: Zone = None,
+        time_unit: TimeUnit = None,
+        affinity: str | None = None,
+        allow_late: bool = False,
     ) -> Any:
         """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
+
+        A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
 
         Args:
             frame: A frame of pandas or polars, an Arrow table, or a list of dicts (answered as pandas). The key is the
@@ -60,6 +68,7 @@ class Map:
             timezone: The zone of times that have none.
             time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
             affinity: The column with the keys' affinities.
+            allow_late: Whether to accept rows that are too late to get rolling features.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
@@ -68,12 +77,15 @@ class Map:
             InvalidError: The frame's columns do not fit the map, one that a model reads is missing, or several keys are
                 empty. Nothing is stored.
             PutAllError: Some rows were refused. The others are stored.
+            LateRowsError: All rows are stored, but some with nulls for their rolling features.
 
         Example::
 
             scored = frame.join(payments.put_all(frame))
         """
-        return complete(self._rows.put_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity))
+        return complete(
+            self._rows.put_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity, allow_late=allow_late)
+        )
 
     def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""

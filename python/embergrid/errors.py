@@ -1,4 +1,4 @@
-"""Exceptions: one for each of the grid's error classes, and two of this package."""
+"""Exceptions: one for each of the grid's error classes, and three of this package."""
 
 from typing import Any
 
@@ -55,20 +55,44 @@ class PutAllError(Error):
         failed: The refused rows, as a frame of the given kind with their index.
         errors: The error of each refused row, by its position in the given frame.
         scores: What `put_all` would have returned, with nulls for the refused rows.
+        late: The positions of the rows that are stored, but were too late to get rolling features.
     """
 
-    def __init__(self, failed: Any, errors: dict[int, Error], scores: Any) -> None:
+    def __init__(self, failed: Any, errors: dict[int, Error], scores: Any, late: list[int]) -> None:
         position, first = next(iter(errors.items()))
+        without = f", {len(late):,} of them too late for rolling features (`.late`)" if late else ""
         super().__init__(
             f"{len(errors):,} of {len(scores):,} rows were refused, the first at position {position:,}: {first}",
-            "the others are stored; see `.failed`, `.errors` and `.scores`",
+            f"the others are stored{without}; see `.failed`, `.errors` and `.scores`",
         )
         self.failed = failed
         self.errors = errors
         self.scores = scores
+        self.late = late
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self.failed, self.errors, self.scores)
+        return type(self), (self.failed, self.errors, self.scores, self.late)
+
+
+class LateRowsError(Error):
+    """All rows of a frame are stored, but some were too late to get rolling features, and have nulls for them.
+
+    Attributes:
+        late: The positions of those rows in the given frame.
+        scores: What `put_all` would have returned.
+    """
+
+    def __init__(self, late: list[int], scores: Any) -> None:
+        super().__init__(
+            f"{len(late):,} of {len(scores):,} rows were too late to get rolling features, and are stored with nulls "
+            f"for them, the first at position {late[0]:,}",
+            "load older rows before newer ones, into a new map; `allow_late=True` accepts such rows",
+        )
+        self.late = late
+        self.scores = scores
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.late, self.scores)
 
 
 _CLASSES: dict[str, type[Error]] = {

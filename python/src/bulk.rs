@@ -1,8 +1,8 @@
-//! Bulk load: a frame is stored in its order, and the next batch is packed while the nodes score this one.
+//! Bulk load: a frame is stored in its order, or in that of its events, and the next batch is packed while the nodes score this one.
 
 use bytes::Bytes;
-use embergrid_base::row::EmptyKeys;
-use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar, TimeUnit};
+use embergrid_base::row::{EmptyKeys, EventOrder, SortKey, event_order};
+use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar, TimeUnit, Timestamp};
 use pyo3::prelude::*;
 
 use crate::{
@@ -40,7 +40,7 @@ impl Keys {
     }
 }
 
-/// Consecutive rows of a frame.
+/// Rows of a frame that are stored one after the other.
 #[derive(Default)]
 struct Batch {
     /// For each row, why it could not be packed.
@@ -49,10 +49,10 @@ struct Batch {
 }
 
 impl Batch {
-    async fn pack(first: usize, keys: &Keys, packer: &Packer<'_>) -> Batch {
+    async fn pack(rows: &[usize], keys: &Keys, packer: &Packer<'_>) -> Batch {
         let (mut batch, mut bytes) = (Batch::default(), 0);
-        for row in (first..keys.rows).take(BATCH_ROWS) {
-            if row % YIELD_ROWS == 0 {
+        for (count, &row) in rows.iter().take(BATCH_ROWS).enumerate() {
+            if count % YIELD_ROWS == 0 {
                 tokio::task::yield_now().await;
             }
             let entry = keys.get(row).and_then(|key| Ok((key, packer.pack(row)?)));
@@ -69,16 +69,23 @@ impl Batch {
 /// The position of a row, and the class and text of its error.
 type Refusal = (usize, &'static str, String);
 
-/// Stores a frame. Returns the score columns and the refusals.
+/// Stores a frame. Returns the score columns, the refusals, and the positions of the rows that were too late for features.
 pub(crate) async fn put_all(
     map: Map,
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
     time_unit: Option<TimeUnit>,
-) -> Result<(Vec<OutputColumn>, Vec<Refusal>)> {
+) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>)> {
     let schema = map.description().require_schema()?.clone();
     keys.check_empty()?;
-    let puts = store(map, &keys, &Packer::new(&schema, columns)?.with_time_unit(time_unit)).await?;
+    let packer = Packer::new(&schema, columns)?.with_time_unit(time_unit);
+    let order = match &map.description().event_order {
+        Some(order) => sort(order, &keys, &packer).await,
+        None => (0..keys.rows).collect(),
+    };
+    let mut puts: Vec<_> = order.iter().zip(store(map, &order, &keys, &packer).await?).collect();
+    puts.sort_unstable_by_key(|(row, _)| **row);
+    let puts: Vec<_> = puts.into_iter().map(|(_, put)| put).collect();
     let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
         let values = puts.iter().map(|put| put.as_ref().ok()?.score(&column.name));
         OutputColumn::new(&column.name, column.kind, values.map(|value| value.unwrap_or(Scalar::Null)))
@@ -86,16 +93,32 @@ pub(crate) async fn put_all(
     let refusals = puts.iter().enumerate().filter_map(|(row, put)| {
         put.as_ref().err().map(|error| (row, error.class.name(), error.to_string()))
     });
-    Ok((scores.collect(), refusals.collect()))
+    let late = (0..puts.len()).filter(|row| puts[*row].as_ref().is_ok_and(|put| put.too_late));
+    Ok((scores.collect(), refusals.collect(), late.collect()))
 }
 
-async fn store(map: Map, keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
+/// The positions of the rows in the order of their events. Rows are packed again later, so that only a batch is in memory.
+async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize> {
+    let mut sort_keys = Vec::with_capacity(keys.rows);
+    for row in 0..keys.rows {
+        if row % YIELD_ROWS == 0 {
+            tokio::task::yield_now().await;
+        }
+        let sort_key = keys.get(row).and_then(|key| Ok(order.sort_key(&key, &packer.pack(row)?)));
+        // A row that cannot be packed is refused wherever it stands.
+        sort_keys.push(sort_key.unwrap_or_else(|_| SortKey { time: Timestamp(i64::MIN), key: Key::from(0) }));
+    }
+    event_order(&sort_keys)
+}
+
+/// Stores the rows at these positions; the results come in the same order.
+async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
     let mut writer = RetryingWriter::new(map, BATCH_ROWS);
     let mut puts = Vec::with_capacity(keys.rows);
-    let mut batch = Batch::pack(0, keys, packer).await;
+    let mut batch = Batch::pack(order, keys, packer).await;
     while puts.len() < keys.rows {
-        let packing = Batch::pack(puts.len() + batch.refusals.len(), keys, packer);
-        let (answers, next) = tokio::join!(writer.put(&batch.packed), packing);
+        let packing = Batch::pack(&order[puts.len() + batch.refusals.len()..], keys, packer);
+        let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
         let outage = outage(answers.as_slice());
         puts.extend(

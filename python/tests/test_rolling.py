@@ -72,6 +72,23 @@ def test_every_client_reads_features_and_tries_a_row(logins, grid, address, name
     assert list(logins.query("who = 'ada'").to_pandas().sort_values("id")["n"]) == list(range(13))
 
 
+def test_a_frame_is_stored_by_time_and_answered_in_its_own_order(logins):
+    logins, _ = logins
+    times = [NOW - pd.Timedelta(minutes=10 * (40 - key // 2)) for key in range(40)]
+    frame = pd.DataFrame({"id": range(100, 140), "who": "eve", "time": times}).sample(frac=1, random_state=1)
+    scores = logins.put_all(frame)
+    stored = logins.query("who = 'eve'").to_pandas().set_index("id").loc[frame["id"]]
+    assert list(stored["n"]) == list(frame["id"] - 100)
+    assert list(scores["risk"]) == list(stored["risk"])
+
+    old = pd.DataFrame({"id": [200, 201], "who": ["ann", "eve"], "time": NOW - pd.Timedelta(days=2)})
+    with pytest.raises(embergrid.LateRowsError, match="1 of 2 rows") as raised:
+        logins.put_all(old)
+    assert raised.value.late == [1]
+    logins.put_all(old.assign(id=[202, 203]), allow_late=True)
+    assert logins.get(203, affinity="eve")["n"] is None
+
+
 def test_entities_are_forgotten_by_name_or_when_they_are_idle(grid, name):
     logins = create(grid, name)
     for key, (who, hours) in enumerate([("ann", 0), ("bob", 0), ("eve", 2)]):

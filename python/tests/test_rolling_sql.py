@@ -75,9 +75,9 @@ def events():
 def database(address, tmp_path_factory):
     folder = tmp_path_factory.mktemp("rolling")
 
-    def run(*arguments):
+    def run(*arguments, stdin=None):
         command = [os.environ["EMBERGRID_BINARY"], "--addr", address, *arguments]
-        return subprocess.run(command, cwd=folder, check=True, stdout=subprocess.PIPE, text=True).stdout
+        return subprocess.run(command, cwd=folder, stdin=stdin, check=True, stdout=subprocess.PIPE, text=True).stdout
 
     rows = list(events())
     for names, part in [(list(FEATURES)[:-2], rows[: ROWS // 2]), (FEATURES, rows[ROWS // 2 :])]:
@@ -86,7 +86,8 @@ def database(address, tmp_path_factory):
         with open(folder / "rows.csv", "w", newline="") as file:
             csv.writer(file).writerows([["id", "card", "time", "amount", "shop", "label"], *part])
         run("map", "create", "sql", "--schema", "schema.toml")
-        run("map", "load", "sql", "rows.csv")
+        with open(folder / "rows.csv") as file:  # A file would be sorted, and have no late events.
+            run("map", "load", "sql", "-", "--allow-late", stdin=file)
     run("job", "backfill", "sql")
     header, *exported = csv.reader(run("map", "export", "sql").splitlines())
     run("map", "drop", "sql", "--yes")

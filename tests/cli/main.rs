@@ -9,6 +9,7 @@ mod challengers;
 mod demo;
 mod drain;
 mod export;
+mod history;
 mod inputs;
 mod job;
 mod memory;

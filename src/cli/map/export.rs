@@ -26,7 +26,8 @@ use embergrid_client::{Row, Rows};
 ///
 /// Beside the key and the columns stand `__affinity`, `__version`, and for each binding `__model.BINDING`. In CSV an empty cell is
 /// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment. A map with rolling
-/// features is sorted by `__created`, in memory, so that loading the file gives the same features.
+/// features is sorted by `__created`, in memory, so that loading the file from stdin, which is not sorted again, gives the
+/// same features.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > 0.9\""

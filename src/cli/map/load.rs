@@ -1,6 +1,6 @@
 //! `embergrid map load`
 
-use std::{io, path::PathBuf, time::Instant};
+use std::{fmt, io, path::PathBuf, time::Instant};
 
 use bytes::Bytes;
 use clap::Args;
@@ -15,7 +15,7 @@ use crate::cli::{
     figures::{count, duration},
     interrupt::Interrupt,
     output::Output,
-    rows::{self, Dialect, Fault, Format, Line, Parsed, Shape},
+    rows::{self, Dialect, Fault, Format, Line, OrderCheck, Parsed, Shape},
 };
 use embergrid_base::{
     row::Writer,
@@ -30,6 +30,9 @@ const BATCH: usize = 2048;
 ///
 /// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
 /// scores and versions are passed over: the map's bindings score the rows again.
+///
+/// For a map with rolling features, a file is sorted by event time, then key: in TMPDIR if it is large. Stdin is written in its
+/// own order. Rows that are too late to get features are stored and counted, and the command then fails.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map load screening models/breast-cancer/data.csv --key id")]
 pub(super) struct Load {
@@ -53,6 +56,9 @@ pub(super) struct Load {
     /// that a model reads, still stops the load.
     #[arg(long)]
     skip_errors: bool,
+    /// Succeed even if rows were too late to get rolling features.
+    #[arg(long)]
+    allow_late: bool,
 }
 
 /// How far the load came.
@@ -62,7 +68,34 @@ struct Loaded {
     acknowledged: u64,
     scored: u64,
     skipped: u64,
+    /// Acknowledged, but too late to get rolling features.
+    late: u64,
+    #[serde(skip)]
+    first_late_line: Option<u64>,
     seconds: f64,
+}
+
+impl Loaded {
+    fn check_late(&self) -> types::Result<()> {
+        let Some(line) = self.first_late_line else { return Ok(()) };
+        Err(Error::invalid(format!(
+            "rows that were too late to get rolling features, and are stored with nulls for them: {}, the first in line {line}",
+            count(self.late)
+        ))
+        .hint("load older rows before newer ones, into a new map; files are sorted, stdin is not. `--allow-late` accepts such rows"))
+    }
+}
+
+impl fmt::Display for Loaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [read, acknowledged, scored, skipped] =
+            [self.read, self.acknowledged, self.scored, self.skipped].map(count);
+        write!(f, "{read} rows read, {acknowledged} acknowledged, {scored} scored, {skipped} skipped, ")?;
+        if self.late > 0 {
+            write!(f, "{} too late for features, ", count(self.late))?;
+        }
+        write!(f, "in {}", duration(self.seconds))
+    }
 }
 
 impl Load {
@@ -85,8 +118,13 @@ impl Load {
         } else {
             let format = self.format.map_or_else(|| Format::of(&self.file), Ok)?;
             let lines = rows::read_path(&self.file, format, &shape)?;
-            let total = self.check(Batches::read(lines, interrupt.clone())).await?;
-            (rows::read_path(&self.file, format, &shape)?, Some(total))
+            let mut order = description.event_order.clone().map(OrderCheck::new);
+            let total = self.check(Batches::read(lines, interrupt.clone()), &mut order).await?;
+            let mut lines = rows::read_path(&self.file, format, &shape)?;
+            if let Some(order) = order {
+                lines = order.sort(lines);
+            }
+            (lines, Some(total))
         };
         let mut sending = Sending {
             map: RetryingWriter::new(map, BATCH),
@@ -98,14 +136,9 @@ impl Load {
         };
         let ended = sending.all(Batches::read(lines, interrupt)).await;
         let loaded = sending.finish();
-        let counts = [loaded.read, loaded.acknowledged, loaded.scored, loaded.skipped];
-        let [read, acknowledged, scored, skipped] = counts.map(count);
-        let text = format!(
-            "{read} rows read, {acknowledged} acknowledged, {scored} scored, {skipped} skipped, in {}",
-            duration(loaded.seconds)
-        );
-        context.output.answer(&loaded, text)?;
-        ended
+        context.output.answer(&loaded, &loaded)?;
+        ended?;
+        Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
 
     fn key_column(&self, map: &Description) -> types::Result<String> {
@@ -116,7 +149,7 @@ impl Load {
     }
 
     /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of rows.
-    async fn check(&self, mut batches: Batches) -> Result<u64> {
+    async fn check(&self, mut batches: Batches, order: &mut Option<OrderCheck>) -> Result<u64> {
         let mut total = 0;
         loop {
             let batch = batches.next().await?;
@@ -125,7 +158,10 @@ impl Load {
             }
             for line in batch {
                 match line {
-                    Ok(_) => total += 1,
+                    Ok(line) => {
+                        total += 1;
+                        order.iter_mut().for_each(|order| order.push(&line));
+                    }
                     Err(Fault::Line(_)) if self.skip_errors => {}
                     Err(Fault::Line(error)) => return Err(self.broken(error).into()),
                     Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
@@ -211,13 +247,17 @@ impl Sending {
     async fn send(&mut self, rows: Vec<Line>) -> Result {
         let numbers: Vec<u64> = rows.iter().map(|line| line.number).collect();
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
-        let answers = self.map.put(&entries).await?;
+        let answers = self.map.put_in_order(&entries).await?;
         let mut refusals = Vec::new();
         for (number, answer) in numbers.into_iter().zip(answers) {
             match answer {
                 Ok(put) => {
                     self.loaded.acknowledged += 1;
                     self.loaded.scored += u64::from(!put.scores.is_empty());
+                    if put.too_late {
+                        self.loaded.late += 1;
+                        self.loaded.first_late_line.get_or_insert(number);
+                    }
                 }
                 Err(error) => refusals.push(error.within(format_args!("line {number}"))),
             }

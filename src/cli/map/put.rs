@@ -55,6 +55,11 @@ impl Put {
             return Ok(context.output.answer(&object, shape::lines(&object))?);
         }
         let put = map.put_raw(&key, row).await?;
+        if put.too_late {
+            context
+                .output
+                .note("the row is too late to get rolling features, and is stored with nulls for them");
+        }
         let object = json!({
             "key": key.payload(),
             "version": put.version.0,

@@ -7,6 +7,7 @@ mod export;
 mod header;
 mod jsonl;
 mod records;
+mod sort;
 
 use std::{
     fs::File,
@@ -24,6 +25,7 @@ use embergrid_base::{
 };
 pub(super) use export::{ExportLayout, VERSION};
 pub(super) use records::{Cell, Record, Records, csv_line};
+pub(super) use sort::OrderCheck;
 
 /// How rows stand in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

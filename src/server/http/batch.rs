@@ -47,11 +47,8 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         |page, map, key, done| page.push(&keyed(key, Written::of(map, key, &done.written()?)?));
     let batch = Batch::read(call, decode, encode).await?;
     let map = &batch.map.map;
-    match map
-        .schema()
-        .zip(map.rolling.as_ref())
-        .and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time))
-    {
+    let rolling = map.schema().zip(map.rolling.as_ref());
+    match rolling.and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time)) {
         Some(order) => batch.write_events(order).await,
         None => batch.write("").await,
     }

@@ -1,0 +1,116 @@
+//! External merge sort: sorted runs are spilled to one temporary file, and merged as they are read.
+
+use std::{
+    cmp::Reverse,
+    collections::BinaryHeap,
+    fs::File,
+    io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write},
+    ops::Range,
+    sync::Arc,
+};
+
+/// The read buffer of each run, in bytes.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// What can be sorted on disk.
+pub(super) trait Spill: Ord + Send + Sized + 'static {
+    /// The memory that it takes, in bytes.
+    fn bytes(&self) -> usize;
+    fn write(&self, to: &mut impl Write) -> io::Result<()>;
+    fn read(from: &mut impl Read) -> io::Result<Self>;
+}
+
+/// Items in ascending order.
+pub(super) type Sorted<T> = Box<dyn Iterator<Item = io::Result<T>> + Send>;
+
+/// Collects items, of which it keeps about `run_bytes` in memory.
+pub(super) struct Sorter<T> {
+    run_bytes: usize,
+    items: Vec<T>,
+    bytes: usize,
+    /// It has no name, so it goes with the process. None before the first run.
+    file: Option<Arc<File>>,
+    /// The place of each run in the file, and its number of items.
+    runs: Vec<(Range<u64>, usize)>,
+}
+
+impl<T: Spill> Sorter<T> {
+    pub(super) fn new(run_bytes: usize) -> Self {
+        Sorter { run_bytes, items: Vec::new(), bytes: 0, file: None, runs: Vec::new() }
+    }
+
+    pub(super) fn push(&mut self, item: T) -> io::Result<()> {
+        self.bytes += item.bytes();
+        self.items.push(item);
+        if self.bytes < self.run_bytes { Ok(()) } else { self.spill() }
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(Arc::new(tempfile::tempfile()?)),
+        };
+        self.items.sort_unstable();
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, &**file);
+        let (start, count) = (writer.stream_position()?, self.items.len());
+        self.items.drain(..).try_for_each(|item| item.write(&mut writer))?;
+        // Seeking flushes the buffer.
+        self.runs.push((start..writer.stream_position()?, count));
+        self.bytes = 0;
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> io::Result<Sorted<T>> {
+        self.items.sort_unstable();
+        let mut runs: Vec<Sorted<T>> = vec![Box::new(self.items.into_iter().map(Ok))];
+        if let Some(file) = self.file {
+            runs.extend(self.runs.into_iter().map(|(place, count)| -> Sorted<T> {
+                let mut reader =
+                    BufReader::with_capacity(BUFFER_BYTES, Section { file: file.clone(), place });
+                Box::new((0..count).map(move |_| T::read(&mut reader)))
+            }));
+        }
+        let mut merge = Merge { heads: BinaryHeap::new(), runs };
+        (0..merge.runs.len()).try_for_each(|run| merge.advance(run))?;
+        Ok(Box::new(merge))
+    }
+}
+
+/// A part of a file that others read too, from the same thread.
+struct Section {
+    file: Arc<File>,
+    place: Range<u64>,
+}
+
+impl Read for Section {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let mut file = &*self.file;
+        file.seek(SeekFrom::Start(self.place.start))?;
+        let read = file.take(self.place.end - self.place.start).read(into)?;
+        self.place.start += read as u64;
+        Ok(read)
+    }
+}
+
+/// A k-way merge.
+struct Merge<T> {
+    /// The least item of each run, and the index of that run.
+    heads: BinaryHeap<Reverse<(T, usize)>>,
+    runs: Vec<Sorted<T>>,
+}
+
+impl<T: Spill> Merge<T> {
+    fn advance(&mut self, run: usize) -> io::Result<()> {
+        self.heads.extend(self.runs[run].next().transpose()?.map(|item| Reverse((item, run))));
+        Ok(())
+    }
+}
+
+impl<T: Spill> Iterator for Merge<T> {
+    type Item = io::Result<T>;
+
+    fn next(&mut self) -> Option<io::Result<T>> {
+        let Reverse((item, run)) = self.heads.pop()?;
+        Some(self.advance(run).map(|()| item))
+    }
+}

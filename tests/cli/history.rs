@@ -1,0 +1,122 @@
+//! The history of a map with rolling features is loaded in the order of its time.
+
+use std::fs::{self, File};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::process::{Ended, Node, embergrid};
+
+const SCHEMA: &str = r#"
+format = 1
+map = "NAME"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [{ name = "card", type = "str" }, { name = "time", type = "timestamp" }, { name = "amount", type = "f64" }]
+[rolling]
+entity = "card"
+time = "time"
+future = "now"
+features = [
+  { name = "n", agg = "count", over = "1d" },
+  { name = "before", agg = "last", of = "amount", over = "7d" },
+]
+"#;
+
+/// 2024-03-01.
+const START_MS: i64 = 1_709_251_200_000;
+const HOUR_MS: i64 = 3_600_000;
+
+struct Files(TempDir);
+
+impl Files {
+    fn new() -> Self {
+        Files(tempfile::tempdir().unwrap())
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        let path = self.0.path().join(name);
+        fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    }
+
+    fn csv(&self, lines: &[String]) -> String {
+        self.write("rows.csv", &format!("id,card,time,amount\n{}", lines.concat()))
+    }
+
+    fn create(&self, node: &Node, map: &str) {
+        node.run(&["map", "create", map, "--schema", &self.write("schema", &SCHEMA.replace("NAME", map))])
+            .json();
+    }
+}
+
+fn line(id: i64, card: &str, hour: i64) -> String {
+    format!("{id},{card},{},{id}\n", START_MS + hour * HOUR_MS)
+}
+
+/// A week of payments in whole hours, in order. One card makes every fifth.
+fn week(rows: i64) -> Vec<String> {
+    let card = |id| if id % 5 == 0 { "hot".to_owned() } else { format!("c{}", id * 7 % 199) };
+    (0..rows).map(|id| line(id, &card(id), id * 168 / rows)).collect()
+}
+
+/// The rows by id, without what tells the order of their writes.
+fn export(node: &Node, map: &str) -> Vec<Value> {
+    let mut rows = node.run(&["map", "export", map]).lines();
+    for row in &mut rows {
+        row.as_object_mut().unwrap().retain(|name, _| !name.starts_with("__"));
+    }
+    rows.sort_by_key(|row| row["id"].as_i64());
+    rows
+}
+
+#[test]
+fn neither_a_shuffled_file_nor_a_killed_node_changes_the_export() {
+    const ROWS: i64 = 6_000;
+    let (files, mut cluster, mut lines) = (Files::new(), Node::found(3), week(ROWS));
+    ["sorted", "shuffled"].iter().for_each(|map| files.create(&cluster[0], map));
+    cluster[0].run(&["map", "load", "sorted", &files.csv(&lines)]).json();
+    let expected = export(&cluster[0], "sorted");
+    assert_eq!(
+        (expected.len() as i64, &expected[10]["n"], &expected[10]["before"]),
+        (ROWS, &json!(2), &json!(5.0))
+    );
+
+    fastrand::Rng::with_seed(40).shuffle(&mut lines);
+    let mut load = cluster[0].spawn(&["map", "load", "shuffled", &files.csv(&lines)]);
+    while cluster[0].run(&["map", "size", "shuffled"]).json()["size"] == 0 {}
+    drop(cluster.pop());
+    let loaded = load.line();
+    assert_eq!((load.wait(), &loaded["acknowledged"], &loaded["late"]), (Some(0), &json!(ROWS), &json!(0)));
+    let exported = export(&cluster[0], "shuffled");
+    assert_eq!(exported.iter().zip(&expected).find(|(row, expected)| row != expected), None);
+    assert_eq!(exported.len(), expected.len());
+}
+
+#[test]
+fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
+    let (files, node) = (Files::new(), Node::start(&[]));
+    files.create(&node, "m");
+    let stdin = File::open(files.csv(&[line(1, "a", 50), line(2, "b", 9), line(3, "a", 9)])).unwrap();
+    let mut load = embergrid(&["--json", "--addr", &node.address, "map", "load", "m", "-"]);
+    let piped = Ended::from(load.stdin(stdin).output().unwrap());
+    assert!(piped.refusal(1)["message"].as_str().unwrap().ends_with("1, the first in line 4"), "{piped:?}");
+    assert_eq!(serde_json::from_str::<Value>(&piped.stdout).unwrap()["late"], 1);
+
+    let older = files.csv(&[line(4, "a", 20), line(5, "a", 10), line(6, "b", 10)]);
+    let refusal = node.run(&["map", "load", "m", &older]).refusal(1);
+    assert!(refusal["message"].as_str().unwrap().ends_with("2, the first in line 3"), "{refusal}");
+    let older = files.csv(&[line(7, "a", 20)]);
+    assert_eq!(node.run(&["map", "load", "m", &older, "--allow-late"]).json()["late"], 1);
+}
+
+#[test]
+fn a_correction_wins_and_a_wild_date_does_not_blind_the_next_file() {
+    let (files, node) = (Files::new(), Node::start(&[]));
+    files.create(&node, "m");
+    let first = [line(9, "a", 600_000), line(2, "a", 5), line(1, "a", 3), line(2, "a", 4)];
+    node.run(&["map", "load", "m", &files.csv(&first)]).json();
+    node.run(&["map", "load", "m", &files.csv(&[line(3, "a", 6)])]).json();
+    let rows = export(&node, "m");
+    assert_eq!(rows.iter().map(|row| row["n"].as_i64()).collect::<Vec<_>>(), [0, 1, 2, 0].map(Some));
+    assert!(rows[1]["time"].as_str().unwrap().starts_with("2024-03-01T04"), "{rows:?}");
+}
