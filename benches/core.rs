@@ -111,14 +111,14 @@ impl Grid {
         (at % PARTITIONS, self.keys[at].clone())
     }
 
-    fn request(&mut self, map: MapId, key: Key, value: Bytes) -> Input {
+    fn request(&mut self, map: MapId, key: Key, value: Bytes, mode: PutMode) -> Input {
         Input::Request(Box::new(Request {
             origin: Origin { connection: 1, tag: self.number },
             id: Some(RequestId { session: SessionId(1), number: self.number }),
             acknowledged_below: self.number.saturating_sub(OUTSTANDING),
             map,
             key,
-            op: Op::Put { value, mode: PutMode::Always, want_old: false, ttl: None },
+            op: Op::Put { value, mode, want_old: false, ttl: None },
             deadline_us: None,
             precedence: Default::default(),
         }))
@@ -127,7 +127,7 @@ impl Grid {
     fn sets(&mut self, ops: u64) {
         for _ in 0..ops {
             let (partition, key) = self.next();
-            let input = self.request(PLAIN, key, self.value.clone());
+            let input = self.request(PLAIN, key, self.value.clone(), PutMode::Always);
             self.cores[partition].handle(now(self.number), input, &mut self.effects);
             black_box(&self.effects);
             self.effects.clear();
@@ -137,7 +137,7 @@ impl Grid {
     fn scored(&mut self, ops: u64) {
         for _ in 0..ops {
             let (partition, key) = self.next();
-            let input = self.request(CARDS, key, self.row.clone());
+            let input = self.request(CARDS, key, self.row.clone(), PutMode::Rescore);
             let core = &mut self.cores[partition];
             core.handle(now(self.number), input, &mut self.effects);
             let Some(Effect::Score(task)) = self.effects.pop() else { panic!("a bound map is scored") };

@@ -22,13 +22,15 @@ ROOT = Path(__file__).resolve().parent.parent
 ROWS = 10_000
 MODELS = {"payments": "payments", "screening": "breast-cancer"}
 
-# Requests are formatted beforehand: wrk shares the processors with the node.
+# Requests are formatted beforehand: wrk shares the processors with the node. The same rows are written over and
+# over, and would keep their scores without `rescore`.
 WRK_SCRIPT = """
 local requests, at = {}, 0
 function init(args)
   for line in io.lines(args[1]) do
     local key, row = line:match("^(%S+) (.*)$")
-    requests[#requests + 1] = wrk.format("POST", wrk.path .. "/" .. key, {["content-type"] = "application/json"}, row)
+    local path = wrk.path .. "/" .. key .. "?rescore=true"
+    requests[#requests + 1] = wrk.format("POST", path, {["content-type"] = "application/json"}, row)
   end
 end
 function request()
@@ -84,7 +86,7 @@ def one_by_one(url, pid, folder, seconds):
 def in_one_batch(url, pid, records):
     """The time includes Python's encoding and decoding of JSON."""
     before, start = processor_seconds(pid), time.perf_counter()
-    response = requests.post(url, json=records, timeout=120)
+    response = requests.post(url, params={"rescore": True}, json=records, timeout=120)
     answer = response.json()
     seconds = time.perf_counter() - start
     response.raise_for_status()

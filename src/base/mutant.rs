@@ -185,6 +185,10 @@ mutants! {
     BlamesOthers,
 
     // Scores and time.
+    /// Rule 57: a write that changes no input is scored again.
+    RescoresEveryWrite,
+    /// Rule 57: a write that changes an input keeps the score.
+    KeepsStaleScores,
     /// Rule 23: a row without its score is not marked.
     StoresUnmarked,
     /// Rule 23: a new primary does not look for marks.

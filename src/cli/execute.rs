@@ -29,11 +29,7 @@ impl Execute {
         let map = context.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = map.execute_on_key(&key, &self.update).await?;
-        let object = serde_json::json!({
-            "key": key.payload(),
-            "version": row.version.0,
-            "row": shape::row(&row, map.description().schema.is_none())?,
-        });
-        Ok(context.output.answer(&object, shape::lines(&object))?)
+        let object = shape::stored(&key, &row, map.description().schema.is_none())?;
+        Ok(context.output.answer(&object, shape::lines(&object, &row.unscored))?)
     }
 }

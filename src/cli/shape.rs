@@ -7,7 +7,7 @@ use embergrid_base::{
     row::{scalar_to_json, to_json},
     types::{Error, Key, Result},
 };
-use embergrid_client::{Lineage, Row, Score};
+use embergrid_client::{Lineage, Row, Score, Unscored};
 
 /// A row of a feature map as an object, the bytes of a plain one as base64.
 pub(super) fn row(row: &Row, is_plain: bool) -> Result<Value> {
@@ -24,16 +24,47 @@ pub(super) fn optional_row(stored: Option<&Row>, is_plain: bool) -> Result<Value
 
 /// What `map get` prints.
 pub(super) fn stored(stored_key: &Key, stored: &Row, is_plain: bool) -> Result<Value> {
-    Ok(json!({
+    let mut object = json!({
         "key": stored_key.payload(),
         "version": stored.version.0,
         "row": row(stored, is_plain)?,
         "lineage": lineage(&stored.lineage),
-    }))
+    });
+    add_list(&mut object, "unscored", json!(stored.unscored));
+    Ok(object)
 }
 
-/// The same for people: a column a line.
-pub(super) fn lines(stored: &Value) -> String {
+/// Adds the row before a change as `old`, with the origin of its scores.
+pub(super) fn add_old(object: &mut Value, old: Option<&Row>, is_plain: bool) -> Result<()> {
+    object["old"] = optional_row(old, is_plain)?;
+    if let Some(old) = old {
+        add_list(object, "old_lineage", lineage(&old.lineage));
+        add_list(object, "old_unscored", json!(old.unscored));
+    }
+    Ok(())
+}
+
+/// Adds a list to an object, unless it is empty.
+pub(super) fn add_list(object: &mut Value, name: &str, list: Value) {
+    if list.as_array().is_some_and(|list| !list.is_empty()) {
+        object[name] = list;
+    }
+}
+
+/// For the end of a row's line: the models that have scored it, and why scores are null.
+pub(super) fn origins(row: &Row) -> String {
+    let models = row.lineage.iter().filter_map(Lineage::model).map(|model| format!("scored by {model}"));
+    let origins: Vec<String> = models.chain(row.unscored.iter().map(no_score)).collect();
+    if origins.is_empty() { String::new() } else { format!("  {}", origins.join("; ")) }
+}
+
+/// Why a binding's scores are null, for people.
+pub(super) fn no_score(unscored: &Unscored) -> String {
+    format!("no score ({}): {}", unscored.binding, unscored.reason)
+}
+
+/// A row for people, from its [`stored`] form: a column a line.
+pub(super) fn lines(stored: &Value, unscored: &[Unscored]) -> String {
     let mut lines = vec![format!("key      {}", stored["key"]), format!("version  {}", stored["version"])];
     match &stored["row"] {
         Value::Object(columns) => {
@@ -42,7 +73,7 @@ pub(super) fn lines(stored: &Value) -> String {
         }
         value => lines.push(format!("value    {value}")),
     }
-    for from in stored["lineage"].as_array().into_iter().flatten() {
+    for from in stored["lineage"].as_array().into_iter().flatten().filter(|from| from["model_version"] != 0) {
         let part = |name: &str| from[name].to_string().trim_matches('"').to_owned();
         lines.push(format!(
             "scored by {} with {} version {}, of row version {}",
@@ -52,6 +83,7 @@ pub(super) fn lines(stored: &Value) -> String {
             part("row_version")
         ));
     }
+    lines.extend(unscored.iter().map(no_score));
     lines.join("\n")
 }
 

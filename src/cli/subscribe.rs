@@ -27,6 +27,9 @@ pub(super) struct Subscribe {
     /// An SQL condition over the columns and `__key`; without it, every row.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
+    /// Only these kinds of events: `snapshot`, `added` (a row begins to match), `updated`, `removed` [default: all].
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    kinds: Vec<EventKind>,
     /// Resume after this token: `--json` prints one with the last of the events that came together.
     #[arg(long, value_name = "TOKEN")]
     from: Option<String>,
@@ -74,6 +77,7 @@ impl Subscribe {
         let is_plain = map.description().schema.is_none();
         let what = embergrid_client::Subscribe {
             predicate: self.predicate.clone(),
+            kinds: self.kinds.clone(),
             from: self.from.clone(),
             no_snapshot: self.no_snapshot,
             token_each: context.output.json(),
@@ -94,20 +98,26 @@ fn print(context: &Context, event: &Event, is_plain: bool) -> Result {
     let name = event.kind.name();
     let text = match (&event.key, event.kind) {
         (Some(key), EventKind::Removed) => format!("{name} {key}"),
-        (Some(key), _) => format!("{name} {key} {row}"),
+        (Some(key), _) => {
+            format!("{name} {key} {row}{}", event.row.as_ref().map(shape::origins).unwrap_or_default())
+        }
         // A bookmark has news for programs alone.
         (None, EventKind::Bookmark) if !context.output.json() => return Ok(()),
-        (None, EventKind::Overrun) => format!("{name}: changes were lost; the rows as they are now follow"),
+        (None, EventKind::Overrun) => {
+            format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")
+        }
         (None, _) => name.to_owned(),
     };
-    let object = json!({
+    let mut object = json!({
         "event": name,
         "key": event.key.as_ref().map(Key::payload),
         "partition": event.partition.0,
         "version": event.key.as_ref().map(|_| event.version.0),
         "row": row,
-        "old": shape::optional_row(event.old.as_ref(), is_plain)?,
+        "lineage": shape::lineage(event.row.as_ref().map_or(&[], |row| &row.lineage)),
         "token": event.token,
     });
+    shape::add_list(&mut object, "unscored", json!(event.row.as_ref().map(|row| &row.unscored)));
+    shape::add_old(&mut object, event.old.as_ref(), is_plain)?;
     Ok(context.output.answer(&object, text)?)
 }

@@ -48,7 +48,7 @@ pub use predict::{Output, Prediction, Values};
 pub use read::Rows;
 pub use remove_where::Removal;
 pub use row::{Lineage, Row};
-pub use score::{Binding, Score};
+pub use score::{Binding, Cause, Score, Unscored};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
 pub use write::Put;

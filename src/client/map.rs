@@ -13,7 +13,7 @@ use super::{
     connection::EncodedOps,
     encode::{EncodedOp, OpEncoder},
     row::{Lineage, Row},
-    score::{Binding, Score},
+    score::{Binding, Score, Unscored},
 };
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
@@ -161,7 +161,14 @@ pub(super) fn row(description: &Description, stored: v1::Stored) -> Row {
         model_version: from.model_version,
         row_version: RowVersion(from.row_version),
     });
-    Row::new(RowVersion(stored.version), stored.value, lineage.collect(), description.schema.clone())
+    let unscored = stored.unscored.into_iter().map(Unscored::new).collect();
+    Row::new(
+        RowVersion(stored.version),
+        stored.value,
+        lineage.collect(),
+        unscored,
+        description.schema.clone(),
+    )
 }
 
 /// Decodes scores. The description must [know](knows_score) them.

@@ -52,7 +52,8 @@ impl Map {
         Ok(reply.await?.forgotten)
     }
 
-    /// The row with the rolling features and the scores that a put would give it. Nothing is stored or counted.
+    /// The row with the rolling features and the scores that a put would give it. Nothing is stored or counted, and no
+    /// stored score is kept: the models always run.
     ///
     /// # Errors
     /// Those of a put, and the reason if a model cannot take the row.

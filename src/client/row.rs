@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::score::Binding;
+use super::score::{Binding, Unscored};
 use embergrid_base::{
     row::{self, RowRef, Schema},
     types::{Error, Result, RowVersion},
@@ -18,6 +18,8 @@ pub struct Row {
     pub version: RowVersion,
     /// The origin of the row's scores.
     pub lineage: Vec<Lineage>,
+    /// Why scores of the row are null.
+    pub unscored: Vec<Unscored>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
 }
@@ -27,10 +29,17 @@ pub struct Row {
 pub struct Lineage {
     /// The binding that stored it.
     pub binding: Arc<Binding>,
-    /// The version of the model that computed it.
+    /// The version of the model that computed it; 0 if the model has refused the row.
     pub model_version: u32,
-    /// The version of the row that was scored.
+    /// The version of the row that was scored. Later writes that changed no input have kept the score.
     pub row_version: RowVersion,
+}
+
+impl Lineage {
+    /// The model and its version, as `name@1`; none if the model has refused the row.
+    pub fn model(&self) -> Option<String> {
+        (self.model_version > 0).then(|| format!("{}@{}", self.binding.model, self.model_version))
+    }
 }
 
 impl Row {
@@ -38,9 +47,10 @@ impl Row {
         version: RowVersion,
         value: Bytes,
         lineage: Vec<Lineage>,
+        unscored: Vec<Unscored>,
         schema: Option<Arc<Schema>>,
     ) -> Self {
-        Row { version, lineage, value, schema }
+        Row { version, lineage, unscored, value, schema }
     }
 
     /// The packed row, or a plain map's bytes.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use serde::Serialize;
+
 use crate::wire::v1::{self, score_value::Value};
 use embergrid_base::{
     row::{Scalar, Schema},
@@ -62,7 +64,7 @@ impl Binding {
 pub struct Score {
     /// The binding.
     pub binding: Arc<Binding>,
-    /// The version of the model that computed it.
+    /// The version of the model that computed it; 0 if the model has refused the row, and the values are null.
     pub model_version: u32,
     values: Vec<v1::ScoreValue>,
     schema: Arc<Schema>,
@@ -84,6 +86,45 @@ impl Score {
     /// One score column; `None` if this binding does not write it.
     pub fn value(&self, column: &str) -> Option<Scalar<'_>> {
         self.values().find(|(name, _)| *name == column).map(|(_, value)| value)
+    }
+}
+
+/// A binding whose scores are null in a row, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Unscored {
+    /// The binding's name.
+    pub binding: String,
+    /// Its score columns.
+    pub columns: Vec<String>,
+    /// The kind of cause.
+    pub cause: Cause,
+    /// The cause as a message, such as "the feature `amount` is null".
+    pub reason: String,
+}
+
+/// Why a row lacks the scores of a binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// They will come: the binding is `async`, or they were late.
+    Pending,
+    /// The model cannot take the row. A write of the row or a job tries again.
+    Refused,
+    /// The row was written before the binding was applied.
+    BeforeBinding,
+    /// A cause that this client does not know.
+    Unknown,
+}
+
+impl Unscored {
+    pub(super) fn new(wire: v1::Unscored) -> Self {
+        let cause = match wire.cause() {
+            v1::UnscoredCause::Pending => Cause::Pending,
+            v1::UnscoredCause::Refused => Cause::Refused,
+            v1::UnscoredCause::BeforeBinding => Cause::BeforeBinding,
+            v1::UnscoredCause::Unspecified => Cause::Unknown,
+        };
+        Unscored { binding: wire.binding, columns: wire.columns, cause, reason: wire.reason }
     }
 }
 

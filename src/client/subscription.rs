@@ -1,11 +1,11 @@
 //! Subscriptions: a snapshot of the rows that satisfy a predicate, then every change of them.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, str::FromStr, sync::Arc};
 
 use tonic::Streaming;
 
 use super::{Map, channel, map, row::Row, unary::is_broken};
-use crate::wire::{from_status, v1};
+use crate::wire::{event_kind, from_status, v1};
 use embergrid_base::types::{
     Class, Epoch, Error, Generation, Key, PartitionId, Position, Result, ResumeToken, RowVersion, Seq,
 };
@@ -15,6 +15,9 @@ use embergrid_base::types::{
 pub struct Subscribe {
     /// A predicate such as `fraud > 0.9`; none: every row.
     pub predicate: Option<String>,
+    /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The nodes send no others.
+    /// Markers come in any case.
+    pub kinds: Vec<EventKind>,
     /// Resumes after this token of an earlier subscription to the same rows.
     pub from: Option<String>,
     /// No snapshot: only changes from now on.
@@ -39,7 +42,7 @@ pub enum EventKind {
     Removed,
     /// No change: only a newer token.
     Bookmark,
-    /// Changes were lost because they were not read in time; a new snapshot follows.
+    /// Changes were lost because they were not read in time; a new snapshot follows, unless [`Subscribe::kinds`] leaves it out.
     Overrun,
 }
 
@@ -55,6 +58,15 @@ impl EventKind {
             EventKind::Bookmark => "bookmark",
             EventKind::Overrun => "overrun",
         }
+    }
+}
+
+/// Reads the name of a kind that a subscription can ask for.
+impl FromStr for EventKind {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self> {
+        kind(event_kind(name)?)
     }
 }
 
@@ -95,6 +107,7 @@ pub struct Subscription {
 impl Map {
     /// Subscribes to the rows that satisfy a predicate.
     pub async fn subscribe(&self, what: Subscribe) -> Result<Subscription> {
+        let kinds = what.kinds.iter().map(|kind| event_kind(kind.name()).map(i32::from));
         let request = v1::SubscribeRequest {
             map: self.name(),
             r#where: what.predicate.unwrap_or_default(),
@@ -102,6 +115,7 @@ impl Map {
             snapshot: !what.no_snapshot,
             packed: true,
             positions: !what.token_each,
+            kinds: kinds.collect::<Result<_>>()?,
         };
         let mut subscription = Subscription {
             map: self.clone(),
@@ -205,16 +219,7 @@ impl Subscription {
     }
 
     async fn event(&self, wire: v1::Event, partition: PartitionId) -> Result<Event> {
-        let kind = match wire.kind() {
-            v1::EventKind::Snapshot => EventKind::Snapshot,
-            v1::EventKind::Added => EventKind::Added,
-            v1::EventKind::Updated => EventKind::Updated,
-            v1::EventKind::Removed => EventKind::Removed,
-            v1::EventKind::Unspecified => {
-                return Err(Error::internal("the node sent a kind of event that this client does not know")
-                    .hint("update the client"));
-            }
-        };
+        let kind = kind(wire.kind())?;
         let row = match wire.row {
             Some(v1::event::Row::Stored(stored)) => Some(self.map.row(stored).await?),
             _ => None,
@@ -225,6 +230,19 @@ impl Subscription {
         };
         let (key, version) = (Some(map::key(wire.key)?), RowVersion(wire.version));
         Ok(Event { kind, partition, key, version, row, old, token: None })
+    }
+}
+
+fn kind(wire: v1::EventKind) -> Result<EventKind> {
+    match wire {
+        v1::EventKind::Snapshot => Ok(EventKind::Snapshot),
+        v1::EventKind::Added => Ok(EventKind::Added),
+        v1::EventKind::Updated => Ok(EventKind::Updated),
+        v1::EventKind::Removed => Ok(EventKind::Removed),
+        v1::EventKind::Unspecified => {
+            Err(Error::internal("the node sent a kind of event that this client does not know")
+                .hint("update the client"))
+        }
     }
 }
 

@@ -6,8 +6,12 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::{
-    Description, IntoKey, Map, RetryingWriter, calls::Answer, connection::EncodedOps, map, row::Row,
-    score::Score,
+    Description, IntoKey, Map, RetryingWriter,
+    calls::Answer,
+    connection::EncodedOps,
+    map,
+    row::Row,
+    score::{Score, Unscored},
 };
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
@@ -24,8 +28,10 @@ pub struct Put {
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
-    /// The scores that the map's bindings computed for the row.
+    /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,
+    /// Why scores of the row are null.
+    pub unscored: Vec<Unscored>,
     /// Whether the row is an event that came too late to get rolling features: it is stored with nulls for them.
     pub too_late: bool,
 }
@@ -34,6 +40,11 @@ impl Put {
     /// The value of a score column.
     pub fn score(&self, column: &str) -> Option<Scalar<'_>> {
         self.scores.iter().find_map(|score| score.value(column))
+    }
+
+    /// Whether the row has scores, and none of them is missing.
+    pub fn is_scored(&self) -> bool {
+        !self.scores.is_empty() && self.unscored.is_empty()
     }
 }
 
@@ -137,7 +148,28 @@ impl Map {
             let rows: Vec<_> = rows.collect::<Result<_>>()?;
             return RetryingWriter::new(self.clone(), rows.len()).without_retries().put(&rows).await;
         }
-        let put = |value| Verb::Put(v1::PutOp { value, ..Default::default() });
+        self.put_all_as(PutMode::Always, entries).await
+    }
+
+    /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its bindings read.
+    pub async fn rescore_raw(&self, key: impl IntoKey, value: Bytes) -> Result<Put> {
+        self.put_op(key, v1::PutOp { value, mode: PutMode::Rescore.into(), ..Default::default() }).await
+    }
+
+    /// As [`rescore_raw`](Self::rescore_raw), for rows in one batch; each has its own result.
+    pub async fn rescore_all_raw<K: IntoKey>(
+        &self,
+        entries: impl IntoIterator<Item = (K, Bytes)>,
+    ) -> Result<Vec<Result<Put>>> {
+        self.put_all_as(PutMode::Rescore, entries).await
+    }
+
+    async fn put_all_as<K: IntoKey>(
+        &self,
+        mode: PutMode,
+        entries: impl IntoIterator<Item = (K, Bytes)>,
+    ) -> Result<Vec<Result<Put>>> {
+        let put = |value| Verb::Put(v1::PutOp { value, mode: mode.into(), ..Default::default() });
         let ops = self.encode(entries.into_iter().map(|(key, value)| (key, put(value))))?;
         self.put_batch(ops).await
     }
@@ -227,6 +259,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         version: RowVersion(written.version),
         old: None,
         scores: Vec::new(),
+        unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
     };
     if written.old.is_some() || !written.scores.is_empty() {

@@ -1,6 +1,6 @@
 //! Rows, keys and scores by column name, for clients without an SDK.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 
@@ -10,7 +10,11 @@ use embergrid_base::{
     types::{BindingId, Error, Key, KeyRef, Result, Timestamp},
 };
 use embergrid_client::wire::v1::{self, key::Payload, row::Form, value::Kind};
-use embergrid_core::{binding::Compiled, partition::MapView, store::Record};
+use embergrid_core::{
+    feed::{EventKind, EventKinds},
+    partition::MapView,
+    store::{Lineage, Record},
+};
 
 /// Decodes the key of a request.
 pub(super) fn key(wire: Option<v1::Key>) -> Result<Key> {
@@ -97,11 +101,13 @@ pub(super) fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
         Some(schema) => view.columns = Some(columns(RowRef::trusted(schema, record.value())?)),
         None => view.value = Some(Bytes::copy_from_slice(record.value())),
     }
-    let named = |from: embergrid_core::store::Lineage| {
+    let named = |from: Lineage<'_>| {
         let (binding, model) = names(map, from.binding);
-        v1::NamedLineage { binding, model, model_version: from.model_version, row_version: view.version }
+        let row_version = from.kept_from.unwrap_or(record.row_version()).0;
+        v1::NamedLineage { binding, model, model_version: from.model_version, row_version }
     };
     view.lineage = record.lineage().map(named).collect();
+    view.unscored = pipeline::unscored(map, record);
     Ok(view)
 }
 
@@ -130,8 +136,8 @@ fn wire_value(scalar: Scalar<'_>) -> v1::Value {
 pub(super) fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::NamedScore>> {
     let Some(schema) = map.map.schema() else { return Ok(Vec::new()) };
     let row = RowRef::trusted(schema, record.value())?;
-    let named = |from: embergrid_core::store::Lineage| {
-        let values = binding(map, from.binding).map(|binding| {
+    let named = |from: Lineage<'_>| {
+        let values = map.binding(from.binding).map(|binding| {
             let values = pipeline::named_scores(schema, row, binding);
             values.map(|(name, value)| (name.to_string(), wire_value(value))).collect()
         });
@@ -146,13 +152,9 @@ pub(super) fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::Nam
     Ok(record.lineage().map(named).collect())
 }
 
-pub(super) fn binding(map: &MapView, id: BindingId) -> Option<&Arc<Compiled>> {
-    map.bindings.iter().find(|binding| binding.id == id)
-}
-
 /// The names of a binding and its model; for a binding that was deleted, its number.
 pub(super) fn names(map: &MapView, id: BindingId) -> (String, String) {
-    match binding(map, id) {
+    match map.binding(id) {
         Some(binding) => (binding.name.to_string(), binding.model.name.to_string()),
         None => (format!("#{id}"), String::new()),
     }
@@ -161,4 +163,19 @@ pub(super) fn names(map: &MapView, id: BindingId) -> (String, String) {
 /// Encodes a stored row's key as the SDK reads it.
 pub(super) fn packed_key(record: &Record) -> v1::Key {
     v1::Key { payload: Some(Payload::Packed(Bytes::copy_from_slice(record.key()))), affinity: None }
+}
+
+/// Decodes the kinds of events that a subscriber asks for; all if it names none.
+pub(super) fn event_kinds(wire: &[i32]) -> Result<EventKinds> {
+    let kind = |number: &i32| match v1::EventKind::try_from(*number).unwrap_or_default() {
+        v1::EventKind::Snapshot => Ok(EventKind::Snapshot),
+        v1::EventKind::Added => Ok(EventKind::Added),
+        v1::EventKind::Updated => Ok(EventKind::Updated),
+        v1::EventKind::Removed => Ok(EventKind::Removed),
+        v1::EventKind::Unspecified => {
+            Err(Error::invalid(format!("this node does not know the kind of event {number}"))
+                .hint("is the client newer than the node?"))
+        }
+    };
+    if wire.is_empty() { Ok(EventKinds::ALL) } else { wire.iter().map(kind).collect() }
 }

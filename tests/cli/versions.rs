@@ -36,6 +36,18 @@ fn versions_follow_each_other_and_are_removed() {
         assert_eq!(row["__model.people"], format!("risk@{version}"));
     }
 
+    // A write that changes no input keeps the score, but not one of a bench.
+    run("model alias risk champion 3").json();
+    let noted = node.run(&["execute", "people", "1", "SET note = 'seen'"]).json();
+    assert_eq!(noted["lineage"][0]["model_version"], 4);
+    let event = run("subscribe people --kinds snapshot,added --limit 1").json();
+    assert_eq!(event["lineage"][0]["model_version"], 4);
+    let bench = path("bench.jsonl");
+    fs::write(&bench, r#"{"id": 2, "age": 30, "HomeCountry": "DE"}"#).unwrap();
+    run(&format!("bench score --map people --rows {bench} --key id --requests 2 --batch 2")).json();
+    assert_eq!(run("map get people 2").json()["lineage"][0]["model_version"], 3);
+    run("model alias risk champion 4").json();
+
     fs::write(&model, MODEL.replace("0.75", "0.5")).unwrap();
     let verified = run(&format!(
         "model verify {model} --rows {rows} --expect p --decimal , --null NA --verbatim HomeCountry"

@@ -72,7 +72,7 @@ async fn unknown_enum_values_are_refused() {
         let row = Some(v1::Row { form: Some(Form::Columns(v1::Columns { values })) });
         v1::PutRequest { map: "payments".into(), key: key(7), row, mode, ..Default::default() }
     };
-    for mode in [-1, 5, i32::MAX] {
+    for mode in [-1, 99, i32::MAX] {
         let refused = grid.put(put(value(Kind::Int(1)), mode)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(&format!("put mode {mode}")), "{}", refused.message());

@@ -19,6 +19,7 @@ mod health;
 mod http;
 mod jobs;
 mod jobs_failover;
+mod lineage;
 mod lost;
 mod models;
 mod node;

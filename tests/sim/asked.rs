@@ -1,7 +1,7 @@
 //! What an operation asks for, as the oracles read it.
 
 use embergrid_core::partition::{Op, Outcome, PutMode};
-use embergrid_core::store::Record;
+use embergrid_core::store::{Lineage, Record};
 
 /// Whether the version that it expects is there.
 pub(crate) fn condition(op: &Op, before: Option<&Record>) -> bool {
@@ -18,7 +18,7 @@ pub(crate) fn holds(op: &Op, before: Option<&Record>) -> bool {
     condition(op, before)
         && match op {
             Op::Put { mode: PutMode::IfAbsent, .. } => before.is_none(),
-            Op::Put { mode: PutMode::Always, .. } => true,
+            Op::Put { mode: PutMode::Always | PutMode::Rescore, .. } => true,
             _ => before.is_some(),
         }
 }
@@ -27,4 +27,16 @@ pub(crate) fn holds(op: &Op, before: Option<&Record>) -> bool {
 pub(crate) fn old_is(outcome: &Outcome, op: &Op, before: Option<&Record>) -> bool {
     let wanted = matches!(op, Op::Put { want_old: true, .. } | Op::Remove { want_old: true, .. });
     outcome.old.as_ref() == before.filter(|_| wanted)
+}
+
+/// Whether a row has a score. A refusal is none.
+pub(crate) fn is_scored(row: &Record) -> bool {
+    row.lineage().any(|from| !from.is_refused())
+}
+
+/// Whether a write has kept the lineage of the row that it replaced, which names the row version that was scored.
+pub(crate) fn keeps_lineage(old: &Record, new: &Record) -> bool {
+    let kept =
+        old.lineage().map(|from| Lineage { kept_from: from.kept_from.or(Some(old.row_version())), ..from });
+    kept.eq(new.lineage()) && !new.unscored()
 }

@@ -19,7 +19,7 @@ use embergrid_base::row::Writer;
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::{Map, Put};
 
-/// Write rows of a file to a bound map, each scored before it is acknowledged.
+/// Write rows of a file to a bound map, each scored before it is acknowledged, also if the map has it already.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid bench score --map payments --rows payments.csv --key id --requests 100000 --batch 64"
@@ -83,17 +83,18 @@ impl Work for Scores {
         let row = |row: u64| &self.rows[(row % self.rows.len() as u64) as usize];
         if asked == 1 {
             let (key, value) = row(rows.start);
-            return Answer::of(self.map.set_raw(key, value.clone()).await.and_then(scored));
+            return Answer::of(self.map.rescore_raw(key, value.clone()).await.and_then(scored));
         }
-        let written = self.map.put_all_raw(rows.map(row).map(|(key, value)| (key, value.clone()))).await;
+        let written = self.map.rescore_all_raw(rows.map(row).map(|(key, value)| (key, value.clone()))).await;
         Answer::of_all(asked, written.map(|puts| puts.into_iter().map(|put| put.and_then(scored)).collect()))
     }
 }
 
 /// A row without a score is not what is measured here.
 fn scored(put: Put) -> types::Result<Put> {
-    if put.scores.is_empty() {
-        return Err(Error::conflict("a row was stored without a score").hint("is the binding `sync`?"));
+    if put.is_scored() {
+        return Ok(put);
     }
-    Ok(put)
+    let reason = put.unscored.first().map_or("the map has no binding", |unscored| &unscored.reason);
+    Err(Error::conflict(format!("a row was stored without a score: {reason}")).hint("is the binding `sync`?"))
 }

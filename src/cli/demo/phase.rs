@@ -81,7 +81,7 @@ impl Phase {
             }
         };
         self.acknowledged += 1;
-        self.scored += u64::from(!put.scores.is_empty());
+        self.scored += u64::from(put.is_scored());
         let took = answered.saturating_duration_since(due);
         self.latency.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         if let Some(outage) = outage.filter(|outage| outage.since <= answered && outage.hits(&key)) {
@@ -113,8 +113,14 @@ mod tests {
 
     fn answer(start: Instant, key: i64, [due, answered]: [u64; 2]) -> Answer {
         let at = |ms| start + Duration::from_millis(ms);
-        let put =
-            Put { applied: true, version: RowVersion(1), old: None, scores: Vec::new(), too_late: false };
+        let put = Put {
+            applied: true,
+            version: RowVersion(1),
+            old: None,
+            scores: Vec::new(),
+            unscored: Vec::new(),
+            too_late: false,
+        };
         Answer { key: Key::from(key), due: at(due), answered: at(answered), put: Ok(put) }
     }
 

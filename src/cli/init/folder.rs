@@ -14,6 +14,7 @@ use crate::cli::{
     shell::quoted,
 };
 use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::BindingFile;
 
 /// The alias that `init` gives to each new version.
 pub(super) const ALIAS: &str = "champion";
@@ -121,6 +122,12 @@ impl<'a> Folder<'a> {
             load += " --skip-errors";
         }
         commands.push(load + &self.rows().1.options());
+        // The load keeps the scores of rows that the map has already.
+        if self.sketch.existing.version > 0
+            && let Ok(binding) = BindingFile::parse("the binding", &self.binding.text)
+        {
+            commands.push(format!("embergrid job score {map} --binding {}", binding.name));
+        }
         commands
     }
 }

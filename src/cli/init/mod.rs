@@ -168,6 +168,9 @@ fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
         let _ = writeln!(text, "wrote {}", path.display());
     }
     let _ = write!(text, "\nNext, with a node running (`embergrid node`):\n  {}", commands.join("\n  "));
+    if folder.sketch.existing.version > 0 {
+        text += "\nWithout the last command, stored rows keep the scores of the earlier version.";
+    }
     let object = json!({
         "files": written,
         "commands": commands,

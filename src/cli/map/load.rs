@@ -29,7 +29,7 @@ const BATCH: usize = 2048;
 /// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
 ///
 /// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
-/// scores and versions are passed over: the map's bindings score the rows again.
+/// scores and versions are passed over: the map's bindings score the rows, unless the map has them already with the same inputs.
 ///
 /// For a map with rolling features, a file is sorted by event time, then key: in TMPDIR if it is large. Stdin is written in its
 /// own order. Rows that are too late to get features are stored and counted, and the command then fails.
@@ -67,6 +67,9 @@ struct Loaded {
     read: u64,
     acknowledged: u64,
     scored: u64,
+    /// Rows that were stored with a null score, and the reason for the first of them.
+    unscored: u64,
+    unscored_reason: Option<String>,
     skipped: u64,
     /// Acknowledged, but too late to get rolling features.
     late: u64,
@@ -94,7 +97,13 @@ impl fmt::Display for Loaded {
         if self.late > 0 {
             write!(f, "{} too late for features, ", count(self.late))?;
         }
-        write!(f, "in {}", duration(self.seconds))
+        write!(f, "in {}", duration(self.seconds))?;
+        match &self.unscored_reason {
+            Some(reason) => {
+                write!(f, "\n{} rows have a null score, the first at {reason}", count(self.unscored))
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -253,7 +262,13 @@ impl Sending {
             match answer {
                 Ok(put) => {
                     self.loaded.acknowledged += 1;
-                    self.loaded.scored += u64::from(!put.scores.is_empty());
+                    self.loaded.scored += u64::from(put.is_scored());
+                    if let Some(unscored) = put.unscored.first() {
+                        self.loaded.unscored += 1;
+                        self.loaded
+                            .unscored_reason
+                            .get_or_insert_with(|| format!("line {number}: {}", unscored.reason));
+                    }
                     if put.too_late {
                         self.loaded.late += 1;
                         self.loaded.first_late_line.get_or_insert(number);

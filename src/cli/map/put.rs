@@ -51,8 +51,9 @@ impl Put {
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let (row, is_plain) = (self.pack(&map, &value)?.into(), map.description().schema.is_none());
         if self.dry_run {
-            let object = shape::stored(&key, &map.predict_raw(&key, row).await?, is_plain)?;
-            return Ok(context.output.answer(&object, shape::lines(&object))?);
+            let row = map.predict_raw(&key, row).await?;
+            let object = shape::stored(&key, &row, is_plain)?;
+            return Ok(context.output.answer(&object, shape::lines(&object, &row.unscored))?);
         }
         let put = map.put_raw(&key, row).await?;
         if put.too_late {
@@ -60,13 +61,16 @@ impl Put {
                 .output
                 .note("the row is too late to get rolling features, and is stored with nulls for them");
         }
-        let object = json!({
+        let mut object = json!({
             "key": key.payload(),
             "version": put.version.0,
-            "old": shape::optional_row(put.old.as_ref(), is_plain)?,
             "scores": shape::scores(&put.scores),
         });
-        let scores: String = put.scores.iter().map(told).collect();
+        shape::add_list(&mut object, "unscored", json!(put.unscored));
+        shape::add_old(&mut object, put.old.as_ref(), is_plain)?;
+        let scores = put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(told);
+        let lines = scores.chain(put.unscored.iter().map(shape::no_score));
+        let scores: String = lines.flat_map(|line| ["\n  ".to_owned(), line]).collect();
         Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
@@ -86,17 +90,5 @@ impl Put {
 fn told(score: &Score) -> String {
     let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
     let binding = &score.binding;
-    if score.model_version == Lineage::REFUSED {
-        return format!(
-            "\n  no score ({}): the model cannot take the row; `--dry-run` says why",
-            binding.name
-        );
-    }
-    format!(
-        "\n  {}  ({}, {} version {})",
-        values.join(", "),
-        binding.name,
-        binding.model,
-        score.model_version
-    )
+    format!("{}  ({}, {} version {})", values.join(", "), binding.name, binding.model, score.model_version)
 }

@@ -24,7 +24,9 @@ impl Query {
         let mut rows = map.query(&self.predicate, self.limit).await?;
         while let Some((key, row)) = rows.next().await? {
             let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-            context.output.answer(&object, format_args!("{key} {}", object["row"]))?;
+            context
+                .output
+                .answer(&object, format_args!("{key} {}{}", object["row"], shape::origins(&row)))?;
         }
         Ok(())
     }

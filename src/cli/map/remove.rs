@@ -56,10 +56,8 @@ impl Remove {
     async fn remove_one(&self, context: &Context, map: &Map, key: &str) -> Result {
         let key = Key::parse(key, map.description().key_kind, self.affinity.as_deref())?;
         let old = map.remove(&key).await?;
-        let object = json!({
-            "key": key.payload(),
-            "old": shape::optional_row(old.as_ref(), map.description().schema.is_none())?,
-        });
+        let mut object = json!({ "key": key.payload() });
+        shape::add_old(&mut object, old.as_ref(), map.description().schema.is_none())?;
         let text = match old {
             Some(old) => format!("removed {key}, version {}", old.version),
             None => format!("there was no {key}"),

@@ -1,6 +1,7 @@
 //! What travels: the generated protobuf of `embergrid.v1`, and how the house's types are written in it.
 
 mod error;
+mod event;
 mod frame;
 mod limits;
 mod op;
@@ -29,6 +30,7 @@ pub mod inference {
 pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("embergrid.v1");
 
 pub use error::{NOT_EXECUTED, from_status, to_status};
+pub use event::event_kind;
 pub use frame::{ClientFrame, Element, Elements, Packed, ServerFrame, TAG};
 pub use limits::{MAX_FRAME_BYTES, MAX_OUTSTANDING};
 pub use op::OpRef;

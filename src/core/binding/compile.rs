@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     Compiled, Mode, ModelKey, OnDeadline,
     compiled::{FeaturePlan, InputPlan},
-    outputs, sources,
+    outputs, reads, sources,
 };
 use crate::catalog::{Binding, BindingFile, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
 use embergrid_base::{
@@ -55,6 +55,7 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         on_deadline: file.on_deadline,
         nan: file.nan,
         outputs: outputs::plan(binding, schema, model)?,
+        reads: reads::plan(binding, &inputs, schema),
         inputs,
     })
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::codes::Codes;
+use super::{codes::Codes, reads::ColumnRead};
 use crate::{
     catalog::{ElementKind, Mode, Nan, NullPolicy, OnDeadline},
     expr::Expr,
@@ -37,6 +37,8 @@ pub struct Compiled {
     pub outputs: Vec<OutputPlan>,
     /// The source of each input of the model, in the model's order.
     pub(super) inputs: Vec<InputPlan>,
+    /// The columns that stored scores depend on.
+    pub(super) reads: Vec<ColumnRead>,
 }
 
 /// Identifies one version of a model.

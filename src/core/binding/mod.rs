@@ -13,6 +13,7 @@ mod compiled;
 mod features;
 mod gather;
 mod outputs;
+mod reads;
 mod scores;
 mod sources;
 #[cfg(test)]

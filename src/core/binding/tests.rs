@@ -80,7 +80,7 @@ fn file() -> BindingFile {
 fn compiled(file: BindingFile, inputs: Vec<InputSignature>) -> embergrid_base::types::Result<Compiled> {
     let model = model(inputs);
     let quantities = file.quantities(&model, None).map_err(|error| error.within("binding `risk`"))?;
-    compile(&Binding { id: BindingId(7), file, map: MapId(2), model_version: 3, quantities }, &map(), &model)
+    compile(&Binding::new(BindingId(7), file, MapId(2), quantities, &model), &map(), &model)
 }
 
 fn row(values: &[(&str, Scalar<'_>)]) -> Vec<u8> {

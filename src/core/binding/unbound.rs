@@ -36,6 +36,7 @@ impl Compiled {
             on_deadline: OnDeadline::Reject,
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs: OutputPlan::all(model),
+            reads: Vec::new(),
             inputs: inputs.collect::<Result<_>>()?,
         })
     }

@@ -1,6 +1,6 @@
 //! Binding files, and bindings as the cluster stores them.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ const FORMAT: u32 = 1;
 /// A binding as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Binding {
-    /// The id, which is never reused. A changed definition gets a new one.
+    /// The id, which is never reused. A definition that changes the meaning of
+    /// the scores gets a new one.
     pub id: BindingId,
     /// Its definition.
     pub file: BindingFile,
@@ -23,6 +24,41 @@ pub struct Binding {
     pub model_version: u32,
     /// What each score column holds. It stays the same when the version changes.
     pub quantities: BTreeMap<String, Quantity>,
+    /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
+    /// version that computed them, and depend on what that version has read.
+    pub read_by: BTreeMap<String, RangeInclusive<u32>>,
+}
+
+impl Binding {
+    /// A binding that has used no other version.
+    pub fn new(
+        id: BindingId,
+        file: BindingFile,
+        map: MapId,
+        quantities: BTreeMap<String, Quantity>,
+        model: &ModelVersion,
+    ) -> Self {
+        Binding { id, file, map, model_version: model.version, quantities, read_by: BTreeMap::new() }
+            .with_version(model)
+    }
+
+    /// Whether another definition computes the same features for the same model, in whichever version, and stores the same
+    /// quantities.
+    pub(super) fn has_meaning_of(&self, file: &BindingFile, quantities: &BTreeMap<String, Quantity>) -> bool {
+        self.file.model.name == file.model.name
+            && self.file.features == file.features
+            && self.quantities == *quantities
+    }
+
+    /// The binding with another version of its model.
+    pub(super) fn with_version(mut self, model: &ModelVersion) -> Self {
+        let version = model.version;
+        for feature in model.inputs.iter().flat_map(|input| &input.features) {
+            let versions = self.read_by.entry(feature.clone()).or_insert(version..=version);
+            *versions = version.min(*versions.start())..=version.max(*versions.end());
+        }
+        Binding { model_version: version, ..self }
+    }
 }
 
 /// The definition of a binding: when a row of the map is written, score it with the model and store the

@@ -18,6 +18,26 @@ pub enum EventKind {
     Removed,
 }
 
+/// The kinds of events that a subscriber has asked for: a bit set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventKinds(u8);
+
+impl EventKinds {
+    /// Every kind.
+    pub const ALL: EventKinds = EventKinds(u8::MAX);
+
+    /// Whether events of this kind are sent.
+    pub fn contains(self, kind: EventKind) -> bool {
+        self.0 & (1 << kind as u8) != 0
+    }
+}
+
+impl FromIterator<EventKind> for EventKinds {
+    fn from_iter<I: IntoIterator<Item = EventKind>>(kinds: I) -> Self {
+        EventKinds(kinds.into_iter().fold(0, |bits, kind| bits | (1 << kind as u8)))
+    }
+}
+
 /// The bytes of rows that one credit of a subscriber pays for.
 const CREDIT_BYTES: usize = 256;
 
@@ -61,7 +81,7 @@ pub enum Message {
         /// From here on every change is told.
         at: Position,
     },
-    /// All changes after `after` up to and including `upto`; none of those left out satisfies the predicate.
+    /// All changes after `after` up to and including `upto`; none of those left out is of interest to the subscriber.
     /// Without events it is a bookmark.
     Changes {
         /// What the subscriber knew before.

@@ -30,7 +30,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use event::{Event, EventKind, Message};
+pub use event::{Event, EventKind, EventKinds, Message};
 pub use token::{MAX_TOKEN_BYTES, Token, TokenKey};
 
 use crate::{
@@ -66,6 +66,8 @@ pub enum Input {
         id: SubscriberId,
         /// Which rows it is about.
         filter: RowFilter,
+        /// Which of their events are sent.
+        kinds: EventKinds,
         /// Where it begins.
         start: Start,
         /// What it can take at a time, see [`Event::cost`].
@@ -160,7 +162,7 @@ impl Feed {
     /// Takes one input.
     pub fn handle(&mut self, input: Input, source: &Source<'_>, effects: &mut Vec<Effect>) {
         match input {
-            Input::Subscribe { id, mut filter, start, credits } => {
+            Input::Subscribe { id, mut filter, kinds, start, credits } => {
                 if let Err(error) = filter.catch_up(source) {
                     effects.push(Effect::End { to: id, error });
                     return;
@@ -171,7 +173,8 @@ impl Feed {
                     let message = Message::Changes { after, upto, events: Vec::new() };
                     effects.push(Effect::Deliver { to: id, message });
                 }
-                self.subscribers.insert(id, Subscriber::new(filter, start, credits, self.is_durable, source));
+                self.subscribers
+                    .insert(id, Subscriber::new(filter, kinds, start, credits, self.is_durable, source));
                 self.serve(id, source, effects);
             }
             Input::Credit { id, credits } => {

@@ -4,7 +4,7 @@ use std::mem;
 
 use smallvec::SmallVec;
 
-use super::{Event, Source, event::cost, subscriber::Rows};
+use super::{Event, EventKinds, Source, event::cost, subscriber::Rows};
 use crate::{
     expr::{MAX_ROW_STEPS, StepBudget},
     filter::RowFilter,
@@ -28,6 +28,8 @@ const READ_STEPS: u64 = 20;
 #[derive(Debug)]
 pub(super) struct Batch<'a> {
     pub(super) events: Vec<Event>,
+    /// Changes of other kinds are left out.
+    kinds: EventKinds,
     bytes: usize,
     /// The credits that are left.
     credits: u32,
@@ -57,8 +59,8 @@ pub(super) enum Reading {
 
 impl<'a> Batch<'a> {
     /// A message for a subscriber with these credits.
-    pub(super) fn new(credits: u32, steps: &'a StepBudget) -> Self {
-        Batch { events: Vec::new(), bytes: 0, credits, unaffordable: None, steps }
+    pub(super) fn new(kinds: EventKinds, credits: u32, steps: &'a StepBudget) -> Self {
+        Batch { events: Vec::new(), kinds, bytes: 0, credits, unaffordable: None, steps }
     }
 
     /// Adds rows of a snapshot until the message is full or the turn is over. False if there was none left.
@@ -113,7 +115,7 @@ impl<'a> Batch<'a> {
                 };
                 self.steps.spend(READ_STEPS + steps.spent());
                 match event {
-                    Ok(event) => events.extend(event),
+                    Ok(event) => events.extend(event.filter(|event| self.kinds.contains(event.kind))),
                     Err(error) => return Reading::Ended(read, error),
                 }
             }

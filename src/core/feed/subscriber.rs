@@ -3,7 +3,7 @@
 use std::{mem, vec};
 
 use super::{
-    Message, Source, Start,
+    EventKind, EventKinds, Message, Source, Start,
     backlog::Backlog,
     reading::{Batch, Partial, Reading},
     scan::Scan,
@@ -18,6 +18,7 @@ use embergrid_base::{
 #[derive(Debug)]
 pub(super) struct Subscriber {
     filter: RowFilter,
+    kinds: EventKinds,
     /// What it can take, see [`Event::cost`](super::Event::cost).
     credits: u32,
     /// The credits with which it began: it has them all again once it has read everything.
@@ -54,6 +55,7 @@ pub(super) struct Served {
 impl Subscriber {
     pub(super) fn new(
         filter: RowFilter,
+        kinds: EventKinds,
         start: Start,
         credits: u32,
         is_durable: bool,
@@ -72,6 +74,7 @@ impl Subscriber {
         };
         Subscriber {
             filter,
+            kinds,
             credits,
             window: credits,
             is_asked: false,
@@ -124,7 +127,13 @@ impl Subscriber {
                 }
                 // It skips to the end of the log, past whatever changed the map's schema on the way.
                 self.filter.catch_up(source)?;
-                self.phase = Phase::Scanning(Scan::new(source.log.last()));
+                let at = source.log.last();
+                self.phase = if self.kinds.contains(EventKind::Snapshot) {
+                    Phase::Scanning(Scan::new(at))
+                } else {
+                    messages.push(Message::SnapshotEnd { at });
+                    Phase::Following { told: at, read: at }
+                };
                 Ok(true)
             }
             Phase::Scanning(_) => self.scan(source, messages),
@@ -141,7 +150,7 @@ impl Subscriber {
         let log = self.backlog.as_mut().map_or(Some(source.log), |backlog| backlog.log(*read, source.log));
         let Some(log) = log else { return Ok(false) };
         let source = &Source { log, ..*source };
-        let mut batch = Batch::new(self.credits, source.steps);
+        let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         let reading = batch.read(&mut self.filter, &mut self.partial, source, *read, |_| true);
         let after = *told;
         if let Reading::UpTo(position) | Reading::Ended(position, _) = &reading {
@@ -168,7 +177,7 @@ impl Subscriber {
     /// Rows of a scanned shard first, then what changed in the shards scanned so far, then the next shard.
     fn scan(&mut self, source: &Source<'_>, messages: &mut Vec<Message>) -> Result<bool, Error> {
         let Phase::Scanning(scan) = &mut self.phase else { return Ok(false) };
-        let mut batch = Batch::new(self.credits, source.steps);
+        let mut batch = Batch::new(self.kinds, self.credits, source.steps);
         if batch.fill(&self.filter, &mut scan.rows)? {
             return Ok(self.send(batch, messages));
         }

@@ -35,7 +35,7 @@ impl Stream {
 
     fn subscribe(&mut self, map: &str, text: Option<&str>, start: Start, credits: u32) -> Vec<String> {
         let filter = RowFilter::compile(self.bench.catalog.map(map).unwrap(), text).unwrap();
-        self.input(Input::Subscribe { id: ME, filter, start, credits })
+        self.input(Input::Subscribe { id: ME, filter, kinds: EventKinds::ALL, start, credits })
     }
 
     fn put(&mut self, key: &str, value: &str) -> Vec<String> {
@@ -331,7 +331,7 @@ fn a_dropped_map_ends_its_streams() {
     stream.bench.cut_over();
     assert_eq!(stream.advance(), ["(1, 2] added a=x@2 at 2", "end: the map was dropped"]);
     assert!(stream.feed.is_idle());
-    let again = Input::Subscribe { id: ME, filter, start: Start::Now, credits: 1 };
+    let again = Input::Subscribe { id: ME, filter, kinds: EventKinds::ALL, start: Start::Now, credits: 1 };
     assert_eq!(stream.input(again), ["end: the partition does not have this map at its catalog version"]);
 }
 
@@ -371,7 +371,13 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     let mut effects = Vec::new();
     stream.feed.advance(&source, &mut effects);
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
-    let subscribe = Input::Subscribe { id: SubscriberId(2), filter, start: Start::Now, credits: 1 };
+    let subscribe = Input::Subscribe {
+        id: SubscriberId(2),
+        filter,
+        kinds: EventKinds::ALL,
+        start: Start::Now,
+        credits: 1,
+    };
     stream.feed.handle(subscribe, &source, &mut effects);
     let lines: Vec<_> = effects.iter().map(line).collect();
     assert_eq!(
@@ -451,7 +457,13 @@ fn who_has_much_to_hear_lets_others_have_their_turn() {
     let mut stream = Stream::new();
     stream.subscribe("plain", None, Start::Now, 1_000);
     let filter = RowFilter::compile(stream.bench.catalog.map("cards").unwrap(), None).unwrap();
-    stream.input(Input::Subscribe { id: SubscriberId(2), filter, start: Start::Now, credits: 1_000 });
+    stream.input(Input::Subscribe {
+        id: SubscriberId(2),
+        filter,
+        kinds: EventKinds::ALL,
+        start: Start::Now,
+        credits: 1_000,
+    });
     stream.bench.request(card(0, "a", 1.0));
     (0..50).for_each(|number| drop(stream.bench.request(put(0, &number.to_string(), "x"))));
     // Enough for one entry.
@@ -513,4 +525,19 @@ fn the_rows_of_an_entry_have_a_budget_each() {
     let mut stream = scored_at_once(&keys, &condition);
     assert_eq!(stream.advance(), NOTHING);
     assert!(!stream.feed.is_idle(), "it goes on");
+}
+
+#[test]
+fn other_kinds_are_left_out_and_the_ranges_have_no_gap() {
+    let mut stream = Stream::new();
+    stream.put("z", "before");
+    let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
+    let kinds = [EventKind::Added].into_iter().collect();
+    let subscribe = Input::Subscribe { id: ME, filter, kinds, start: Start::Snapshot, credits: 100 };
+    assert_eq!(stream.input(subscribe), ["snapshot end 2"]);
+    assert_eq!(stream.put("z", "label"), NOTHING);
+    assert_eq!(stream.put("a", "x"), ["(2, 4] added a=x@4 at 4"]);
+    stream.bench.request(remove(0, "a", None));
+    assert_eq!(stream.advance(), NOTHING);
+    assert_eq!(stream.bookmark(), ["(4, 5]"]);
 }

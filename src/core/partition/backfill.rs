@@ -52,20 +52,19 @@ pub(super) fn created(plan: &Plan, row: &Record) -> i64 {
     stated.unwrap_or(row.row_version().0 as i64)
 }
 
-/// The row with those of the features that are null in it; none if it has them all.
+/// The packed row with those of the features that are null in it; none if it has them all.
 pub(super) fn with_missing(
     plan: &Plan,
     record: &Record,
     mut features: Features<'_>,
-) -> Result<Option<Record>> {
+) -> Result<Option<Vec<u8>>> {
     let row = RowRef::trusted(&plan.schema, record.value())?;
     features.push((plan.created, Scalar::I64(created(plan, record))));
     features.retain(|(column, value)| row.is_null(*column) && !value.is_null());
     if features.is_empty() {
         return Ok(None);
     }
-    let value = with_scores(&plan.schema, record.value(), &features)?;
-    Ok(Some(Record::new(&Parts { value: &value, ..record.parts() })))
+    with_scores(&plan.schema, record.value(), &features).map(Some)
 }
 
 /// Replays the rows of a partition, entity by entity, in the order in which they were admitted.
@@ -150,6 +149,7 @@ impl Replay {
         }
         let mut features = plan.features(History(&before), usize::MAX, time, Some(&source));
         features.retain(|(column, _)| columns.contains(column));
-        with_missing(plan, record, features).map_err(in_row)
+        let filled = with_missing(plan, record, features).map_err(in_row)?;
+        Ok(filled.map(|value| Record::new(&Parts { value: &value, ..record.parts() })))
     }
 }

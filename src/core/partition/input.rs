@@ -167,6 +167,8 @@ pub enum PutMode {
     IfPresent,
     /// The row has this version; otherwise a conflict.
     IfVersion(RowVersion),
+    /// Unconditional, and no score of the replaced row is kept.
+    Rescore,
     /// Never: the reply has the row with the features and scores that it would get.
     DryRun,
 }

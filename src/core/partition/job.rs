@@ -2,9 +2,9 @@
 //!
 //! A job reads committed rows through a [`crate::store::Reader`], scores them outside of the partition's
 //! thread, and hands in each row as it was read and as it is to be. This is a compare-and-swap: a row is
-//! stored only if it is unchanged, to the byte. So no concurrent write, score or change of expiry is
-//! overwritten, and the partition keeps no state while a job computes. All rows of a batch that are stored go
-//! into one entry.
+//! stored only if it is unchanged, to the byte. A row that was written meanwhile takes the scores alone, if their
+//! inputs are the same. So no concurrent write, score or change of expiry is overwritten, and the partition keeps no
+//! state while a job computes. All rows of a batch that are stored go into one entry.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use smallvec::SmallVec;
 
 use super::{BackfillStep, MapView, Origin};
 use crate::{
-    binding::{Compiled, Score},
+    binding::{Compiled, Score, Scores},
     store::{Lineage, Parts, Record},
 };
 use embergrid_base::{
-    row::{Scalar, with_scores},
+    row::{RowRef, Scalar, with_scores},
     types::{BindingId, Error, JobId, Key, Result, Timestamp},
 };
 
@@ -65,6 +65,7 @@ pub enum JobWork {
 pub struct ScoredRow {
     before: Record,
     after: Record,
+    scores: Scores,
 }
 
 impl ScoredRow {
@@ -77,19 +78,17 @@ impl ScoredRow {
         scores: &[Score],
     ) -> Result<ScoredRow> {
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
-        let scores: SmallVec<[(usize, Scalar<'_>); 4]> =
+        let values: SmallVec<[(usize, Scalar<'_>); 4]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
-        let value = with_scores(schema, before.value(), &scores)?;
+        let value = with_scores(schema, before.value(), &values)?;
         // The lineage of deleted bindings is dropped: their score columns may belong to this one now.
-        let is_kept = |kept: &Lineage| {
-            kept.binding != binding.id && map.bindings.iter().any(|other| other.id == kept.binding)
-        };
-        let mut lineage: SmallVec<[Lineage; 2]> = before.lineage().filter(is_kept).collect();
-        lineage.push(Lineage { binding: binding.id, model_version: binding.model.version, job: Some(job) });
+        let is_kept = |kept: &Lineage<'_>| kept.binding != binding.id && map.binding(kept.binding).is_some();
+        let mut lineage: SmallVec<[Lineage<'_>; 2]> = before.lineage().filter(is_kept).collect();
+        lineage.push(Lineage { job: Some(job), ..Lineage::scored(binding.id, binding.model.version) });
         let lacks = |binding: &Arc<Compiled>| lineage.iter().all(|from| from.binding != binding.id);
         let unscored = before.unscored() && map.bindings.iter().any(lacks);
         let after = Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() });
-        Ok(ScoredRow { before, after })
+        Ok(ScoredRow { before, after, scores: scores.into() })
     }
 
     /// The row as it was read.
@@ -97,8 +96,24 @@ impl ScoredRow {
         &self.before
     }
 
-    /// The row as it was read, and with its scores.
-    pub(super) fn into_parts(self) -> (Record, Record) {
-        (self.before, self.after)
+    /// The stored row with the scores; none if the job has to read it again.
+    ///
+    /// A write that keeps the row's scores does not end the job's work on it, and frequent ones must not starve the job.
+    pub(super) fn apply_to(
+        self,
+        stored: &Record,
+        map: &MapView,
+        binding: &Compiled,
+        job: JobId,
+    ) -> Option<Record> {
+        if stored.same(&self.before) || *stored == self.before {
+            return Some(self.after);
+        }
+        let schema = map.map.schema().filter(|_| stored.row_version() != self.before.row_version())?;
+        let [read, written] = [&self.before, stored].map(|row| RowRef::trusted(schema, row.value()).ok());
+        if !binding.reads_same(&[binding.model.version], read?, written?) {
+            return None;
+        }
+        ScoredRow::new(stored.clone(), map, binding, job, &self.scores).ok().map(|row| row.after)
     }
 }

@@ -30,6 +30,7 @@ mod histories;
 mod input;
 mod int_map;
 mod job;
+mod kept;
 mod key_locks;
 mod limits;
 mod log;
@@ -45,6 +46,7 @@ mod state;
 mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unscored;
 mod view;
 mod written;
 
@@ -63,4 +65,5 @@ pub use persistence::{DiskWrite, Receipt};
 pub use primary::{Evicted, Eviction};
 pub use replication::{Body, FillKind, Frame, Part, Place, Proposal, Snapshot, Standing, Timing, Verdict};
 pub use sessions::SessionCopy;
+pub use unscored::{Cause, Unscored};
 pub use view::{Cutover, MapView, View};

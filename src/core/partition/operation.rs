@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, primary::AdmittedEvent,
-    score_requests::ScoreSet,
+    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, kept::KeptScores,
+    primary::AdmittedEvent, score_requests::ScoreSet,
 };
 use crate::{
     expr::Update,
@@ -39,6 +39,21 @@ impl Operation {
             self.retries.remove(0);
         }
         self.retries.push(origin);
+    }
+
+    /// The scores that it keeps when it replaces `old` by the packed row `new`.
+    pub(super) fn kept_scores<'a>(
+        &self,
+        map: &'a MapView,
+        old: Option<&'a Record>,
+        new: &[u8],
+    ) -> KeptScores<'a> {
+        match (&self.request.op, old) {
+            (Op::Put { mode: PutMode::Rescore | PutMode::DryRun, .. }, _) | (_, None) => {
+                KeptScores::default()
+            }
+            (_, Some(old)) => KeptScores::find(map, old, new),
+        }
     }
 }
 
@@ -128,7 +143,7 @@ enum Condition {
 
 fn condition(mode: PutMode, current: Option<&Record>) -> Condition {
     let met = match mode {
-        PutMode::Always | PutMode::DryRun => true,
+        PutMode::Always | PutMode::Rescore | PutMode::DryRun => true,
         PutMode::IfAbsent => current.is_none(),
         PutMode::IfPresent => current.is_some(),
         PutMode::IfVersion(expected) => {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use embergrid_base::{mutant::Mutant, types::Epoch};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{BindingId, Epoch, Error},
+};
 use smallvec::SmallVec;
 
 use super::{Ticket, int_map::IntMap, key_locks::OpId, rescore_queue::RowKey};
@@ -65,8 +68,8 @@ enum ScoreSlot {
     Requested(Ticket),
     Computed(Scores),
     Missing,
-    /// The model cannot take the row.
-    Refused,
+    /// The model cannot take the row, for this reason.
+    Refused(String),
 }
 
 /// The scores of one row, by binding.
@@ -100,14 +103,19 @@ impl ScoreSet {
     }
 
     /// Notes that the model cannot take the row, so that it is not tried again.
-    pub(super) fn refuse(&mut self, ticket: Ticket) {
-        self.fill(ticket, ScoreSlot::Refused);
+    pub(super) fn refuse(&mut self, ticket: Ticket, error: &Error) {
+        self.fill(ticket, ScoreSlot::Refused(error.message.to_string()));
     }
 
     /// The same for all scores that have come: the row cannot take them.
-    pub(super) fn refuse_computed(&mut self) {
+    pub(super) fn refuse_computed(&mut self, error: &Error) {
         let computed = self.slots.iter_mut().filter(|(_, slot)| matches!(slot, ScoreSlot::Computed(_)));
-        computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused);
+        computed.for_each(|(_, slot)| *slot = ScoreSlot::Refused(error.message.to_string()));
+    }
+
+    /// Forgets the bindings whose scores the row has from elsewhere.
+    pub(super) fn remove(&mut self, is_scored: impl Fn(BindingId) -> bool) {
+        self.slots.retain(|(binding, _)| !is_scored(binding.id));
     }
 
     /// Waits no longer for the scores that have not come.
@@ -143,20 +151,16 @@ impl ScoreSet {
     pub(super) fn computed(&self) -> impl Iterator<Item = (&Arc<Compiled>, &Scores)> {
         self.slots.iter().filter_map(|(binding, slot)| match slot {
             ScoreSlot::Computed(scores) => Some((binding, scores)),
-            ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused => None,
+            ScoreSlot::Requested(_) | ScoreSlot::Missing | ScoreSlot::Refused(_) => None,
         })
     }
 
     /// The lineage of the scores that have come, or were refused.
-    pub(super) fn lineage(&self) -> SmallVec<[Lineage; 2]> {
-        let lineage = |(binding, slot): &(Arc<Compiled>, ScoreSlot)| {
-            let model_version = match slot {
-                ScoreSlot::Computed(_) => binding.model.version,
-                ScoreSlot::Refused => Lineage::REFUSED,
-                ScoreSlot::Requested(_) | ScoreSlot::Missing => return None,
-            };
-            Some(Lineage { binding: binding.id, model_version, job: None })
-        };
-        self.slots.iter().filter_map(lineage).collect()
+    pub(super) fn lineage(&self) -> impl Iterator<Item = Lineage<'_>> {
+        self.slots.iter().filter_map(|(binding, slot)| match slot {
+            ScoreSlot::Computed(_) => Some(Lineage::scored(binding.id, binding.model.version)),
+            ScoreSlot::Refused(reason) => Some(Lineage::refused(binding.id, reason)),
+            ScoreSlot::Requested(_) | ScoreSlot::Missing => None,
+        })
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     catalog::{Catalog, Map, RESTORING, WHILE_RESTORING, WhenFull},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{CatalogVersion, Error, MapId, Result};
+use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -153,6 +153,17 @@ impl Cutover {
 }
 
 impl MapView {
+    /// The binding with this id; none if it was deleted.
+    pub fn binding(&self, id: BindingId) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| binding.id == id)
+    }
+
+    /// The names of the columns that one of its bindings writes.
+    pub fn score_columns<'a>(&'a self, binding: &'a Compiled) -> impl Iterator<Item = &'a str> {
+        let columns = self.map.schema().map_or(&[][..], |schema| schema.columns());
+        binding.outputs.iter().filter_map(|output| Some(columns.get(output.column)?.name.as_str()))
+    }
+
     /// Whether both score rows with the same bindings and models.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {

@@ -10,6 +10,7 @@
 mod ages;
 mod counted;
 mod lease;
+mod lineage;
 mod packed;
 mod prefetch;
 mod reader;
@@ -27,10 +28,11 @@ use std::{
 
 use parking_lot::RwLock;
 
+pub use lineage::{Lineage, MAX_LINEAGE};
 pub use packed::Malformed;
 pub use prefetch::{PREFETCH_BATCH, PrefetchGuard, prefetch};
 pub use reader::{Cursor, NotServing, Reader};
-pub use record::{Lineage, MAX_LINEAGE, Parts, Record};
+pub use record::{Parts, Record};
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;
 pub use writer::{Apply, Writer};

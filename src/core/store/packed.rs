@@ -8,10 +8,12 @@ use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, SeqAccess, Visitor},
 };
+use smallvec::SmallVec;
 
 use super::{
     Record,
-    record::{BY_JOB, EXPIRES, LINEAGE, LONG_KEY, PLAIN_BYTES, VERSION_BYTES, lineage_bytes},
+    lineage::{self, Lineage, PackedLineage},
+    record::{BY_JOB, EXPIRES, LINEAGE, LONG_KEY, VERSION_BYTES},
 };
 use embergrid_base::types::KeyRef;
 
@@ -46,13 +48,17 @@ fn is_record(bytes: &[u8]) -> Option<bool> {
     Some(is_of_lineage && fits && is_shortest && KeyRef::from_packed(key).is_ok())
 }
 
-/// The bytes before the lineage. The lineage must not be empty, and must name a job if it has room for one.
+/// The bytes before the lineage. The lineage must not be empty, and must have no room that it does not need.
 fn without_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
-    let (&count, rest) = bytes.split_last()?;
-    let each = lineage_bytes(by_job);
-    let (left, lineage) = rest.split_at_checked(rest.len().checked_sub(each * usize::from(count))?)?;
-    let names_job = |one: &[u8]| one.get(PLAIN_BYTES..).is_some_and(|job| job.iter().any(|byte| *byte != 0));
-    (count > 0 && (!by_job || lineage.chunks_exact(each).any(names_job))).then_some(left)
+    let (left, packed) = PackedLineage::split(bytes, by_job)?;
+    let unpacked: SmallVec<[Lineage<'_>; 2]> = packed.unpack().collect();
+    // Any entries are canonical, so only a lineage with notes is packed again.
+    let is_canonical = bytes.len() - left.len() == lineage::entries_bytes(unpacked.len(), by_job) + 1 || {
+        let mut canonical = Vec::new();
+        lineage::pack(&unpacked, &mut canonical);
+        bytes.get(left.len()..) == Some(canonical.as_slice())
+    };
+    (!unpacked.is_empty() && by_job == lineage::is_by_job(&unpacked) && is_canonical).then_some(left)
 }
 
 impl Serialize for Record {
@@ -96,7 +102,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::store::{Lineage, Parts};
+    use crate::store::Parts;
     use embergrid_base::types::{BindingId, JobId, Key, RowVersion, Timestamp};
 
     /// A record with everything that one can have.
@@ -105,14 +111,14 @@ mod tests {
     }
 
     fn full_by(key: &[u8], job: Option<JobId>) -> Record {
-        let lineage = |binding| Lineage { binding: BindingId(binding), model_version: 7, job };
+        let kept = Lineage { job, kept_from: Some(RowVersion(9)), ..Lineage::scored(BindingId(1), 7) };
         Record::new(&Parts {
             key,
             value: b"value",
             row_version: RowVersion(0x1_0203),
             expires_at: Some(Timestamp(-1)),
             unscored: true,
-            lineage: smallvec![lineage(1), lineage(2)],
+            lineage: smallvec![kept, Lineage::refused(BindingId(2), "no")],
         })
     }
 
@@ -145,6 +151,9 @@ mod tests {
         assert_eq!(changed(4, 0), Err(Malformed), "the row version has a byte too many");
         assert_eq!(changed(packed.len() - 1, 0), Err(Malformed), "no lineage is said by the flag");
         assert_eq!(changed(packed.len() - 1, 9), Err(Malformed), "more lineage than there are bytes");
+        let reason = packed.len() - 1 - 16 - 2 - "no".len();
+        assert_eq!(changed(reason, 0xff), Err(Malformed), "a reason is text");
+        assert_eq!(changed(reason - 1, 1), Err(Malformed), "the notes have a byte too many");
         let text = serde_json::to_string(&packed[..9]).unwrap();
         let error = serde_json::from_str::<Record>(&text).unwrap_err().to_string();
         assert!(error.contains("the packed record is malformed"), "{error}");

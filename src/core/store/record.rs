@@ -7,8 +7,7 @@
 //! key               packed
 //! value             a packed row, or opaque bytes
 //! expiry (8)        only with EXPIRES: milliseconds since the Unix epoch
-//! lineage           only with LINEAGE: 8 bytes a binding (id, model version), with BY_JOB 12 (and the job, 0 for none);
-//!                   then their count (1)
+//! lineage           only with LINEAGE, and with BY_JOB if it names a job: see [`Lineage`]
 //! ```
 //!
 //! It is not a struct with fields, because maps of small rows would be mostly overhead. This format adds five
@@ -25,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     counted::CountedBytes,
+    lineage::{self, Lineage, MAX_LINEAGE, PackedLineage},
     packed::{self, Malformed},
 };
 use embergrid_base::types::{BindingId, JobId, RowVersion, Timestamp};
@@ -35,53 +35,6 @@ pub(super) const EXPIRES: u8 = 0b0001_0000;
 pub(super) const LINEAGE: u8 = 0b0010_0000;
 pub(super) const LONG_KEY: u8 = 0b0100_0000;
 pub(super) const BY_JOB: u8 = 0b1000_0000;
-
-/// Bytes of one binding's lineage.
-pub(super) const PLAIN_BYTES: usize = 8;
-/// The same with the id of a job, which only rows that a job has scored pay for.
-const JOB_BYTES: usize = 12;
-
-/// The most bindings whose scores one row can have.
-pub const MAX_LINEAGE: usize = u8::MAX as usize;
-
-/// The origin of a score in the row. The score was computed from the row version that the record has: a write
-/// of the row voids its scores, and a score-only entry is applied only if the row version is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lineage {
-    /// The binding.
-    pub binding: BindingId,
-    /// The version of the model, or [`Lineage::REFUSED`].
-    pub model_version: u32,
-    /// The job that requested the score; none if the write of the row did.
-    pub job: Option<JobId>,
-}
-
-impl Lineage {
-    /// In place of a model version: the model cannot take the row, which is stored without the score and not tried again
-    /// (protocol rule 29).
-    pub const REFUSED: u32 = 0;
-
-    fn is_by_job(&self) -> bool {
-        self.job.is_some()
-    }
-
-    fn pack(&self, with_job: bool, packed: &mut Vec<u8>) {
-        packed.extend_from_slice(&self.binding.0.to_le_bytes());
-        packed.extend_from_slice(&self.model_version.to_le_bytes());
-        if with_job {
-            packed.extend_from_slice(&self.job.unwrap_or(JobId::NONE).0.to_le_bytes());
-        }
-    }
-
-    /// Reads 8 or 12 bytes.
-    fn unpack(packed: &[u8]) -> Lineage {
-        let number = |at: usize| {
-            packed.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes))
-        };
-        let job = Some(JobId(number(PLAIN_BYTES))).filter(|job| *job != JobId::NONE);
-        Lineage { binding: BindingId(number(0)), model_version: number(4), job }
-    }
-}
 
 /// The parts of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +50,7 @@ pub struct Parts<'a> {
     /// Whether a score is missing and will be computed later.
     pub unscored: bool,
     /// The origin of each score in the row; at most [`MAX_LINEAGE`].
-    pub lineage: SmallVec<[Lineage; 2]>,
+    pub lineage: SmallVec<[Lineage<'a>; 2]>,
 }
 
 impl<'a> Parts<'a> {
@@ -123,9 +76,9 @@ impl Record {
     /// 1,024 bytes.
     pub fn new(parts: &Parts<'_>) -> Record {
         let kept = &parts.lineage[..parts.lineage.len().min(MAX_LINEAGE)];
-        let with_job = kept.iter().any(Lineage::is_by_job);
+        let with_job = lineage::is_by_job(kept);
         let mut packed = Vec::with_capacity(
-            24 + parts.key.len() + parts.value.len() + lineage_bytes(with_job) * kept.len(),
+            24 + parts.key.len() + parts.value.len() + lineage::entries_bytes(kept.len(), with_job),
         );
         let version = parts.row_version.0.to_le_bytes();
         let version_len = version.iter().rposition(|byte| *byte != 0).map_or(1, |last| last + 1);
@@ -148,8 +101,7 @@ impl Record {
             packed.extend_from_slice(&at.0.to_le_bytes());
         }
         if !kept.is_empty() {
-            kept.iter().for_each(|lineage| lineage.pack(with_job, &mut packed));
-            packed.push(kept.len() as u8);
+            lineage::pack(kept, &mut packed);
         }
         Record(CountedBytes::new(&packed))
     }
@@ -194,16 +146,16 @@ impl Record {
     }
 
     /// The origin of each score in the row.
-    pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage> + '_ {
-        let (bytes, flags) = (self.bytes(), self.flags());
-        let count = if flags & LINEAGE == 0 { 0 } else { usize::from(bytes[bytes.len() - 1]) };
-        let each = lineage_bytes(flags & BY_JOB != 0);
-        let packed =
-            if count == 0 { &[][..] } else { &bytes[bytes.len() - 1 - each * count..bytes.len() - 1] };
-        packed.chunks_exact(each).map(Lineage::unpack)
+    pub fn lineage(&self) -> impl ExactSizeIterator<Item = Lineage<'_>> {
+        self.split_lineage().1.unpack()
     }
 
-    /// Whether this job has scored this version of the row under this binding.
+    /// The origin of one binding's scores; none if the binding has not seen the row.
+    pub fn lineage_of(&self, binding: BindingId) -> Option<Lineage<'_>> {
+        self.lineage().find(|from| from.binding == binding)
+    }
+
+    /// Whether this job has scored the row under this binding.
     pub fn is_scored_by(&self, job: JobId, binding: BindingId) -> bool {
         self.flags() & BY_JOB != 0
             && self.lineage().any(|lineage| lineage.binding == binding && lineage.job == Some(job))
@@ -252,6 +204,14 @@ impl Record {
         self.bytes()[0]
     }
 
+    /// The bytes before the lineage, and the lineage.
+    #[inline(always)]
+    fn split_lineage(&self) -> (&[u8], PackedLineage<'_>) {
+        let (bytes, flags) = (self.bytes(), self.flags());
+        let split = (flags & LINEAGE != 0).then(|| PackedLineage::split(bytes, flags & BY_JOB != 0));
+        split.flatten().unwrap_or((bytes, PackedLineage::default()))
+    }
+
     /// Inlined, so that a look at the key does not read the end of the record.
     #[inline(always)]
     fn layout(&self) -> Layout {
@@ -263,19 +223,12 @@ impl Record {
             (usize::from(u16::from_le_bytes([bytes[1], bytes[2]])), 3)
         };
         let key = version + usize::from(flags & VERSION_BYTES) + 1;
-        let mut end = bytes.len();
-        if flags & LINEAGE != 0 {
-            end -= 1 + lineage_bytes(flags & BY_JOB != 0) * usize::from(bytes[end - 1]);
-        }
+        let mut end = self.split_lineage().0.len();
         if flags & EXPIRES != 0 {
             end -= 8;
         }
         Layout { version, key, value: key + key_len, end }
     }
-}
-
-pub(super) fn lineage_bytes(with_job: bool) -> usize {
-    if with_job { JOB_BYTES } else { PLAIN_BYTES }
 }
 
 /// The offsets of the sections; `end` is the end of the value.
@@ -336,11 +289,8 @@ mod tests {
     #[test]
     fn only_a_row_that_a_job_scored_pays_for_its_name() {
         let scored = |jobs: &[Option<u32>]| {
-            let lineage = jobs.iter().map(|job| Lineage {
-                binding: BindingId(1),
-                model_version: 1,
-                job: job.map(JobId),
-            });
+            let lineage =
+                jobs.iter().map(|job| Lineage { job: job.map(JobId), ..Lineage::scored(BindingId(1), 1) });
             Record::new(&Parts {
                 key: b"key",
                 value: b"value",
@@ -357,6 +307,15 @@ mod tests {
         assert_eq!(scored(&[None, Some(7)]).size(), without + 24 + 1);
     }
 
+    #[test]
+    fn a_long_reason_is_cut_at_the_end_of_a_character() {
+        let reason = "ü".repeat(200);
+        let lineage = smallvec![Lineage::refused(BindingId(1), &reason)];
+        let record = Record::new(&Parts { lineage, ..Parts::of(b"key", b"value") });
+        assert_eq!(record.lineage_of(BindingId(1)).unwrap().refusal, Some(&reason[..254]));
+        assert_eq!(record.value(), b"value");
+    }
+
     proptest! {
         #[test]
         fn parts_survive(
@@ -365,7 +324,10 @@ mod tests {
             row_version in prop_oneof![any::<u64>(), 0..70_000_u64],
             expires_at in prop::option::of(any::<i64>()),
             unscored: bool,
-            lineage in prop::collection::vec((any::<u32>(), any::<u32>(), prop::option::of(1..9_u32)), 0..4),
+            lineage in prop::collection::vec(
+                (any::<u32>(), 0..4_u32, prop::option::of(1..9_u32), any::<Option<u64>>(), ".{0,40}"),
+                0..4,
+            ),
         ) {
             let parts = Parts {
                 key: &key,
@@ -374,22 +336,27 @@ mod tests {
                 expires_at: expires_at.map(Timestamp),
                 unscored,
                 lineage: lineage
-                    .into_iter()
-                    .map(|(binding, model_version, job)| Lineage {
-                        binding: BindingId(binding),
-                        model_version,
-                        job: job.map(JobId),
+                    .iter()
+                    .map(|(binding, version, job, kept_from, reason)| match *version {
+                        Lineage::REFUSED => Lineage::refused(BindingId(*binding), reason),
+                        version => Lineage {
+                            job: job.map(JobId),
+                            kept_from: kept_from.map(RowVersion),
+                            ..Lineage::scored(BindingId(*binding), version)
+                        },
                     })
                     .collect(),
             };
             let record = Record::new(&parts);
             for lineage in &parts.lineage {
                 for job in (1..9).map(JobId) {
-                    let named = |other: &Lineage| other.binding == lineage.binding && other.job == Some(job);
+                    let named = |other: &Lineage<'_>| other.binding == lineage.binding && other.job == Some(job);
                     prop_assert_eq!(record.is_scored_by(job, lineage.binding), parts.lineage.iter().any(named));
                 }
             }
-            prop_assert_eq!(record.parts(), parts);
+            let read = record.parts();
+            prop_assert_eq!((read.key, read.value, &read.lineage[..]), (parts.key, parts.value, &parts.lineage[..]));
+            prop_assert_eq!((read.row_version, read.expires_at, read.unscored), (parts.row_version, parts.expires_at, unscored));
         }
     }
 }

@@ -34,7 +34,7 @@ use embergrid_base::{
 };
 use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Command, Map, Observations, Replica, Response, supervisor::MemoryUse},
-    feed::{Start, Token},
+    feed::{EventKinds, Start, Token},
     filter::RowFilter,
     partition::{Account, Origin, Outcome, Request, View},
     store::{Cursor, NotServing, PREFETCH_BATCH, Record, prefetch},
@@ -358,11 +358,12 @@ impl Grid {
         Ok(response)
     }
 
-    /// Opens a continuous query over the rows of a map that satisfy `condition`.
+    /// Opens a continuous query over the rows of a map that satisfy `condition`, for some kinds of events.
     pub fn subscribe(
         &self,
         map: &str,
         condition: Option<&str>,
+        kinds: EventKinds,
         from: Option<&str>,
         snapshot: bool,
     ) -> Result<Subscription> {
@@ -377,7 +378,7 @@ impl Grid {
             }
         };
         let condition = condition.map(str::to_owned);
-        let target = Target { filter, condition, filter_hash, start };
+        let target = Target { filter, condition, kinds, filter_hash, start };
         Ok(Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits))
     }
 

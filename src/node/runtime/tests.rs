@@ -14,7 +14,7 @@ use crate::{control::opened_on_small_disk, telemetry::Metrics};
 use embergrid_base::types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
 use embergrid_core::{
     catalog::{Command, MapFile},
-    feed::EventKind,
+    feed::{EventKind, EventKinds},
     partition::{Op, Origin, PutMode, Request},
 };
 
@@ -121,7 +121,7 @@ async fn a_subscription_gives_rows_then_changes_and_resumes_from_its_token() {
     for key in 0..500 {
         grid.call(put(map, key, "x")).await.unwrap();
     }
-    let mut subscription = grid.subscribe("m", Some("__key < 400"), None, true).unwrap();
+    let mut subscription = grid.subscribe("m", Some("__key < 400"), EventKinds::ALL, None, true).unwrap();
     let snapshot = events(&mut subscription, 400).await;
     assert_eq!(snapshot, (0..400).map(|key| (EventKind::Snapshot, key)).collect::<Vec<_>>());
     while subscription.next().await.unwrap() != Notice::SnapshotEnd {}
@@ -130,10 +130,10 @@ async fn a_subscription_gives_rows_then_changes_and_resumes_from_its_token() {
     for key in 398..402 {
         grid.call(put(map, key, "y")).await.unwrap();
     }
-    let mut resumed = grid.subscribe("m", Some("__key < 400"), Some(&token), true).unwrap();
+    let mut resumed = grid.subscribe("m", Some("__key < 400"), EventKinds::ALL, Some(&token), true).unwrap();
     let changes = events(&mut resumed, 2).await;
     assert_eq!(changes, [(EventKind::Updated, 398), (EventKind::Updated, 399)]);
-    let other = grid.subscribe("m", None, Some(&token), true).err().unwrap();
+    let other = grid.subscribe("m", None, EventKinds::ALL, Some(&token), true).err().unwrap();
     assert_eq!((other.class, &*other.message), (Class::Invalid, "the token is of another condition"));
     node.shutdown().await;
 }

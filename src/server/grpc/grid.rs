@@ -5,6 +5,7 @@ use tonic::{Request, Streaming, codegen::BoxStream};
 use super::{frames, predict, query, response::Reply, session, subscription, topology};
 use crate::server::{
     forget,
+    pipeline::unscored,
     receive::Reserver,
     rows::{self, named_scores},
     service::Service,
@@ -50,6 +51,7 @@ impl Grid for Service {
                 version: outcome.version.map_or(0, |version| version.0),
                 old: old(&map, outcome.old.as_ref())?,
                 scores: scores.unwrap_or_default(),
+                unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
                 too_late: outcome.too_late,
             })
         })

@@ -26,16 +26,21 @@ pub(super) fn open(
 ) -> Result<BoxStream<v1::SubscribeReply>> {
     let map = service.map(&request.map)?;
     let condition = Some(request.r#where.as_str()).filter(|text| !text.trim().is_empty());
+    let kinds = rows::event_kinds(&request.kinds)?;
     let subscription =
-        service.grid.subscribe(&request.map, condition, request.token.as_deref(), request.snapshot)?;
+        service.grid.subscribe(&request.map, condition, kinds, request.token.as_deref(), request.snapshot)?;
     let metrics = service.grid.metrics();
     let (events, overruns) = (metrics.events(&request.map), metrics.overruns(&request.map));
     let form = Form { map, packed: request.packed, positions: request.positions, events, overruns };
-    Ok(streaming(try_unfold(Feed { subscription, form }, Feed::next), caller.ended()))
+    Ok(streaming(
+        try_unfold(Feed { service: service.clone(), subscription, form }, Feed::next),
+        caller.ended(),
+    ))
 }
 
 /// What a subscriber reads.
 struct Feed {
+    service: Service,
     subscription: Subscription,
     form: Form,
 }
@@ -43,6 +48,8 @@ struct Feed {
 impl Feed {
     async fn next(mut self) -> Result<Option<(v1::SubscribeReply, Feed)>> {
         let notice = self.subscription.next().await?;
+        // Schema and bindings change while a subscription lasts.
+        self.form.map = self.service.latest(&self.form.map);
         let reply = self.form.reply(notice, &self.subscription)?;
         Ok(Some((reply, self)))
     }
@@ -96,8 +103,8 @@ impl Form {
         let old = event.old.as_ref();
         if self.packed {
             wire.key = Some(rows::packed_key(&event.row));
-            wire.row = row.map(|record| event::Row::Stored(stored(record)));
-            wire.old = old.map(|record| event::Old::OldStored(stored(record)));
+            wire.row = row.map(|record| event::Row::Stored(stored(&self.map, record)));
+            wire.old = old.map(|record| event::Old::OldStored(stored(&self.map, record)));
             return Ok(wire);
         }
         wire.key = Some(rows::wire_key(&Key::from_packed(event.row.key())?));

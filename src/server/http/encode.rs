@@ -11,17 +11,15 @@ use axum::{
 use futures_util::{Stream, StreamExt, TryStreamExt, stream::once};
 use serde::{Serialize, Serializer, ser::Error as _};
 
-use crate::server::{
-    access::Caller,
-    pipeline::named_scores,
-    rows::{binding, names},
-    stream,
-};
+use crate::server::{access::Caller, pipeline::named_scores, rows::names, stream};
 use embergrid_base::{
     row::{RowRef, Scalar, scalar_to_json},
     types::{BindingId, Error, Key, KeyRef, Result, RowVersion},
 };
-use embergrid_core::{partition::MapView, store::Record};
+use embergrid_core::{
+    partition::MapView,
+    store::{Lineage, Record},
+};
 
 /// Room for the answer about a row of the usual size.
 const ANSWER_BYTES: usize = 1 << 10;
@@ -119,19 +117,40 @@ impl<'a> Row<'a> {
 
     /// The row with its version and lineage.
     pub(super) fn stored(self) -> Stored<'a> {
-        let version = self.1.row_version();
-        Stored { version, row: self, lineage: self.by_binding(|_| Scored::RowVersion(version)) }
+        Stored {
+            version: self.1.row_version(),
+            row: self,
+            lineage: self.lineage(),
+            unscored: self.unscored(),
+        }
+    }
+
+    /// The origin of the scores in the row.
+    pub(super) fn lineage(self) -> Vec<Score<'a>> {
+        self.by_binding(|from| Scored::RowVersion(from.kept_from.unwrap_or(self.1.row_version())))
+    }
+
+    /// Why scores of the row are null.
+    pub(super) fn unscored(self) -> Vec<Unscored<'a>> {
+        let Row(map, record) = self;
+        let unscored = map.unscored(record).map(|unscored| Unscored {
+            binding: &unscored.binding.name,
+            columns: map.score_columns(unscored.binding).collect(),
+            cause: unscored.cause.name(),
+            reason: unscored.cause.reason(),
+        });
+        unscored.collect()
     }
 
     /// The scores in the row.
     pub(super) fn scores(self) -> Vec<Score<'a>> {
-        self.by_binding(|binding| Scored::Values(Values(self, binding)))
+        self.by_binding(|from| Scored::Values(Values(self, from.binding)))
     }
 
-    fn by_binding(self, scored: impl Fn(BindingId) -> Scored<'a>) -> Vec<Score<'a>> {
+    fn by_binding(self, scored: impl Fn(Lineage<'a>) -> Scored<'a>) -> Vec<Score<'a>> {
         let scores = self.1.lineage().map(|from| {
             let (binding, model) = names(self.0, from.binding);
-            Score { binding, model, model_version: from.model_version, scored: scored(from.binding) }
+            Score { binding, model, model_version: from.model_version, scored: scored(from) }
         });
         scores.collect()
     }
@@ -153,6 +172,38 @@ pub(super) struct Stored<'a> {
     version: RowVersion,
     row: Row<'a>,
     lineage: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
+}
+
+/// The row before a change, if there was one, with the origin of its scores.
+#[derive(Serialize)]
+pub(super) struct Old<'a> {
+    old: Option<Row<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    old_lineage: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    old_unscored: Vec<Unscored<'a>>,
+}
+
+impl<'a> Old<'a> {
+    pub(super) fn new(map: &'a MapView, record: Option<&'a Record>) -> Self {
+        let old = Row::optional(map, record);
+        Old {
+            old,
+            old_lineage: old.map(Row::lineage).unwrap_or_default(),
+            old_unscored: old.map(Row::unscored).unwrap_or_default(),
+        }
+    }
+}
+
+/// A binding whose scores are null, and why.
+#[derive(Serialize)]
+pub(super) struct Unscored<'a> {
+    binding: &'a str,
+    columns: Vec<&'a str>,
+    cause: &'static str,
+    reason: &'a str,
 }
 
 /// A binding and the model version with which it scored a row.
@@ -180,7 +231,7 @@ impl Serialize for Values<'_> {
         let Values(Row(map, record), id) = *self;
         let schema = map.map.schema().ok_or_else(|| S::Error::custom("a plain map has no scores"))?;
         let row = RowRef::trusted(schema, record.value()).map_err(S::Error::custom)?;
-        let values = binding(map, id).into_iter().flat_map(|binding| named_scores(schema, row, binding));
+        let values = map.binding(id).into_iter().flat_map(|binding| named_scores(schema, row, binding));
         serializer.collect_map(values.map(|(name, value)| (name, Cell(value))))
     }
 }

@@ -16,11 +16,12 @@ use serde_json::json;
 use super::{
     Service,
     call::Call,
-    encode::{Row, keyed},
+    encode::{Old, Row, Score, Unscored, keyed},
     error,
 };
-use crate::server::stream;
+use crate::server::{rows::event_kinds, stream};
 use embergrid_base::types::{Error, Key, PartitionId, Result, RowVersion};
+use embergrid_client::wire::event_kind;
 use embergrid_core::{
     feed::{Event, EventKind},
     partition::MapView,
@@ -54,7 +55,10 @@ impl Feed {
         let last_id = call.headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
         let from = last_id.as_deref().filter(|id| !id.is_empty()).or(call.text("from"));
         let snapshot = call.parse("snapshot")?.unwrap_or(true);
-        let subscription = service.grid.subscribe(&map.map.name, call.condition(), from, snapshot)?;
+        let names = call.text("kinds").into_iter().flat_map(|names| names.split(','));
+        let kinds: Vec<i32> = names.map(|name| event_kind(name).map(i32::from)).collect::<Result<_>>()?;
+        let subscription =
+            service.grid.subscribe(&map.map.name, call.condition(), event_kinds(&kinds)?, from, snapshot)?;
         Ok(Feed { events: service.grid.metrics().events(&map.map.name), service, map, subscription })
     }
 
@@ -94,7 +98,11 @@ struct Change<'a> {
     partition: PartitionId,
     version: RowVersion,
     row: Option<Row<'a>>,
-    old: Option<Row<'a>>,
+    lineage: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
+    #[serde(flatten)]
+    old: Old<'a>,
 }
 
 fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::Event> {
@@ -105,8 +113,9 @@ fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::E
         EventKind::Updated => ("updated", row),
         EventKind::Removed => ("removed", None),
     };
-    let change =
-        Change { partition, version: event.version, row, old: Row::optional(map, event.old.as_ref()) };
+    let (lineage, unscored) = row.map(|row| (row.lineage(), row.unscored())).unwrap_or_default();
+    let old = Old::new(map, event.old.as_ref());
+    let change = Change { partition, version: event.version, row, lineage, unscored, old };
     let encoded =
         sse::Event::default().event(name).json_data(keyed(&Key::from_packed(event.row.key())?, change));
     encoded.map_err(|error| Error::internal(format!("an event cannot be written: {error}")))

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{
     call::Call,
     decode,
-    encode::{Row, Score, keyed, respond},
+    encode::{Old, Row, Score, Unscored, keyed, respond},
     route::Need,
 };
 use crate::server::{forget, offload::offload, service::no_row};
@@ -32,6 +32,8 @@ use embergrid_core::{
 pub(super) struct Written<'a> {
     version: Option<RowVersion>,
     scores: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     too_late: bool,
 }
@@ -41,8 +43,9 @@ impl<'a> Written<'a> {
     pub(super) fn of(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Self> {
         match (outcome.applied, outcome.version) {
             (true, version) => {
-                let scores = Row::optional(map, outcome.record.as_ref()).map(Row::scores).unwrap_or_default();
-                Ok(Written { version, scores, too_late: outcome.too_late })
+                let row = Row::optional(map, outcome.record.as_ref());
+                let (scores, unscored) = row.map(|row| (row.scores(), row.unscored())).unwrap_or_default();
+                Ok(Written { version, scores, unscored, too_late: outcome.too_late })
             }
             (false, Some(version)) => {
                 Err(Error::conflict(format!("the row {key} exists, in version {version}")))
@@ -57,7 +60,8 @@ impl<'a> Written<'a> {
 struct Replaced<'a> {
     #[serde(flatten)]
     written: Option<Written<'a>>,
-    old: Option<Row<'a>>,
+    #[serde(flatten)]
+    old: Old<'a>,
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
@@ -73,14 +77,14 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     let put = v1::PutOp { value: value(&call, &map).await?, ..options };
     let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
     let written = Some(Written::of(&map, &key, &outcome)?);
-    respond(&keyed(&key, Replaced { written, old: Row::optional(&map, outcome.old.as_ref()) }))
+    respond(&keyed(&key, Replaced { written, old: Old::new(&map, outcome.old.as_ref()) }))
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let outcome =
         call.service.remove(&call.caller, &map, &key, expected_version(&call)?, deadline_ms(&call)?).await?;
-    respond(&keyed(&key, Replaced { written: None, old: Row::optional(&map, outcome.old.as_ref()) }))
+    respond(&keyed(&key, Replaced { written: None, old: Old::new(&map, outcome.old.as_ref()) }))
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
@@ -169,9 +173,16 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
         (None | Some("present"), Some(version)) => (PutMode::IfVersion, version),
         _ => return Err(Error::invalid("the condition is unknown").hint(CONDITIONS)),
     };
-    if mode != PutMode::Always {
-        call.check(Need::Update)?;
-    }
+    let mode = match (mode, call.parse("rescore")?.unwrap_or(false)) {
+        (PutMode::Always, false) => PutMode::Always,
+        (PutMode::Always, true) => PutMode::Rescore,
+        (conditional, false) => call.check(Need::Update).map(|()| conditional)?,
+        (_, true) => {
+            return Err(
+                Error::invalid("a put with `rescore` takes no condition").hint("leave one of them out")
+            );
+        }
+    };
     let ttl_ms = call.parse("ttl_ms")?.map_or(0, NonZeroU64::get);
     Ok(v1::PutOp { mode: mode.into(), expected_version, ttl_ms, ..Default::default() })
 }

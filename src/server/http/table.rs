@@ -21,7 +21,7 @@ fn one_row() -> Vec<Route> {
     const ROW: &str = "/v1/maps/{map}/rows/{key}";
     let put = |name| {
         Route::new(name, ROW, Write, rows::put)
-            .query(&["affinity", "if", "if_version", "ttl_ms", "deadline_ms", "time_unit"])
+            .query(&["affinity", "if", "if_version", "ttl_ms", "rescore", "deadline_ms", "time_unit"])
             .takes("Row")
             .gives(200, "Put")
     };
@@ -70,7 +70,7 @@ fn many_rows() -> Vec<Route> {
     vec![
         Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
             .says("Writes a batch of rows. Answers with the version and the scores of each.")
-            .query(&["if", "ttl_ms", "time_unit"])
+            .query(&["if", "ttl_ms", "rescore", "time_unit"])
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),
@@ -93,7 +93,7 @@ fn many_rows() -> Vec<Route> {
             .gives(200, "Count"),
         Route::new("GET events", "/v1/maps/{map}/events", Read, events::subscribe)
             .says("Server-sent events: the rows that satisfy a SQL condition, then every change.")
-            .query(&["where", "snapshot", "from"])
+            .query(&["where", "kinds", "snapshot", "from"])
             .gives(200, "Events"),
     ]
 }

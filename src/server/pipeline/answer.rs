@@ -15,7 +15,7 @@ use embergrid_core::{
 #[derive(Debug)]
 pub(in crate::server) enum Answer<'a> {
     /// The result of a read on this node.
-    Read { found: Result<Option<Record>>, only_version: bool },
+    Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
     /// The result of a write on this node.
     Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
     /// Another node's reply, as it was received.
@@ -60,7 +60,7 @@ impl AnswerSink for EncodedReplies {
     fn push(&mut self, tag: u32, answer: Answer<'_>) {
         let answer = match answer {
             Answer::Forwarded(reply) => return self.ready.push_with(reply, &[(TAG, tag)]),
-            Answer::Read { found, only_version } => encoding::read(found, only_version),
+            Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
             Answer::Written { outcome, map, has_row } => {
                 encoding::written(map, outcome, has_row || self.needs_rows)
             }

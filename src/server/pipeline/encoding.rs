@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 use embergrid_client::wire::v1::{self, reply, score_value::Value};
 use embergrid_core::{
-    partition::{MapView, Outcome},
+    partition::{Cause, MapView, Outcome},
     store::{self, Parts, Record},
 };
 
@@ -18,47 +18,72 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         Ok(outcome) => outcome,
         Err(error) => return reply::Answer::Error(error.into()),
     };
-    let mut scores = Vec::new();
-    let mut row = None;
+    let (mut scores, mut unscored, mut row) = (Vec::new(), Vec::new(), None);
     if let Some(record) = &outcome.record {
         scores = self::scores(map, record);
-        row = with_row.then(|| Box::new(stored(record)));
+        unscored = self::unscored(map, record);
+        row = with_row.then(|| Box::new(stored(map, record)));
     }
     reply::Answer::Written(v1::Written {
         skipped: !outcome.applied,
         version: outcome.version.map_or(0, |version| version.0),
-        old: outcome.old.as_ref().map(|old| Box::new(stored(old))),
+        old: outcome.old.as_ref().map(|old| Box::new(stored(map, old))),
         scores,
         row,
+        unscored,
         too_late: outcome.too_late,
     })
 }
 
 /// Encodes the result of a read.
-pub(super) fn read(found: Result<Option<Record>>, only_version: bool) -> reply::Answer {
+pub(super) fn read(map: &MapView, found: Result<Option<Record>>, only_version: bool) -> reply::Answer {
     match found {
         Ok(Some(record)) if only_version => {
             let version = record.row_version().0;
             reply::Answer::Stored(v1::Stored { version, ..Default::default() })
         }
-        Ok(Some(record)) => reply::Answer::Stored(stored(&record)),
+        Ok(Some(record)) => reply::Answer::Stored(stored(map, &record)),
         Ok(None) => reply::Answer::Absent(v1::Absent {}),
         Err(error) => reply::Answer::Error(error.into()),
     }
 }
 
 /// Encodes a row as it is stored.
-pub(in crate::server) fn stored(record: &Record) -> v1::Stored {
+pub(in crate::server) fn stored(map: &MapView, record: &Record) -> v1::Stored {
     let version = record.row_version().0;
     let lineage = record
         .lineage()
         .map(|from| v1::Lineage {
             binding: from.binding.0,
             model_version: from.model_version,
-            row_version: version,
+            row_version: from.kept_from.map_or(version, |scored| scored.0),
         })
         .collect();
-    v1::Stored { value: Bytes::copy_from_slice(record.value()), version, lineage }
+    v1::Stored {
+        value: Bytes::copy_from_slice(record.value()),
+        version,
+        lineage,
+        unscored: unscored(map, record),
+    }
+}
+
+/// Encodes why scores of a row are null.
+pub(in crate::server) fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
+    let encoded = map.unscored(record).map(|unscored| {
+        let cause = match unscored.cause {
+            Cause::Pending => v1::UnscoredCause::Pending,
+            Cause::Refused(_) => v1::UnscoredCause::Refused,
+            Cause::BeforeBinding => v1::UnscoredCause::BeforeBinding,
+        };
+        v1::Unscored {
+            binding: unscored.binding.name.to_string(),
+            binding_id: unscored.binding.id.0,
+            columns: map.score_columns(unscored.binding).map(str::to_owned).collect(),
+            cause: cause.into(),
+            reason: unscored.cause.reason().to_owned(),
+        }
+    });
+    encoded.collect()
 }
 
 /// Decodes a row of another node; its value is checked against the schema.
@@ -66,17 +91,22 @@ pub(in crate::server) fn record(map: &MapView, key: &Key, stored: &v1::Stored) -
     if let Some(schema) = map.map.schema() {
         RowRef::new(schema, &stored.value)?;
     }
-    let lineage = stored.lineage.iter().map(|from| store::Lineage {
-        binding: BindingId(from.binding),
-        model_version: from.model_version,
-        job: None,
+    let lineage = stored.lineage.iter().map(|from| match from.model_version {
+        store::Lineage::REFUSED => {
+            let unscored = stored.unscored.iter().find(|unscored| unscored.binding_id == from.binding);
+            store::Lineage::refused(BindingId(from.binding), unscored.map_or("", |unscored| &unscored.reason))
+        }
+        version => store::Lineage {
+            kept_from: (from.row_version != stored.version).then_some(RowVersion(from.row_version)),
+            ..store::Lineage::scored(BindingId(from.binding), version)
+        },
     });
     Ok(Record::new(&Parts {
         key: key.packed(),
         value: &stored.value,
         row_version: RowVersion(stored.version),
         expires_at: None,
-        unscored: false,
+        unscored: stored.unscored.iter().any(|unscored| unscored.cause() == v1::UnscoredCause::Pending),
         lineage: lineage.collect(),
     }))
 }
@@ -100,7 +130,7 @@ fn scores(map: &MapView, record: &Record) -> Vec<v1::Score> {
     record
         .lineage()
         .map(|from| {
-            let binding = map.bindings.iter().find(|binding| binding.id == from.binding);
+            let binding = map.binding(from.binding);
             let outputs = binding.map_or(&[][..], |binding| &binding.outputs);
             let values = outputs.iter().map(|output| score_value(row, output.column)).collect();
             v1::Score { binding: from.binding.0, model_version: from.model_version, values }

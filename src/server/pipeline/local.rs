@@ -13,11 +13,11 @@ use slab::Slab;
 
 use super::{
     answer::{Answer, AnswerSink},
-    operation::{BatchContext, Checked, Operation},
+    operation::{BatchContext, Checked, Operation, no_map},
 };
 use embergrid_base::types::{Error, Key, MapId, PartitionId};
 use embergrid_core::{
-    partition::{MapView, Op, Request},
+    partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
 use embergrid_node::{
@@ -136,7 +136,7 @@ impl LocalExecutor {
     }
 
     /// Answers the reads that wait, until the answers have `max_bytes`.
-    pub(super) fn read(&mut self, max_bytes: usize, answers: &mut impl AnswerSink) {
+    pub(super) fn read(&mut self, view: &View, max_bytes: usize, answers: &mut impl AnswerSink) {
         if self.reads.is_empty() {
             return;
         }
@@ -144,9 +144,13 @@ impl LocalExecutor {
         let now_us = self.grid.mono_us();
         while answers.bytes() < max_bytes {
             let Some(read) = self.reads.pop_front() else { break };
+            let Some(map) = view.maps.get(&read.map) else {
+                self.refuse(read.tag, Kind::Get, no_map(&self.grid, read.map), answers);
+                continue;
+            };
             let found = self.grid.read(read.partition, read.map, &read.key);
             self.tally.count(Kind::Get, Outcome::of(&found), now_us.saturating_sub(read.since_us));
-            answers.push(read.tag, Answer::Read { found, only_version: read.only_version });
+            answers.push(read.tag, Answer::Read { found, map, only_version: read.only_version });
         }
     }
 

@@ -25,7 +25,7 @@ use std::{
 pub(super) use self::{
     answer::{Answer, AnswerSink, EncodedReplies},
     bulk::Bulk,
-    encoding::{named_scores, record, stored},
+    encoding::{named_scores, record, stored, unscored},
     forward::serve,
     operation::{Operation, no_map},
     single::{Done, read_row, write_row},
@@ -182,7 +182,7 @@ impl<S: AnswerSink> Batch<'_, S> {
                 };
                 local.push(&context, partition, operation, answers);
                 if local.has_full_group() {
-                    local.read(ANSWER_BYTES, answers);
+                    local.read(view, ANSWER_BYTES, answers);
                 }
             }
             Some(node) => forwarder.push(node, operation, self.now_us),
@@ -197,13 +197,13 @@ impl<S: AnswerSink> Batch<'_, S> {
 
     /// Executes what was pushed.
     pub(super) fn submit(self) {
-        self.pipeline.local.read(ANSWER_BYTES, &mut self.pipeline.answers);
+        self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit();
     }
 
     /// Executes what was pushed, together with the writes of other requests that have reached this thread.
     async fn submit_grouped(self) {
-        self.pipeline.local.read(ANSWER_BYTES, &mut self.pipeline.answers);
+        self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit_grouped().await;
     }
 }

@@ -232,6 +232,7 @@ fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
         Ok(v1::PutMode::IfAbsent) => Ok(PutMode::IfAbsent),
         Ok(v1::PutMode::IfPresent) => Ok(PutMode::IfPresent),
         Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
+        Ok(v1::PutMode::Rescore) => Ok(PutMode::Rescore),
         Ok(v1::PutMode::DryRun) => Ok(PutMode::DryRun),
         Err(_) => Err(Error::invalid(format!("this node does not know the put mode {mode}"))
             .hint("is the client newer than the node?")),

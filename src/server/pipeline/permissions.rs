@@ -92,7 +92,9 @@ fn need(verb: &Verb) -> Need {
     match verb {
         Verb::Get(_) | Verb::Features(_) => Need::Read,
         Verb::Put(_) if verb.is_read() => Need::Read,
-        Verb::Put(put) if put.mode == PutMode::Always as i32 => Need::Write,
+        Verb::Put(put) if [PutMode::Always as i32, PutMode::Rescore as i32].contains(&put.mode) => {
+            Need::Write
+        }
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // A new time to live takes effect only on a row that is there, and the answer says so.
         Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) => Need::Update,

@@ -245,7 +245,7 @@ mod tests {
         let error = |class| Error::new(class, "it failed");
         let not_sent = Answer::Unanswered(CallError::NotDone(error(Class::Deadline)));
         let unanswered = || Answer::Unanswered(CallError::Unknown(error(Class::Deadline)));
-        let read = |class| Answer::Read { found: Err(error(class)), only_version: false };
+        let read = |class| Answer::Read { found: Err(error(class)), map, only_version: false };
         let written = |class| Answer::Written { outcome: Err(error(class)), map, has_row: false };
         assert_eq!(failure(false, not_sent), Failure::Transient(error(Class::Deadline)));
         assert_eq!(failure(false, unanswered()), Failure::Unknown(error(Class::Deadline)));

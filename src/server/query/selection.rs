@@ -37,7 +37,7 @@ impl Selection {
             return Ok(None);
         }
         if self.packed {
-            let row = Some(keyed_row::Row::Stored(stored(record)));
+            let row = Some(keyed_row::Row::Stored(stored(&self.map, record)));
             return Ok(Some(v1::KeyedRow { key: Some(rows::packed_key(record)), row }));
         }
         let key = Some(rows::wire_key(&Key::from_packed(record.key())?));

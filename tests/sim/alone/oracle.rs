@@ -8,7 +8,7 @@ use embergrid_base::types::{Class, Error, MapId, RequestId, RowVersion, SessionI
 use embergrid_core::partition::{Answer, Change, Entry, Op, Outcome, Request, View};
 use embergrid_core::store::Record;
 
-use crate::asked::{condition, holds, old_is};
+use crate::asked::{condition, holds, is_scored, keeps_lineage, old_is};
 use crate::grid;
 
 /// How late a row may expire.
@@ -139,7 +139,14 @@ impl Oracle {
             let view = self.views.iter().find(|view| view.version == catalog.version);
             self.view = view.ok_or_else(|| format!("an unknown catalog: {entry:?}"))?.clone();
         }
-        if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change {
+        let read = |map: &MapId, row: &Record| grid::read(&self.view, *map, row.value());
+        if let Change::Put { map, old: Some(old), new } = change
+            && is_scored(old)
+            && read(map, old).0 == read(map, new).0
+        {
+            let is_kept = read(map, old) == read(map, new) && keeps_lineage(old, new);
+            ensure(is_kept, || format!("a score is not kept: {entry:?}"))?;
+        } else if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change {
             self.score(*map, new).map_err(|what| format!("{what}: {entry:?}"))?;
         }
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }));

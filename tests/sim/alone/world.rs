@@ -368,7 +368,13 @@ impl<'p> World<'p> {
     fn reconnect(&mut self) -> Result<(), String> {
         self.follow(feed::Input::Cancel { id: SUBSCRIBER })?;
         let (filter, start) = (follower::filter(&self.view), self.follower.resume());
-        self.follow(feed::Input::Subscribe { id: SUBSCRIBER, filter, start, credits: CREDITS })
+        self.follow(feed::Input::Subscribe {
+            id: SUBSCRIBER,
+            filter,
+            kinds: feed::EventKinds::ALL,
+            start,
+            credits: CREDITS,
+        })
     }
 
     fn deliver(&mut self, effects: Vec<feed::Effect>) -> Result<(), String> {

@@ -23,9 +23,18 @@ pub(super) fn apply(catalog: &mut Catalog, file: &BindingFile) -> Change {
     let before = catalog.bindings.get(&file.name).filter(|before| before.map == map.id);
     let quantities =
         file.quantities(version, before.map(Arc::as_ref)).map_err(|error| error.within(&place))?;
-    let (map, model_version) = (map.id, version.version);
-    let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-    let binding = Binding { id, file: file.clone(), map, model_version, quantities };
+    let (map, version) = (map.id, version.clone());
+    let binding = match before {
+        // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
+        Some(present) if present.has_meaning_of(file, &quantities) => {
+            Binding { file: file.clone(), ..Binding::clone(present) }.with_version(&version)
+        }
+        _ => {
+            let id = BindingId(take(&mut catalog.next.binding, "binding")?);
+            Binding::new(id, file.clone(), map, quantities, &version)
+        }
+    };
+    let id = binding.id;
     let before = catalog.bindings.insert(file.name.clone(), Arc::new(binding));
     if let Some(before) = before {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");

@@ -30,7 +30,7 @@ pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&
     };
     if added || moved {
         catalog.models.insert(version.name.clone(), Arc::new(model));
-        follow(catalog, &version.name, alias, version.version);
+        follow(catalog, alias, version);
     }
     let changed = added || moved;
     Ok((Response::Model { version: version.version, changed }, changed))
@@ -56,13 +56,13 @@ fn add_version(model: &mut Model, version: &ModelVersion) -> Result<bool> {
 }
 
 pub(super) fn set_alias(catalog: &mut Catalog, name: &str, alias: &str, version: u32) -> Change {
-    catalog.model_version(name, version)?;
+    let target = catalog.model_version(name, version)?.clone();
     let mut model = Model::clone(catalog.model(name)?);
     let previous = point(&mut model, alias, version)?;
     let changed = previous != Some(version);
     if changed {
         catalog.models.insert(name.to_owned(), Arc::new(model));
-        follow(catalog, name, Some(alias), version);
+        follow(catalog, Some(alias), &target);
     }
     Ok((Response::Alias { previous }, changed))
 }
@@ -77,14 +77,14 @@ fn point(model: &mut Model, alias: &str, version: u32) -> Result<Option<u32>> {
 }
 
 /// Updates the bindings that refer to an alias.
-fn follow(catalog: &mut Catalog, name: &str, alias: Option<&str>, version: u32) {
+fn follow(catalog: &mut Catalog, alias: Option<&str>, version: &ModelVersion) {
     let Some(alias) = alias else { return };
     for binding in catalog.bindings.values_mut() {
         let reference = &binding.file.model;
-        let follows =
-            reference.name == name && matches!(&reference.target, Target::Alias(target) if target == alias);
-        if follows && binding.model_version != version {
-            *binding = Arc::new(Binding { model_version: version, ..Binding::clone(binding) });
+        let follows = reference.name == version.name
+            && matches!(&reference.target, Target::Alias(target) if target == alias);
+        if follows && binding.model_version != version.version {
+            *binding = Arc::new(Binding::clone(binding).with_version(version));
         }
     }
 }

@@ -16,8 +16,9 @@ use super::{
 };
 use crate::{
     partition::{
-        BackfillStep, Change, Definition, HistoryChange, Outcome,
+        BackfillStep, Change, Definition, HistoryChange, MapView, Outcome,
         backfill::{created, with_missing},
+        kept::with_features,
         key_locks::MapKeyHash,
     },
     rolling::{Event, History, Plan},
@@ -58,6 +59,7 @@ impl Journals {
 pub(super) struct Backfill<'a, 'b> {
     pub(super) operations: &'a mut Operations<'b>,
     pub(super) map: MapId,
+    pub(super) view: &'a MapView,
     pub(super) plan: &'a Plan,
 }
 
@@ -129,7 +131,7 @@ impl Backfill<'_, '_> {
                 .filter(|old| created(plan, old) == created(plan, filled))?;
             let row = RowRef::trusted(&plan.schema, filled.value()).ok()?;
             let features = plan.columns().map(|column| (column, row.value(column))).collect();
-            let new = with_missing(plan, &old, features).ok()??;
+            let new = with_features(self.view, &old, &with_missing(plan, &old, features).ok()??).ok()?;
             // A write that holds the key has taken the row's features already, and would store them again.
             let is_free = table.locks.is_free(MapKeyHash::of(map, hash));
             is_complete &= is_free;

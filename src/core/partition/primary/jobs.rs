@@ -54,9 +54,7 @@ impl JobResults<'_> {
         log.check_serving()?;
         log.check_disks()?;
         let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
-            JobWork::Scores { binding, .. } => {
-                view.scores_like(map) && view.bindings.iter().any(|bound| bound.id == *binding)
-            }
+            JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
             JobWork::Backfill(_) => view.map == map.map,
             JobWork::RestoreRows(_) | JobWork::RestoreHistories(_) => self.view.is_restoring,
             JobWork::Forget { .. } => true,
@@ -77,7 +75,7 @@ impl JobResults<'_> {
             JobWork::Scores { job, binding, rows } => {
                 let row_count = rows.len();
                 let changes: SmallVec<_> =
-                    rows.into_iter().filter_map(|row| self.scored(job, binding, map, row)).collect();
+                    rows.into_iter().filter_map(|row| self.scored(job, binding, view, row)).collect();
                 let is_complete = changes.len() == row_count;
                 Ok(Stored::new(changes, is_complete))
             }
@@ -92,7 +90,7 @@ impl JobResults<'_> {
             }
             JobWork::Backfill(step) => {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
-                Backfill { operations: &mut self.operations, map, plan }.take(step)
+                Backfill { operations: &mut self.operations, map, view, plan }.take(step)
             }
         }
     }
@@ -108,16 +106,16 @@ impl JobResults<'_> {
         Ok(Stored::new(missing.map(|new| Change::Put { map, old: None, new }).collect(), true))
     }
 
-    /// The change that stores a row's scores; none if the row has changed, or an operation holds its key.
+    /// The change that stores a row's scores; none if they no longer fit the row, or an operation holds its key.
     /// That operation has decided over the row already, and may write the score itself.
-    fn scored(&self, job: JobId, binding: BindingId, map: MapId, row: ScoredRow) -> Option<Change> {
-        let (before, new) = row.into_parts();
-        let hash = self.operations.log.state.store.hash(before.key());
-        if !self.operations.table.locks.is_free(MapKeyHash::of(map, hash)) {
+    fn scored(&self, job: JobId, binding: BindingId, view: &MapView, row: ScoredRow) -> Option<Change> {
+        let (Operations { log, table }, map, key) = (&self.operations, view.map.id, row.before().key());
+        let hash = log.state.store.hash(key);
+        if !table.locks.is_free(MapKeyHash::of(map, hash)) {
             return None;
         }
-        let old = self.operations.log.latest(map, hash, before.key())?;
-        let is_unchanged = old.same(&before) || old == before;
-        (is_unchanged && !old.is_scored_by(job, binding)).then_some(Change::Scored { map, old, new })
+        let old = log.latest(map, hash, key).filter(|old| !old.is_scored_by(job, binding))?;
+        let new = row.apply_to(&old, view, view.binding(binding)?, job)?;
+        Some(Change::Scored { map, old, new })
     }
 }

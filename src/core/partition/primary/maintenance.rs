@@ -71,7 +71,9 @@ impl Maintenance {
         let row = (map, new.or(old).and_then(key_of)?);
         match (change, unscored) {
             // The row version stays, and with it the requests that are under way.
-            (Change::Ttl { .. }, _) | (Change::Scored { .. }, Some(_)) => None,
+            (Change::Ttl { .. }, _) => None,
+            // So do they when some of the scores come, but not when a backfill changes what they are computed from.
+            (Change::Scored { old, .. }, Some(new)) if new.lineage().len() > old.lineage().len() => None,
             (Change::Put { .. }, _)
                 if Mutant::ScoresAnotherRow.is_on() && self.rescoring.scores_mut(&row).is_some() =>
             {

@@ -115,13 +115,13 @@ impl Operations<'_> {
     }
 
     /// The record that the next entry writes for an operation.
-    pub(super) fn new_record(
+    pub(super) fn new_record<'r>(
         &self,
-        op: &Operation,
-        value: &[u8],
+        op: &'r Operation,
+        value: &'r [u8],
         lifetime: Lifetime,
         unscored: bool,
-        lineage: SmallVec<[Lineage; 2]>,
+        lineage: SmallVec<[Lineage<'r>; 2]>,
     ) -> Record {
         Record::new(&Parts {
             key: op.request.key.packed(),

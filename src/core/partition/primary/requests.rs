@@ -173,7 +173,7 @@ impl<'a> Requests<'a> {
                 match write {
                     Ok(write) => {
                         self.operations().table.predecessors.decided(precedence);
-                        return self.scoring.begin(op, held, write, map, effects);
+                        return self.scoring.begin(op, held, write, replaced.as_ref(), map, effects);
                     }
                     Err(error) => Completion::refusal(error),
                 }

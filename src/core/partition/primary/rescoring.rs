@@ -4,11 +4,10 @@ use embergrid_base::{
     mutant::Mutant,
     types::{Error, RowVersion},
 };
-use smallvec::SmallVec;
 
 use super::{
     log_writer::{LogWriter, NewEntry},
-    scoring::scored_value,
+    scoring::scored_or_refused,
 };
 use crate::{
     binding::Scores,
@@ -55,7 +54,7 @@ impl Rescoring<'_> {
         };
         let mut scores = ScoreSet::default();
         for binding in &map.bindings {
-            if record.lineage().any(|lineage| lineage.binding == binding.id) {
+            if record.lineage_of(binding.id).is_some() {
                 continue;
             }
             let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
@@ -70,7 +69,7 @@ impl Rescoring<'_> {
         }
         if scores.is_complete() {
             // The binding whose score was missing has been deleted: only the row's mark has to go.
-            self.add_scores(row, record, &scores, effects);
+            self.add_scores(row, record, scores, effects);
             return self.log.maintenance.rescoring.remove(row);
         }
         self.log.maintenance.rescoring.requested(row, scores, self.log.context.now.mono_us)
@@ -87,9 +86,8 @@ impl Rescoring<'_> {
         let now_us = self.log.context.now.mono_us;
         let queue = &mut self.log.maintenance.rescoring;
         let Some(scores) = queue.scores_mut(row) else { return };
-        let has_events = self.view.layouts.contains_key(&row.0);
         match result {
-            Err(error) if has_events && !error.is_transient() => scores.refuse(ticket),
+            Err(error) if !error.is_transient() => scores.refuse(ticket, &error),
             result => scores.resolve(ticket, result.ok()),
         }
         if !scores.is_complete() {
@@ -98,21 +96,19 @@ impl Rescoring<'_> {
         let failed = scores.missing().next().is_some();
         let Some((row_version, scores)) = queue.take_scores(row, failed, now_us) else { return };
         if let Some(record) = self.unscored(row, row_version)
-            && !scores.lineage().is_empty()
+            && scores.lineage().next().is_some()
         {
-            self.add_scores(row, &record, &scores, effects);
+            self.add_scores(row, &record, scores, effects);
         }
     }
 
     /// Appends a score-only entry: the row version stays, and no binding runs (rule 10).
-    fn add_scores(&mut self, row: &RowKey, record: &Record, scores: &ScoreSet, effects: &mut Vec<Effect>) {
+    fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
-        // A row that cannot take the scores stays marked as unscored, and is tried again.
-        let Ok(value) = scored_value(map, record.value(), scores, None) else { return };
-        let added = scores.lineage();
-        let kept = record.lineage().filter(|kept| added.iter().all(|added| added.binding != kept.binding));
-        let mut lineage: SmallVec<_> = kept.collect();
-        lineage.extend(added.iter().copied());
+        let value = scored_or_refused(map, record.value(), &mut scores, &[]);
+        let kept =
+            record.lineage().filter(|kept| scores.lineage().all(|added| added.binding != kept.binding));
+        let lineage = kept.chain(scores.lineage()).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {
             RowVersion(self.log.next_seq().0)

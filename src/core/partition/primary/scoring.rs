@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use embergrid_base::{
     mutant::Mutant,
     row::{Scalar, with_scores},
-    types::{Error, Key, MapId, Seq},
+    types::{Error, Key, MapId},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -18,7 +18,7 @@ use crate::{
         operation::{Operation, UnscoredWrite, Write},
         score_requests::{Requester, ScoreSet},
     },
-    store::{Parts, Record},
+    store::{Lineage, Parts, Record},
 };
 
 /// Requests the scores of writes, and completes the writes when the scores are there or their time is up.
@@ -27,17 +27,22 @@ pub(in crate::partition) struct Scoring<'a> {
 }
 
 impl Scoring<'_> {
-    /// Requests the scores that a write waits for. It holds its key lock meanwhile.
+    /// Requests the scores that a write waits for: those that it does not keep of the row that it replaces. It holds its key
+    /// lock meanwhile.
     pub(super) fn begin(
         &mut self,
         op: Operation,
         held: Option<OpId>,
         write: Write,
+        replaced: Option<&Record>,
         map: Arc<MapView>,
         effects: &mut Vec<Effect>,
     ) {
-        let sync_bindings =
-            || map.bindings.iter().filter(|binding| binding.mode == Mode::Sync || op.request.op.is_read());
+        let (kept, is_dry_run) = (op.kept_scores(&map, replaced, &write.value), op.request.op.is_read());
+        let is_awaited = |binding: &&Arc<Compiled>| {
+            (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id)
+        };
+        let sync_bindings = || map.bindings.iter().filter(is_awaited);
         let deadline = |binding: &Arc<Compiled>| op.admitted_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
@@ -87,8 +92,8 @@ impl Scoring<'_> {
                 None
             }
             // Later events may have counted this one (rule 29), and its label has to be stored too.
-            Err(_) if is_optional && map.rolling.is_some() => {
-                scores.refuse(ticket);
+            Err(error) if is_optional && map.rolling.is_some() => {
+                scores.refuse(ticket, &error);
                 None
             }
             Err(error) => Some(error),
@@ -178,12 +183,17 @@ impl Scoring<'_> {
         self.operations.complete(op, held, completion, effects);
     }
 
-    /// The row with the scores that have come, or a refusal if a required one is missing.
+    /// The row with the scores that it keeps and those that have come, or a refusal if a required one is missing.
     fn completion(
         &self,
         op: &Operation,
         UnscoredWrite { write, map, mut scores }: UnscoredWrite,
     ) -> Result<Completion, Error> {
+        let log = &self.operations.log;
+        let old = log.latest(op.request.map, op.hash, op.request.key.packed());
+        // Decided anew: a score that the old row was owed may have come while the write waited.
+        let kept = op.kept_scores(&map, old.as_ref(), &write.value);
+        scores.remove(|binding| kept.contains(binding));
         if let Some(late) = scores.missing().find(|binding| !is_optional(op, binding)) {
             return Err(Error::deadline(format!(
                 "the score of the binding `{}` did not come in time",
@@ -195,26 +205,21 @@ impl Scoring<'_> {
         {
             return Err(Error::deadline("the score did not come in time"));
         }
-        let log = &self.operations.log;
-        let created = write.event.as_ref().map(|_| log.next_seq());
-        let value = match scored_value(&map, &write.value, &scores, created) {
-            Err(_) if created.is_some() => {
-                scores.refuse_computed();
-                scored_value(&map, &write.value, &scores, created).unwrap_or_else(|_| write.value.to_vec())
+        let value = match map.rolling.as_ref().filter(|_| write.event.is_some()) {
+            Some(plan) => {
+                let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
+                scored_or_refused(&map, &write.value, &mut scores, &[created])
             }
-            value => value?,
+            None => scored_value(&map, &write.value, &scores, &kept.values)?,
         };
+        let lineage: SmallVec<[Lineage<'_>; 2]> =
+            kept.lineage.iter().copied().chain(scores.lineage()).collect();
         if op.request.op.is_read() {
-            let record = Record::new(&Parts {
-                lineage: scores.lineage(),
-                ..Parts::of(op.request.key.packed(), &value)
-            });
+            let record = Record::new(&Parts { lineage, ..Parts::of(op.request.key.packed(), &value) });
             return Ok(Completion::Answer(Ok(Outcome { record: Some(record), ..Outcome::default() })));
         }
-        let is_async = map.bindings.iter().any(|binding| binding.mode == Mode::Async);
-        let unscored = (is_async || scores.missing().next().is_some()) && !Mutant::StoresUnmarked.is_on();
-        let new = self.operations.new_record(op, &value, write.lifetime, unscored, scores.lineage());
-        let old = log.latest(op.request.map, op.hash, op.request.key.packed());
+        let unscored = lineage.len() < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
+        let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
         let change = Change::Put { map: op.request.map, old, new };
         Ok(match write.event {
             Some(admitted) => Completion::Event(change, admitted),
@@ -223,21 +228,31 @@ impl Scoring<'_> {
     }
 }
 
-/// The row with the scores that have come, and for an event the seq that creates it.
-pub(super) fn scored_value(
+/// The row with the scores that have come, and with other values by column.
+fn scored_value(
     map: &MapView,
     row: &[u8],
     scores: &ScoreSet,
-    created: Option<Seq>,
+    others: &[(usize, Scalar<'_>)],
 ) -> Result<Vec<u8>, Error> {
     let Some(schema) = map.map.schema() else { return Ok(row.to_vec()) };
     let scores = scores.computed().flat_map(|(_, scores)| scores);
-    let mut values: SmallVec<[(usize, Scalar<'_>); 4]> =
-        scores.map(|score| (score.column, score.value.scalar())).collect();
-    if let (Some(plan), Some(seq)) = (&map.rolling, created) {
-        values.push((plan.created, Scalar::I64(seq.0 as i64)));
-    }
+    let values: SmallVec<[(usize, Scalar<'_>); 4]> =
+        scores.map(|score| (score.column, score.value.scalar())).chain(others.iter().copied()).collect();
     with_scores(schema, row, &values)
+}
+
+/// The same for a row that is stored in any case. Scores that it cannot hold become refusals.
+pub(super) fn scored_or_refused(
+    map: &MapView,
+    row: &[u8],
+    scores: &mut ScoreSet,
+    others: &[(usize, Scalar<'_>)],
+) -> Vec<u8> {
+    scored_value(map, row, scores, others).unwrap_or_else(|error| {
+        scores.refuse_computed(&error);
+        scored_value(map, row, scores, others).unwrap_or_else(|_| row.to_vec())
+    })
 }
 
 /// Whether an operation may end without the score of this binding. A dry run is made for its scores.

@@ -99,6 +99,11 @@ impl Bench {
 
     /// The next version of the model `fraud`, which `champion` names from now on.
     pub(crate) fn deploy(&mut self, version: u32) {
+        self.deploy_reading(version, "amount");
+    }
+
+    /// The same with another feature.
+    pub(crate) fn deploy_reading(&mut self, version: u32, feature: &str) {
         let version = ModelVersion {
             name: "fraud".into(),
             version,
@@ -109,7 +114,7 @@ impl Bench {
                 name: "X".into(),
                 kind: ElementKind::F32,
                 width: 1,
-                features: vec!["amount".into()],
+                features: vec![feature.into()],
                 null: NullPolicy::Reject,
                 missing: None,
                 categories: Vec::new(),
@@ -425,6 +430,7 @@ pub(crate) fn shown(map: MapId, record: &Record) -> String {
     for lineage in record.lineage() {
         shown += &format!(" by {}:{}", lineage.binding, lineage.model_version);
         shown += &lineage.job.map_or(String::new(), |job| format!(" in job {job}"));
+        shown += &lineage.kept_from.map_or(String::new(), |version| format!(" from @{version}"));
     }
     if record.unscored() {
         shown += " unscored";

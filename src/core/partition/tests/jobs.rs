@@ -117,7 +117,7 @@ fn scores_of_other_bindings_stay() {
     job(&mut bench, batch);
     assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/0.1@3 by 1:1 by 2:1 in job 7");
     // The definition changes, and its id with it.
-    bench.bind("risk", "deadline_ms = 40");
+    bench.bind("risk", "features = { amount = 'amount * 2' }");
     bench.cut_over();
     let batch = bench.scored_by_job(8, "risk", &[("a", 0.6)]);
     job(&mut bench, batch);

@@ -4,6 +4,7 @@ pub(crate) mod bench;
 mod catalog;
 pub(crate) mod inside;
 mod jobs;
+mod kept;
 pub(crate) mod map_expiry;
 mod reference;
 mod replicas;

@@ -74,6 +74,7 @@ struct Row {
     version: u64,
     expires_at: Option<i64>,
     unscored: bool,
+    refused: bool,
 }
 
 impl Row {
@@ -86,6 +87,7 @@ impl Row {
             version: record.row_version().0,
             expires_at: record.expires_at().map(|at| at.0),
             unscored: record.unscored(),
+            refused: record.lineage().any(|from| from.is_refused()),
         }
     }
 }
@@ -104,6 +106,8 @@ struct Reference {
     waiting: BTreeMap<String, VecDeque<usize>>,
     /// What has been asked, by nonce: the amount.
     asked: BTreeMap<u64, f64>,
+    /// Whether the latest result of the model was a refusal.
+    is_refusing: bool,
     entries: u64,
 }
 
@@ -212,8 +216,12 @@ impl Reference {
             }
             (Change::Scored { .. }, None) => {
                 let before = self.rows[&key];
-                let score = Some(right(before.amount));
-                assert_eq!(new, Some(Row { score, unscored: false, ..before }), "only the score changes");
+                let (score, refused) = ((!self.is_refusing).then(|| right(before.amount)), self.is_refusing);
+                assert_eq!(
+                    new,
+                    Some(Row { score, unscored: false, refused, ..before }),
+                    "only the score changes"
+                );
             }
             (Change::Expire { .. }, None) => assert!(self.rows[&key].expires_at.is_some()),
             (change, op) => panic!("{change:?} by {op:?}"),
@@ -336,6 +344,7 @@ impl Pair {
         let scores =
             || Ok([Score { column: 1, value: ScoreValue::F32(right(amount)) }].into_iter().collect());
         let times = if matches!(result, Scored::Twice) { 2 } else { 1 };
+        self.reference.is_refusing = matches!(result, Scored::Refused);
         for _ in 0..times {
             let result = match result {
                 Scored::Right | Scored::Twice => scores(),
@@ -367,7 +376,7 @@ impl Pair {
         assert_eq!(stored, self.reference.rows.keys().cloned().collect());
         for (key, row) in &self.reference.rows {
             assert_eq!(Some(*row), self.bench.read(SCORED, key).as_ref().map(Row::of));
-            assert_eq!(row.score, Some(right(row.amount)), "every score came in the end");
+            assert_eq!(row.score, (!row.refused).then(|| right(row.amount)), "every score came in the end");
         }
     }
 }

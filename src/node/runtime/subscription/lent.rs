@@ -65,7 +65,10 @@ pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
         }
         reading.parts.insert(partition);
         let filter = reading.filter.clone();
-        inputs.push((partition, feed::Input::Subscribe { id, filter, start, credits }));
+        inputs.push((
+            partition,
+            feed::Input::Subscribe { id, filter, kinds: change.what.kinds, start, credits },
+        ));
     }
     let known = change.credits.into_iter().filter(|(partition, _)| reading.parts.contains(partition));
     inputs.extend(known.map(|(partition, credits)| (partition, feed::Input::Credit { id, credits })));

@@ -33,7 +33,7 @@ use self::{
 use super::{fan_out::FanOut, shared::Shared};
 use embergrid_base::types::{Error, NodeId, PartitionId, Position, Result};
 use embergrid_core::{
-    feed::{self, Event, Start, SubscriberId, Token, TokenKey},
+    feed::{self, Event, EventKinds, Start, SubscriberId, Token, TokenKey},
     filter::RowFilter,
     worker::Input,
 };
@@ -65,6 +65,7 @@ pub enum Notice {
 pub(super) struct Target {
     pub(super) filter: RowFilter,
     pub(super) condition: Option<String>,
+    pub(super) kinds: EventKinds,
     pub(super) filter_hash: u64,
     pub(super) start: Vec<Start>,
 }
@@ -76,6 +77,7 @@ pub struct Subscription {
     queue: Arc<Queue>,
     filter: RowFilter,
     condition: Option<String>,
+    kinds: EventKinds,
     credits: u32,
     loans: Loans,
     token: Token,
@@ -110,6 +112,7 @@ impl Subscription {
             queue,
             filter: target.filter,
             condition: target.condition,
+            kinds: target.kinds,
             credits,
             loans: Loans::default(),
             token,
@@ -185,7 +188,7 @@ impl Subscription {
         if node == self.shared.me {
             part.opened(Source::Here);
             let (id, filter, credits) = (self.id, self.filter.clone(), self.credits);
-            let subscribe = feed::Input::Subscribe { id, filter, start, credits };
+            let subscribe = feed::Input::Subscribe { id, filter, kinds: self.kinds, start, credits };
             self.shared.post(partition, Input::Feed(partition, subscribe));
             return;
         }
@@ -205,7 +208,7 @@ impl Subscription {
     /// other node, unread, must not come up among what its successor is told.
     fn reading(&self) -> What {
         let (map, condition) = (self.filter.map(), self.condition.clone());
-        What { subscriber: self.shared.subscribers.number().0, map, condition }
+        What { subscriber: self.shared.subscribers.number().0, map, condition, kinds: self.kinds }
     }
 
     /// The source of a part has ended. A transient error has it opened again; any other ends the subscription.

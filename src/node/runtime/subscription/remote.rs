@@ -14,7 +14,7 @@ use crate::{
     runtime::grid::Grid,
 };
 use embergrid_base::types::{MapId, PartitionId};
-use embergrid_core::feed::Start;
+use embergrid_core::feed::{EventKinds, Start};
 
 /// How long an answer is held back while nothing comes.
 pub(super) const HOLD: Duration = Duration::from_secs(1);
@@ -30,6 +30,7 @@ pub(super) struct What {
     pub(super) subscriber: u64,
     pub(super) map: MapId,
     pub(super) condition: Option<String>,
+    pub(super) kinds: EventKinds,
 }
 
 /// A part to be opened.

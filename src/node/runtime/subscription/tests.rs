@@ -15,7 +15,7 @@ use crate::runtime::{
 };
 use embergrid_base::types::{Class, Epoch, Generation, Key, NodeId, PartitionId, Position, Seq};
 use embergrid_core::{
-    feed::{Message, Start},
+    feed::{EventKinds, Message, Start},
     partition::{Op, PutMode, Request},
 };
 
@@ -45,7 +45,7 @@ async fn changes(grid: &Grid, what: &What) -> (Position, Vec<Vec<u8>>) {
 async fn what_an_earlier_reading_left_unread_does_not_come_before_what_its_successor_is_told() {
     let (node, grid, map) = plain_map().await;
     let partition = grid.partition_of(&Key::from(1));
-    let subscription = grid.subscribe("m", None, None, false).unwrap();
+    let subscription = grid.subscribe("m", None, EventKinds::ALL, None, false).unwrap();
 
     let first = subscription.reading();
     open(&grid, &first, partition, Start::Now);
@@ -70,7 +70,7 @@ async fn what_an_earlier_reading_left_unread_does_not_come_before_what_its_succe
 async fn changes_that_do_not_follow_what_was_told_end_a_subscription_with_an_error() {
     let (node, grid, map) = plain_map().await;
     let partition = grid.partition_of(&Key::from(1));
-    let mut subscription = grid.subscribe("m", None, None, false).unwrap();
+    let mut subscription = grid.subscribe("m", None, EventKinds::ALL, None, false).unwrap();
     grid.call(put(map, 1, "one")).await.unwrap();
     while subscription.token.positions[usize::from(partition.0)] == Position::default() {
         subscription.next().await.unwrap();
@@ -101,7 +101,7 @@ async fn long_rows_wait_in_the_log_and_not_for_a_subscriber_that_does_not_read()
         let op = Op::Put { value: value.clone(), mode: PutMode::Always, want_old: false, ttl: None };
         grid.call(Request { op, ..put(map, key, "") }).await.unwrap();
     }
-    let mut subscription = grid.subscribe("m", None, None, true).unwrap();
+    let mut subscription = grid.subscribe("m", None, EventKinds::ALL, None, true).unwrap();
     let mut keys = BTreeSet::new();
     loop {
         let waiting = subscription.queue.bytes();

@@ -69,10 +69,10 @@ fn push_all(
             Err(error) => replies.push(tag, Answer::Refused(error)),
         }
         if executor.has_full_group() {
-            executor.read(usize::MAX, replies);
+            executor.read(&view, usize::MAX, replies);
         }
     }
-    executor.read(usize::MAX, replies);
+    executor.read(&view, usize::MAX, replies);
     Ok(())
 }
 

@@ -36,7 +36,9 @@ impl Work for Scored {
                 Update::parse("SET amount = amount + 1", schema, None, Default::default()).unwrap(),
             )),
             _ => {
-                let value = grid::value(desk.view, map, dice.below(1_000) as i64).into();
+                // Some writes leave the amount as it is.
+                let amount = dice.below(1_000);
+                let value = grid::value(desk.view, map, if amount < 300 { 0 } else { amount as i64 }).into();
                 // Often so short that the row's time is over while the next write waits for its score.
                 let most_ms = dice.one_of(&[30, 500]);
                 let ttl = dice.percent(20).then(|| Ttl { ms: dice.between(1, most_ms) });

@@ -42,7 +42,9 @@ impl Work for Terminal {
         let now = oracles.of(oracles.partition_of(&key)).timeline().entries.last()?.time;
         let now = now.known().unwrap_or(clock::elapsed(span_us.0));
         let tip = dice.percent(80).then(|| dice.below(8) as i64);
-        let payment = Payment { amount: dice.below(1_000) as i64, card, time: time(dice, now), tip };
+        // Some corrections leave the amount as it is.
+        let amount = (dice.below(1_000) as i64).max(250);
+        let payment = Payment { amount, card, time: time(dice, now), tip };
         let map = grid::map_id(view, payments::MAP);
         // It never hears of the features that are added.
         let MapKind::Feature { schemas } = &view.maps[&map].map.kind else { return None };

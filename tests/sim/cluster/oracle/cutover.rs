@@ -1,7 +1,7 @@
 //! "A model's cut-over happens once per partition and never goes back, across failover."
 
 use embergrid_core::partition::Cutover;
-use embergrid_core::store::{Lineage, Record};
+use embergrid_core::store::Record;
 
 use super::{Timeline, Verdict, ensure};
 
@@ -14,7 +14,7 @@ pub(super) fn check(of: &Timeline, next: &Cutover) -> Verdict {
 
 /// A row is scored. Versions of the model only ever rise in a run.
 pub(super) fn note(of: &mut Timeline, record: &Record) -> Verdict {
-    for lineage in record.lineage().filter(|lineage| lineage.model_version != Lineage::REFUSED) {
+    for lineage in record.lineage().filter(|lineage| !lineage.is_refused()) {
         let (before, version) = (of.model, lineage.model_version);
         ensure(version >= before, || format!("version {version} of the model scores again after {before}"))?;
         of.model = version;

@@ -201,7 +201,8 @@ impl Timeline {
         if let Change::Put { map, new, .. } | Change::Scored { map, new, .. } = change
             && !self.is_backfill(change)
         {
-            let said = scores::check(self, *map, new).and_then(|()| cutover::note(self, new));
+            let said = scores::check_kept(self, change)
+                .unwrap_or_else(|| scores::check(self, *map, new).and_then(|()| cutover::note(self, new)));
             said.map_err(|broken| format!("{broken}: {entry:?}"))?;
         }
         self.scored_late += u64::from(matches!(change, Change::Scored { .. }) && !self.is_backfill(change));

@@ -1,12 +1,26 @@
 //! "A score and the row it was computed from commit together or not at all": the score that a row carries is of this very
-//! row, by the version of the model that its lineage names; or the row says that it lacks it.
+//! row, by the version of the model that its lineage names; or the row says that it lacks it. A write that changes no input
+//! keeps the score (protocol rule 57).
 
 use embergrid_base::row::RowRef;
 use embergrid_base::types::MapId;
+use embergrid_core::partition::Change;
 use embergrid_core::store::{Lineage, Record};
 
 use super::{Timeline, Verdict, ensure};
+use crate::asked::{is_scored, keeps_lineage};
 use crate::{grid, payments};
+
+/// Checks a write that leaves the input of a score alone; none for any other change. Of the two columns that the model of
+/// payments reads, no write changes the rolling feature.
+pub(super) fn check_kept(of: &Timeline, change: &Change) -> Option<Verdict> {
+    let Change::Put { map, old: Some(old), new } = change else { return None };
+    let [before, after] =
+        is_scored(old).then(|| [old, new].map(|row| grid::read(&of.view, *map, row.value())))?;
+    (before.0 == after.0).then(|| {
+        ensure(before.1 == after.1 && keeps_lineage(old, new), || format!("the score of {old:?} is not kept"))
+    })
+}
 
 pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     let view = of.view.maps.get(&map).ok_or("a row of no map")?;
@@ -23,6 +37,9 @@ pub(super) fn check(of: &Timeline, map: MapId, record: &Record) -> Verdict {
     };
     let version = input.map_or(Lineage::REFUSED, |_| binding.model.version);
     let fits = matches!(lineage[..], [one] if one.binding == binding.id && one.model_version == version);
+    let fits = fits
+        && lineage[0].kept_from.is_none()
+        && lineage[0].refusal.is_some_and(|why| !why.is_empty()) == input.is_none();
     ensure(fits, || format!("the score's lineage {lineage:?} is not version {version}"))?;
     ensure(score == input.map(|input| grid::risk(input, version)), || {
         format!("the score {score:?} of {amount} is wrong")

@@ -364,7 +364,7 @@ impl Process {
         };
         let filter = RowFilter::compile(&map.map, condition).unwrap();
         self.overruns.begin(partition, id, start);
-        Ok(feed::Input::Subscribe { id, filter, start, credits })
+        Ok(feed::Input::Subscribe { id, filter, kinds: feed::EventKinds::ALL, start, credits })
     }
 
     /// The supervision takes something in: the node's catalog moves on, say.

@@ -316,6 +316,8 @@ fn a_binding_is_applied_once_and_replaced_by_another_definition() {
     let answer = |id, changed| Ok(Response::Binding { id: BindingId(id), changed });
     assert_eq!(catalog.apply(&Command::ApplyBinding(same.clone())), answer(1, false));
     let other = BindingFile { deadline_ms: 5, ..same };
+    assert_eq!(catalog.apply(&Command::ApplyBinding(other)), answer(1, true), "its scores mean the same");
+    let other = binding("screen", "benign", "cancer@champion");
     assert_eq!(catalog.apply(&Command::ApplyBinding(other)), answer(2, true));
     assert_eq!(catalog.bindings().count(), 1);
     let delete = Command::DeleteBinding { name: "screen".into() };

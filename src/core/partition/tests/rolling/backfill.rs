@@ -187,3 +187,37 @@ fn a_feature_that_refuses_every_write_can_be_retired() {
     assert_eq!(map.pay("a3", 999_999), ["a3 n=null sum=null"], "it is no event");
     assert!(map.step(BackfillStep::Barrier).unwrap().applied, "nothing awaits a backfill");
 }
+
+#[test]
+fn a_backfill_voids_the_scores_that_were_computed_without_its_feature() {
+    let mut map = Payments::new().bound();
+    map.pay("a1", 0);
+    map.score(1, Ok(0.1));
+    map.add_sum();
+    map.bench.deploy_reading(2, "sum");
+    map.cut_over();
+    map.pay("a2", 0);
+    assert_eq!(map.score(2, Ok(0.2)), ["a2 n=1 sum=null by 2"]);
+    map.backfill();
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=0 sum=0 by 1", "a2 n=1 sum=1 unscored"]);
+    map.pass_until(1);
+    map.score(3, Ok(0.3));
+    assert_eq!(map.pay("a2", 0), ["a2 n=1 sum=1 by 2"]);
+    assert_eq!(map.pay("a1", 0), ["a1 n=0 sum=0 by 1"]);
+    let correction = map.payment("a1", 0, 9.0);
+    assert_eq!(map.request(correction), ["score 4: a1 n=0 sum=0"], "version 1 has read the amount");
+}
+
+#[test]
+fn a_score_that_is_under_way_during_a_backfill_is_requested_again() {
+    let mut map = Payments::new();
+    map.add_sum();
+    map.bench.deploy_reading(2, "sum");
+    map.apply(binding("mode = 'async'"));
+    map.pay("a1", 0);
+    map.backfill();
+    map.score(1, Ok(0.1));
+    assert_eq!(map.row("a1"), "a1 n=0 sum=0 unscored");
+    map.score(2, Ok(0.2));
+    assert_eq!(map.row("a1"), "a1 n=0 sum=0 by 2");
+}

@@ -12,7 +12,13 @@ const ME: SubscriberId = SubscriberId(1);
 fn subscribed() -> Cluster {
     let mut cluster = Cluster::new(2, 2, 1);
     let filter = RowFilter::compile(&cluster.view.maps[&PLAIN].map, None).unwrap();
-    let subscribe = feed::Input::Subscribe { id: ME, filter, start: Start::Now, credits: 1 };
+    let subscribe = feed::Input::Subscribe {
+        id: ME,
+        filter,
+        kinds: feed::EventKinds::ALL,
+        start: Start::Now,
+        credits: 1,
+    };
     cluster.input(1, Input::Feed(PARTITION, subscribe));
     cluster.request(1, put(1, "a", "x"));
     cluster.settle();

@@ -58,7 +58,10 @@ fn a_learner_gets_rows_answers_and_the_log() {
 
 /// Over a network, every part brings rows of its own.
 fn copy_rows(letter: &mut Letter) {
-    let copy = |row: &mut Record| *row = Record::new(&row.parts());
+    let copy = |row: &mut Record| {
+        let copy = Record::new(&row.parts());
+        *row = copy;
+    };
     match &mut letter.frame.body {
         Body::Fill { part: Part::Rows { rows, .. }, .. } => rows.iter_mut().for_each(copy),
         Body::Fill { part: Part::Log { entries, .. }, .. } => {

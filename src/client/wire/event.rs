@@ -1,0 +1,19 @@
+//! The names of the kinds of events.
+
+use super::v1::EventKind;
+use embergrid_base::types::{Error, Result, shown_name};
+
+/// The kind of event that a subscriber asks for by this name.
+pub fn event_kind(name: &str) -> Result<EventKind> {
+    match name.trim() {
+        "snapshot" => Ok(EventKind::Snapshot),
+        "added" => Ok(EventKind::Added),
+        "updated" => Ok(EventKind::Updated),
+        "removed" => Ok(EventKind::Removed),
+        other => Err(Error::invalid(format!(
+            "a subscription cannot ask for events of the kind `{}`",
+            shown_name(other)
+        ))
+        .hint("the kinds are `snapshot`, `added`, `updated` and `removed`")),
+    }
+}

@@ -1,0 +1,125 @@
+//! Rule 57: a write keeps the scores whose inputs it leaves alone. Rule 23: a null score has a cause.
+
+use super::bench::*;
+use crate::{
+    catalog::Command,
+    partition::{Cause, Input, Op, PutMode},
+};
+use embergrid_base::types::Error;
+
+const NOTHING: [&str; 0] = [];
+
+/// A row that version 1 has scored, after version 2 has taken over.
+fn served(options: &str, amount: f64) -> Bench {
+    let mut bench = Bench::bound(options);
+    bench.request(card(1, "a", amount));
+    bench.scored(1, 0.5);
+    bench.deploy(2);
+    bench.cut_over();
+    bench
+}
+
+fn assert_causes(bench: &Bench, expected: &[Cause<'_>]) {
+    let (map, record) = (&bench.core.view().maps[&SCORED], bench.read(SCORED, "a").unwrap());
+    assert_eq!(map.unscored(&record).map(|unscored| unscored.cause).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn writes_keep_score_and_lineage_until_one_changes_an_input() {
+    let mut bench = served("", 0.0);
+    assert_eq!(bench.request(card(2, "a", 0.0))[0], "reply 2 applied v5 record a=0/0.5/-@5 by 1:1 from @3");
+    bench.request(card(3, "a", 0.0));
+    assert_eq!(bench.row(SCORED, "a"), "a=0/0.5/-@6 by 1:1 from @3");
+    assert_eq!(bench.request(card(4, "a", -0.0)), ["score 2 risk@2 a"]);
+}
+
+#[test]
+fn nan_is_the_same_input_and_an_asynchronous_score_is_not_owed_again() {
+    let mut bench = served("nan = 'pass'\nmode = 'async'", f64::NAN);
+    bench.request(card(2, "a", f64::NAN));
+    assert_eq!((&*bench.row(SCORED, "a"), bench.core.unscored()), ("a=NaN/0.5/-@6 by 1:1 from @3", 0));
+}
+
+#[test]
+fn a_dry_run_and_a_put_that_asks_for_it_are_scored() {
+    for asked in [PutMode::Rescore, PutMode::DryRun] {
+        let mut request = card(2, "a", 1.0);
+        if let Op::Put { mode, .. } = &mut request.op {
+            *mode = asked;
+        }
+        let mut bench = served("", 1.0);
+        assert_eq!(bench.request(request), ["score 2 risk@2 a"]);
+        assert!(bench.scored(2, 0.7)[0].ends_with("by 1:2"));
+    }
+}
+
+#[test]
+fn each_binding_is_judged_by_its_own_inputs() {
+    let mut bench = Bench::new();
+    bench.bind("risk", "");
+    bench.bind("other", "features = { amount = '7.0' }");
+    bench.cut_over();
+    bench.request(card(1, "a", 1.0));
+    bench.scored(1, 0.1);
+    bench.scored(2, 0.2);
+    assert_eq!(bench.request(card(2, "a", 5.0)), ["score 3 risk@1 a"]);
+    bench.scored(3, 0.5);
+    assert_eq!(bench.row(SCORED, "a"), "a=5/0.5/0.2@4 by 2:1 from @3 by 1:1");
+}
+
+#[test]
+fn scores_outlive_a_definition_only_if_the_next_one_means_the_same() {
+    let mut bench = served("", 1.0);
+    bench.bind("risk", "deadline_ms = 40");
+    bench.cut_over();
+    bench.request(card(2, "a", 1.0));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@6 by 1:1 from @3");
+    bench.bind("risk", "features = { amount = 'amount * 2' }");
+    bench.cut_over();
+    assert_causes(&bench, &[]);
+    assert_eq!(bench.request(card(3, "a", 1.0)), ["score 2 risk@2 a"]);
+}
+
+#[test]
+fn an_owed_score_comes_and_a_write_that_waits_keeps_it() {
+    let mut bench = Bench::bound("deadline_ms = 50\non_deadline = 'store_unscored'");
+    bench.request(card(1, "a", 1.0));
+    bench.tick(50_000);
+    assert_causes(&bench, &[Cause::Pending]);
+    assert_eq!(bench.request(card(2, "a", 1.0)), ["score 3 risk@1 a"]);
+    bench.scored(2, 0.5);
+    assert_eq!(bench.tick(100_000)[0], "reply 2 applied v5 record a=1/0.5/-@5 by 1:1 from @3");
+}
+
+#[test]
+fn a_refusal_has_its_reason_and_only_a_write_tries_again() {
+    let mut bench = Bench::bound("mode = 'async'");
+    bench.request(card(1, "a", 1.0));
+    bench.failed(1, Error::invalid("index 9 is out of range"));
+    assert_causes(&bench, &[Cause::Refused("index 9 is out of range")]);
+    assert_eq!(bench.tick(100_000_000), NOTHING);
+    assert_eq!(bench.request(card(2, "a", 1.0))[2], "score 2 risk@1 a");
+    assert_causes(&bench, &[Cause::Pending]);
+}
+
+#[test]
+fn a_row_from_before_the_binding_says_so_and_is_scored_by_its_next_write() {
+    let mut bench = Bench::new();
+    bench.request(card(1, "a", 1.0));
+    bench.bind("risk", "");
+    bench.cut_over();
+    assert_causes(&bench, &[Cause::BeforeBinding]);
+    assert_eq!(bench.request(card(2, "a", 1.0)), ["score 1 risk@1 a"]);
+    bench.apply(Command::DeleteBinding { name: "risk".into() });
+    bench.cut_over();
+    assert_causes(&bench, &[]);
+}
+
+#[test]
+fn writes_that_keep_the_score_do_not_hold_a_job_up() {
+    let mut bench = served("", 1.0);
+    let batch = bench.scored_by_job(7, "risk", &[("a", 0.9)]);
+    bench.request(card(2, "a", 1.0));
+    assert_eq!(bench.input(Input::Job(batch))[0], "reply 100 applied");
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.9/-@5 by 1:2 in job 7");
+}

@@ -1,0 +1,65 @@
+//! Why the scores of a row are null.
+
+use embergrid_base::row::RowRef;
+
+use super::MapView;
+use crate::{binding::Compiled, store::Record};
+
+/// A binding whose scores a row lacks.
+#[derive(Clone, Copy, Debug)]
+pub struct Unscored<'a> {
+    /// The binding.
+    pub binding: &'a Compiled,
+    /// Why the row lacks them.
+    pub cause: Cause<'a>,
+}
+
+/// Why a row lacks the scores of a binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause<'a> {
+    /// They are owed, and will come (protocol rule 23).
+    Pending,
+    /// The model cannot take the row, for this reason.
+    Refused(&'a str),
+    /// The row was written before the binding was applied.
+    BeforeBinding,
+}
+
+impl<'a> Cause<'a> {
+    /// The name used in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Pending => "pending",
+            Cause::Refused(_) => "refused",
+            Cause::BeforeBinding => "before_binding",
+        }
+    }
+
+    /// The cause as a message to the user.
+    pub fn reason(self) -> &'a str {
+        match self {
+            Cause::Pending => "the score is not ready yet: it will be stored when the model has computed it",
+            Cause::Refused(reason) => reason,
+            Cause::BeforeBinding => "the row is older than the binding: `embergrid job score` scores it",
+        }
+    }
+}
+
+impl MapView {
+    /// The bindings whose scores are null in a row of this map.
+    pub fn unscored<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = Unscored<'a>> {
+        self.bindings
+            .iter()
+            .filter_map(|binding| Some(Unscored { binding, cause: self.cause(binding, record)? }))
+    }
+
+    fn cause<'a>(&self, binding: &Compiled, record: &'a Record) -> Option<Cause<'a>> {
+        if let Some(from) = record.lineage_of(binding.id) {
+            return from.refusal.map(Cause::Refused);
+        }
+        // The columns may hold the scores of a binding that this one has replaced.
+        let row = RowRef::trusted(self.map.schema()?, record.value()).ok()?;
+        let is_null = binding.outputs.iter().any(|output| row.is_null(output.column));
+        is_null.then_some(if record.unscored() { Cause::Pending } else { Cause::BeforeBinding })
+    }
+}

@@ -1,0 +1,153 @@
+//! Lineage: the origin of each score in a record, packed at the record's end.
+//!
+//! ```text
+//! notes             only with NOTES: for each binding a length (1) and as many bytes; then the size of all that (2)
+//! entries           8 bytes a binding (id, model version), or 12 if a job has scored the row (and the job, 0 for none)
+//! count (1)         bits 0..=6: the number of entries; then NOTES
+//! ```
+//!
+//! The note of a refusal is its reason. That of a kept score is the row version that was scored (8). Other notes are empty.
+
+#![deny(clippy::indexing_slicing)]
+
+use embergrid_base::types::{BindingId, JobId, RowVersion};
+
+/// Bytes of one entry.
+const PLAIN_BYTES: usize = 8;
+/// The same with the id of a job, which only rows that a job has scored pay for.
+const JOB_BYTES: usize = 12;
+
+const NOTES: u8 = 0b1000_0000;
+
+/// The most bindings whose scores one row can have.
+pub const MAX_LINEAGE: usize = !NOTES as usize;
+
+/// The origin of a score in the row. The score was computed from the values that the row has: a write that changes what the
+/// binding reads voids it (protocol rule 57).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lineage<'a> {
+    /// The binding.
+    pub binding: BindingId,
+    /// The version of the model, or [`Lineage::REFUSED`].
+    pub model_version: u32,
+    /// The job that requested the score; none if a write of the row did.
+    pub job: Option<JobId>,
+    /// The row version that was scored, if later writes have kept the score.
+    pub kept_from: Option<RowVersion>,
+    /// Why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255 bytes.
+    pub refusal: Option<&'a str>,
+}
+
+impl<'a> Lineage<'a> {
+    /// In place of a model version: the model cannot take the row, which is stored without the score. Only a write or a job
+    /// tries it again (protocol rule 23).
+    pub const REFUSED: u32 = 0;
+
+    /// Of a score that a write has requested.
+    pub fn scored(binding: BindingId, model_version: u32) -> Self {
+        Lineage { binding, model_version, job: None, kept_from: None, refusal: None }
+    }
+
+    /// Of a row that the model cannot take.
+    pub fn refused(binding: BindingId, reason: &'a str) -> Self {
+        Lineage { refusal: Some(reason), ..Lineage::scored(binding, Lineage::REFUSED) }
+    }
+
+    /// Whether the row lacks the score, because the model cannot take it.
+    pub fn is_refused(&self) -> bool {
+        self.model_version == Lineage::REFUSED
+    }
+
+    fn has_note(&self) -> bool {
+        self.kept_from.is_some() || self.refusal.is_some_and(|reason| !reason.is_empty())
+    }
+
+    fn pack_note(&self, packed: &mut Vec<u8>) {
+        let version = self.kept_from.map(|version| version.0.to_le_bytes());
+        let note = match (self.refusal, &version) {
+            (Some(reason), _) => reason.split_at(reason.floor_char_boundary(u8::MAX.into())).0.as_bytes(),
+            (None, Some(version)) => version.as_slice(),
+            (None, None) => &[],
+        };
+        packed.push(note.len() as u8);
+        packed.extend_from_slice(note);
+    }
+
+    fn pack_entry(&self, with_job: bool, packed: &mut Vec<u8>) {
+        packed.extend_from_slice(&self.binding.0.to_le_bytes());
+        packed.extend_from_slice(&self.model_version.to_le_bytes());
+        if with_job {
+            packed.extend_from_slice(&self.job.unwrap_or(JobId::NONE).0.to_le_bytes());
+        }
+    }
+
+    fn unpack(entry: &[u8], note: &'a [u8]) -> Self {
+        let number = |at: usize| {
+            entry.get(at..).and_then(|rest| rest.first_chunk()).map_or(0, |bytes| u32::from_le_bytes(*bytes))
+        };
+        let job = Some(JobId(number(PLAIN_BYTES))).filter(|job| *job != JobId::NONE);
+        let lineage = Lineage { job, ..Lineage::scored(BindingId(number(0)), number(4)) };
+        match lineage.is_refused() {
+            true => Lineage { refusal: str::from_utf8(note).ok(), ..lineage },
+            false => {
+                Lineage { kept_from: note.try_into().ok().map(u64::from_le_bytes).map(RowVersion), ..lineage }
+            }
+        }
+    }
+}
+
+/// Whether the entries need room for the id of a job.
+pub(super) fn is_by_job(lineage: &[Lineage<'_>]) -> bool {
+    lineage.iter().any(|from| from.job.is_some())
+}
+
+/// The size of so many entries.
+pub(super) fn entries_bytes(count: usize, with_job: bool) -> usize {
+    count * if with_job { JOB_BYTES } else { PLAIN_BYTES }
+}
+
+/// Appends the lineage of 1 to [`MAX_LINEAGE`] bindings.
+pub(super) fn pack(lineage: &[Lineage<'_>], packed: &mut Vec<u8>) {
+    let (has_notes, with_job) = (lineage.iter().any(Lineage::has_note), is_by_job(lineage));
+    if has_notes {
+        let start = packed.len();
+        lineage.iter().for_each(|from| from.pack_note(packed));
+        packed.extend_from_slice(&((packed.len() - start) as u16).to_le_bytes());
+    }
+    lineage.iter().for_each(|from| from.pack_entry(with_job, packed));
+    packed.push(lineage.len() as u8 | if has_notes { NOTES } else { 0 });
+}
+
+/// The sections of a packed lineage.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PackedLineage<'a> {
+    notes: &'a [u8],
+    entries: &'a [u8],
+    with_job: bool,
+}
+
+impl<'a> PackedLineage<'a> {
+    /// Splits a record into the bytes before its lineage, and the lineage. None if it is too short.
+    #[inline]
+    pub(super) fn split(bytes: &'a [u8], with_job: bool) -> Option<(&'a [u8], Self)> {
+        let tail = |bytes: &'a [u8], len: usize| bytes.split_at_checked(bytes.len().checked_sub(len)?);
+        let (&count, rest) = bytes.split_last()?;
+        let (rest, entries) = tail(rest, entries_bytes(usize::from(count & !NOTES), with_job))?;
+        let (rest, notes) = match count & NOTES {
+            0 => (rest, &[][..]),
+            _ => {
+                rest.split_last_chunk().and_then(|(rest, len)| tail(rest, u16::from_le_bytes(*len).into()))?
+            }
+        };
+        Some((rest, PackedLineage { notes, entries, with_job }))
+    }
+
+    /// The lineage, binding by binding.
+    pub(super) fn unpack(self) -> impl ExactSizeIterator<Item = Lineage<'a>> {
+        let mut notes = self.notes;
+        self.entries.chunks_exact(entries_bytes(1, self.with_job)).map(move |entry| {
+            let note = notes.split_off_first().and_then(|len| notes.split_off(..usize::from(*len)));
+            Lineage::unpack(entry, note.unwrap_or_default())
+        })
+    }
+}
