@@ -14,7 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Deployed, Event, Put, Rows
+from ._results import Deployed, Event, Put, Rows, StoredRow
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
     ConflictError,
@@ -52,6 +52,7 @@ __all__ = [
     "Put",
     "PutAllError",
     "Rows",
+    "StoredRow",
     "Subscription",
     "UnauthenticatedError",
     "UnavailableError",

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import warnings
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from numbers import Integral
 from typing import Any
@@ -10,7 +11,7 @@ from typing import Any
 from . import _native
 from ._columns import to_table
 from ._frames import Frame, listed, wrap
-from ._results import Put, Rows
+from ._results import EventKind, Put, Rows, StoredRow
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
@@ -60,13 +61,18 @@ class AsyncMap:
         time_unit: TimeUnit = None,
         affinity: str | None = None,
         allow_late: bool = False,
+        lineage: bool = False,
     ) -> Any:
         """See `Map.put_all`."""
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        columns, refusals, late = await self._session.run(native.put_all(*encoded, time_unit))
+        columns, refusals, late, nulls = await self._session.run(native.put_all(*encoded, time_unit, lineage))
         scores = rows.like(to_table(columns))
+        if nulls and not lineage:
+            count, first, reason = nulls
+            what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"
+            warnings.warn(f"{what} (`lineage=True` gives the reason for each)", stacklevel=2)
         if errors := {position: _of_class(kind, text) for position, kind, text in refusals}:
             raise PutAllError(rows.take(list(errors)), errors, scores, late)
         if late and not allow_late:
@@ -82,7 +88,9 @@ class AsyncMap:
             "affinities": frame.column(affinity, "affinity").encode(zone) if affinity else None,
         }
         is_score = {column["name"]: column["is_score"] for column in info["columns"]}
-        if unknown := [name for name in frame.names if name not in is_score and name not in (info["key"], affinity)]:
+        if unknown := [
+            name for name in frame.data_names if name not in is_score and name not in (info["key"], affinity)
+        ]:
             hint = "drop it from the frame, or call `score_on_write` with a sample that has it"
             raise InvalidError(f"the map `{self.name}` has no column {listed(unknown)}", hint)
         if scores := [name for name in frame.names if is_score.get(name)]:
@@ -93,21 +101,21 @@ class AsyncMap:
         )
         return keys, [(column.name, column.encode(zone)) for column in columns if column]
 
-    async def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+    async def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """See `Map.get`."""
         return await self._session.run((await self._open()).get((key, affinity)))
 
-    async def remove(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+    async def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """See `Map.remove`."""
         return await self._session.run((await self._open()).remove((key, affinity)))
 
-    async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> Row:
+    async def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
         """See `Map.execute`."""
         return await self._session.run((await self._open()).execute((key, affinity), update))
 
     async def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
-    ) -> Row:
+    ) -> StoredRow:
         """See `Map.predict`."""
         native = await self._open()
         return await self._session.run(native.predict((key, None), dict(row), timezone or self._timezone, time_unit))
@@ -137,7 +145,12 @@ class AsyncMap:
         return Rows(to_table(await self._session.run((await self._open()).query(where, limit))))
 
     async def subscribe(
-        self, where: str = "", *, snapshot: bool = True, resume: str | None = None
+        self,
+        where: str = "",
+        *,
+        kinds: EventKind | Iterable[EventKind] | None = None,
+        snapshot: bool = True,
+        resume: str | None = None,
     ) -> AsyncSubscription:
         """See `Map.subscribe`.
 
@@ -146,7 +159,10 @@ class AsyncMap:
             async for event in await payments.subscribe("fraud > 0.9"):
                 print(event.key)
         """
-        native = await self._session.run((await self._open()).subscribe(where, snapshot, resume))
+        names: list[str] = [kinds] if isinstance(kinds, str) else list(kinds or [])
+        if kinds is not None and not names:
+            raise InvalidError("`kinds` is empty", "leave it out for all kinds of events")
+        native = await self._session.run((await self._open()).subscribe(where, names, snapshot, resume))
         return AsyncSubscription(self._session, native)
 
     def __repr__(self) -> str:

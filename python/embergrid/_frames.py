@@ -21,6 +21,11 @@ class Frame(ABC):
         if repeated := [name for name, count in Counter(self.names).items() if count > 1]:
             raise InvalidError(f"the frame has more than one column {listed(repeated)}", "rename or drop the others")
 
+    @property
+    def data_names(self) -> list[str]:
+        """The names, without those under which a query gives the origin of scores."""
+        return [name for name in self.names if not name.startswith(("__model.", "__unscored."))]
+
     def column(self, name: str, role: str = "column") -> Column:
         """The column of this name, else the index of this name."""
         if not (self.rows or self.names):

@@ -1,11 +1,11 @@
 """The blocking interface to a map."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
 
 from ._async_map import AsyncMap
-from ._results import Put, Rows
+from ._results import EventKind, Put, Rows, StoredRow
 from ._session import complete
 from ._subscription import Subscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone
@@ -34,6 +34,8 @@ class Map:
     ) -> Put:
         """Stores a row together with its scores, and returns them. Columns that are left out are null.
 
+        A write that changes nothing that the model reads keeps the row's scores, whichever version computed them.
+
         Args:
             ttl: Seconds after which the row expires, in place of the map's `ttl`.
             timezone: The zone of times that have none.
@@ -57,6 +59,7 @@ class Map:
         time_unit: TimeUnit = None,
         affinity: str | None = None,
         allow_late: bool = False,
+        lineage: bool = False,
     ) -> Any:
         """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
 
@@ -69,6 +72,8 @@ class Map:
             time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
             affinity: The column with the keys' affinities.
             allow_late: Whether to accept rows that are too late to get rolling features.
+            lineage: Adds the columns `__model.BINDING` and `__unscored.BINDING` to the result: see `Rows`. Without
+                them, a warning says why scores are null.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
@@ -84,19 +89,21 @@ class Map:
             scored = frame.join(payments.put_all(frame))
         """
         return complete(
-            self._rows.put_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity, allow_late=allow_late)
+            self._rows.put_all(
+                frame, timezone=timezone, time_unit=time_unit, affinity=affinity, allow_late=allow_late, lineage=lineage
+            )
         )
 
-    def get(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+    def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""
         return complete(self._rows.get(key, affinity=affinity))
 
-    def remove(self, key: Key, *, affinity: Key | None = None) -> Row | None:
+    def remove(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """Removes a row and returns it; None if there was none."""
         return complete(self._rows.remove(key, affinity=affinity))
 
-    def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> Row:
-        """Updates a row atomically, scores it again, and returns it.
+    def execute(self, key: Key, update: str, *, affinity: Key | None = None) -> StoredRow:
+        """Updates a row atomically, scores it again if its inputs change, and returns it.
 
         Example::
 
@@ -104,8 +111,10 @@ class Map:
         """
         return complete(self._rows.execute(key, update, affinity=affinity))
 
-    def predict(self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None) -> Row:
-        """The row with the rolling features and the scores that `put` would give it. Nothing is stored or counted."""
+    def predict(
+        self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
+    ) -> StoredRow:
+        """The row with the rolling features and the scores of the present models. Nothing is stored or counted."""
         return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
     def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
@@ -138,10 +147,18 @@ class Map:
         """
         return complete(self._rows.query(where, limit=limit))
 
-    def subscribe(self, where: str = "", *, snapshot: bool = True, resume: str | None = None) -> Subscription:
+    def subscribe(
+        self,
+        where: str = "",
+        *,
+        kinds: EventKind | Iterable[EventKind] | None = None,
+        snapshot: bool = True,
+        resume: str | None = None,
+    ) -> Subscription:
         """The rows that satisfy an SQL condition, and then every change of them.
 
         Args:
+            kinds: Only these of `snapshot`, `added`, `updated` and `removed`. With `added`, a label repeats no alert.
             snapshot: Whether the rows that are already there come first.
             resume: The `token` of an earlier subscription with the same condition, to go on after it.
 
@@ -150,7 +167,7 @@ class Map:
             for event in payments.subscribe("fraud > 0.9"):
                 print(event.kind, event.key, event.row)
         """
-        return Subscription(complete(self._rows.subscribe(where, snapshot=snapshot, resume=resume)))
+        return Subscription(complete(self._rows.subscribe(where, kinds=kinds, snapshot=snapshot, resume=resume)))
 
     def __repr__(self) -> str:
         return f"<embergrid.Map {self.name}>"

@@ -9,13 +9,36 @@ import pyarrow as pa
 
 from ._values import Key, Row
 
+EventKind = Literal["snapshot", "added", "updated", "removed"]
+
+
+class StoredRow(Row):
+    """A dict of a row's columns and scores, which also knows where the scores come from.
+
+    Attributes:
+        model_versions: By score column, the version of the model that computed it.
+        unscored: By score column, why it is null.
+    """
+
+    model_versions: dict[str, int]
+    unscored: dict[str, str]
+
 
 @dataclass(slots=True)
 class Put:
-    """A stored row: its new `version`, and its `scores` by column."""
+    """A row that was stored.
+
+    Attributes:
+        version: The row's new version.
+        scores: By score column, the value.
+        model_versions: By score column, the version of the model that computed it.
+        unscored: By score column, why it is null.
+    """
 
     version: int
     scores: dict[str, Any]
+    model_versions: dict[str, int]
+    unscored: dict[str, str]
 
 
 @dataclass(slots=True)
@@ -35,7 +58,8 @@ class Event:
 
     Attributes:
         kind: `snapshot`: the row was there before. `added`, `updated`, `removed`: it began to satisfy the condition,
-            changed, or ceased to. `overrun`: changes were not read in time, and a new snapshot follows.
+            changed, or ceased to. `overrun`: changes were not read in time, and a new snapshot follows unless
+            `kinds` leaves it out.
         key: The row's key; None for `overrun`.
         row: Columns and scores; None if the row is gone.
         old: The row before the change, if there was one.
@@ -43,10 +67,10 @@ class Event:
         affinity: The key's affinity, if it has one.
     """
 
-    kind: Literal["snapshot", "added", "updated", "removed", "overrun"]
+    kind: EventKind | Literal["overrun"]
     key: Key | None
-    row: Row | None
-    old: Row | None
+    row: StoredRow | None
+    old: StoredRow | None
     version: int
     affinity: bytes | None
 
@@ -54,7 +78,8 @@ class Event:
 class Rows:
     """The result of a query, in no order: key, columns and scores. Iterating gives dicts. Times are in UTC.
 
-    Where keys have affinities, the column `__affinity` holds them.
+    Where keys have affinities, the column `__affinity` holds them. For each binding, `__model.BINDING` has the model
+    and version of its scores, such as `fraud@2`, and `__unscored.BINDING` the reason if they are null, else "".
     """
 
     def __init__(self, table: pa.Table) -> None:

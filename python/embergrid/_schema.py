@@ -36,7 +36,7 @@ def plan(
     key_type = present["key_type"] if present else _key_type(sample, key)
     columns = {column["name"]: column for column in (present["columns"] if present else [])}
     known = len(columns)
-    for column in [*sample.names, *features]:
+    for column in [*sample.data_names, *features]:
         if column != key and column not in columns:
             columns[column] = _data_column(column, sample, features)
     if taken := [score for score in scores if score == key or (score in columns and not columns[score]["is_score"])]:

@@ -7,6 +7,7 @@ use pyo3::prelude::*;
 
 use crate::{
     columns::{InputColumn, OutputColumn, Packer},
+    lineage::{self, Origin},
     value,
 };
 
@@ -69,13 +70,18 @@ impl Batch {
 /// The position of a row, and the class and text of its error.
 type Refusal = (usize, &'static str, String);
 
-/// Stores a frame. Returns the score columns, the refusals, and the positions of the rows that were too late for features.
+/// The number of rows that were stored without a score, and the position and the reason of the first.
+type NullScores = (usize, usize, String);
+
+/// Stores a frame. Returns the score columns, `with_lineage` followed by their origin; the refusals; the positions of the rows
+/// that were too late for features; and the null scores.
 pub(crate) async fn put_all(
     map: Map,
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
     time_unit: Option<TimeUnit>,
-) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>)> {
+    with_lineage: bool,
+) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>, Option<NullScores>)> {
     let schema = map.description().require_schema()?.clone();
     keys.check_empty()?;
     let packer = Packer::new(&schema, columns)?.with_time_unit(time_unit);
@@ -83,7 +89,7 @@ pub(crate) async fn put_all(
         Some(order) => sort(order, &keys, &packer).await,
         None => (0..keys.rows).collect(),
     };
-    let mut puts: Vec<_> = order.iter().zip(store(map, &order, &keys, &packer).await?).collect();
+    let mut puts: Vec<_> = order.iter().zip(store(map.clone(), &order, &keys, &packer).await?).collect();
     puts.sort_unstable_by_key(|(row, _)| **row);
     let puts: Vec<_> = puts.into_iter().map(|(_, put)| put).collect();
     let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
@@ -94,7 +100,22 @@ pub(crate) async fn put_all(
         put.as_ref().err().map(|error| (row, error.class.name(), error.to_string()))
     });
     let late = (0..puts.len()).filter(|row| puts[*row].as_ref().is_ok_and(|put| put.too_late));
-    Ok((scores.collect(), refusals.collect(), late.collect()))
+    let mut table: Vec<_> = scores.collect();
+    if with_lineage {
+        let origins: Vec<_> =
+            puts.iter().map(|put| put.as_ref().map(Origin::of_put).unwrap_or_default()).collect();
+        table.extend(
+            map.description().bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)),
+        );
+    }
+    Ok((table, refusals.collect(), late.collect(), null_scores(&puts)))
+}
+
+fn null_scores(puts: &[Result<Put>]) -> Option<NullScores> {
+    let mut unscored =
+        puts.iter().enumerate().filter_map(|(row, put)| Some((row, put.as_ref().ok()?.unscored.first()?)));
+    let (row, first) = unscored.next()?;
+    Some((1 + unscored.count(), row, first.reason.clone()))
 }
 
 /// The positions of the rows in the order of their events. Rows are packed again later, so that only a batch is in memory.

@@ -7,6 +7,7 @@ mod bulk;
 mod client;
 mod columns;
 mod describe;
+mod lineage;
 mod map;
 mod runtime;
 mod subscription;

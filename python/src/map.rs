@@ -18,6 +18,7 @@ use crate::{
     columns::{InputColumn, OutputColumn, in_column},
     describe::{MapInfo, key_kind},
     exception,
+    lineage::{self, Origin},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
@@ -82,8 +83,14 @@ impl Map {
         Call::new(async move { map.forget_idle(idle).await })
     }
 
-    fn put_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>, time_unit: PyTimeUnit) -> Call {
-        Call::new(bulk::put_all(self.0.clone(), keys, columns, time_unit.0))
+    fn put_all(
+        &self,
+        keys: Keys,
+        columns: Vec<(String, InputColumn)>,
+        time_unit: PyTimeUnit,
+        with_lineage: bool,
+    ) -> Call {
+        Call::new(bulk::put_all(self.0.clone(), keys, columns, time_unit.0, with_lineage))
     }
 
     fn get(&self, key: PyKey) -> Call {
@@ -114,14 +121,27 @@ impl Map {
                 Some(0) => Vec::new(),
                 _ => map.query(&predicate, limit).await?.all().await?,
             };
-            table(&map.description(), &rows)
+            let known = map.description();
+            // A binding that has scored none of the rows may be unknown so far.
+            let mut unscored = rows.iter().flat_map(|(_, row)| &row.unscored);
+            let is_known = unscored.all(|of| known.bindings.iter().any(|binding| binding.name == of.binding));
+            table(&*if is_known { known } else { map.refresh().await? }, &rows)
         })
     }
 
-    fn subscribe(&self, predicate: String, snapshot: bool, from: Option<String>) -> Call {
+    fn subscribe(&self, predicate: String, kinds: Vec<String>, snapshot: bool, from: Option<String>) -> Call {
         let map = self.0.clone();
-        let what = Subscribe { predicate: Some(predicate), from, no_snapshot: !snapshot, token_each: false };
-        Call::new(async move { map.subscribe(what).await.map(Subscription::start) })
+        Call::new(async move {
+            let kinds = kinds.iter().map(|name| name.parse()).collect::<Result<_>>()?;
+            let what = Subscribe {
+                predicate: Some(predicate),
+                kinds,
+                from,
+                no_snapshot: !snapshot,
+                token_each: false,
+            };
+            map.subscribe(what).await.map(Subscription::start)
+        })
     }
 }
 
@@ -155,10 +175,11 @@ fn same_key(key: &Key, repeated: Scalar<'_>) -> Result<()> {
         .hint("leave the column out"))
 }
 
-/// The key, the columns and, if any key has one that is no column, `__affinity`.
+/// The key, the columns and, if any key has one that is no column, `__affinity`; then the origin of the scores.
 fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let schema = map.require_schema()?;
     let keys = || rows.iter().map(|(key, _)| key);
+    let origins: Vec<_> = rows.iter().map(|(_, row)| Origin::of_row(row)).collect();
     let rows: Vec<_> = rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
     let key_name = map.key_name.as_deref().unwrap_or("__key");
     let mut table = vec![OutputColumn::new(key_name, key_kind(map), keys().map(value::payload))];
@@ -169,10 +190,11 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
         let affinities = keys().map(|key| key.affinity().map_or(Scalar::Null, Scalar::Bytes));
         table.push(OutputColumn::new("__affinity", Kind::Bytes, affinities));
     }
+    table.extend(map.bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)));
     Ok(table)
 }
 
-/// In Python `(version, scores)`.
+/// In Python `(version, scores, model_versions, unscored)`.
 struct PyPut(Put);
 
 impl<'py> IntoPyObject<'py> for PyPut {
@@ -181,8 +203,11 @@ impl<'py> IntoPyObject<'py> for PyPut {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values))?;
-        (self.0.version.0, scores).into_bound_py_any(py)
+        let origin = Origin::of_put(&self.0);
+        let reasons = origin.reasons();
+        let nulls = reasons.keys().map(|column| (*column, Scalar::Null));
+        let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values).chain(nulls))?;
+        (self.0.version.0, scores, origin.model_versions(), reasons).into_bound_py_any(py)
     }
 }
 

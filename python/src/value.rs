@@ -6,10 +6,11 @@ use pyo3::{
     IntoPyObjectExt,
     exceptions::{PyOverflowError, PyValueError},
     prelude::*,
-    types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyString},
+    sync::PyOnceLock,
+    types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyString, PyType},
 };
 
-use crate::exception;
+use crate::{exception, lineage::Origin};
 
 /// An owned [`Scalar`].
 pub(crate) enum Value {
@@ -163,7 +164,7 @@ impl<'py> FromPyObject<'_, 'py> for PyTimeUnit {
     }
 }
 
-/// A row, which in Python is a dict.
+/// A row, which in Python is an `embergrid.StoredRow`.
 pub(crate) struct PyRow(pub(crate) Row);
 
 impl<'py> IntoPyObject<'py> for PyRow {
@@ -172,7 +173,13 @@ impl<'py> IntoPyObject<'py> for PyRow {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        let row = self.0.columns().map_err(exception)?;
-        to_dict(py, row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))
+        static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+        let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));
+        let values =
+            to_dict(py, row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))?;
+        let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
+        stored.setattr("model_versions", origin.model_versions())?;
+        stored.setattr("unscored", origin.reasons())?;
+        Ok(stored)
     }
 }

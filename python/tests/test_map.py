@@ -15,8 +15,10 @@ def test_the_life_of_a_row(grid, payments, model):
     put = payments.put(np.int64(17), LARGE)
     assert_close(put.scores["risk"], model.predict_proba(pd.DataFrame([LARGE]))[0, 1])
     assert payments.get(17) == LARGE | put.scores
-    assert payments.query("risk > 0.9").to_pandas().to_dict("records") == [{"id": 17} | LARGE | put.scores]
-    assert list(payments.query(limit=0).to_pandas()) == ["id", "amount", "country", "risk"]
+    found = payments.query("risk > 0.9").to_pandas()
+    assert found.iloc[:, :4].to_dict("records") == [{"id": 17} | LARGE | put.scores]
+    assert list(found.iloc[0, 4:]) == ["risk@1", ""]
+    assert list(payments.query(limit=0).to_pandas()) == list(found)
     assert payments.execute(17, "SET amount = 1")["risk"] < 0.1
     assert payments.remove(17)["amount"] == 1
     assert payments.get(17) is None

@@ -1,0 +1,70 @@
+//! The origin of scores: which model version has computed them, or why they are null.
+
+use std::collections::BTreeMap;
+
+use embergrid_client::{Binding, Kind, Put, Row, Scalar, Unscored};
+
+use crate::columns::OutputColumn;
+
+/// The origin of one row's scores.
+#[derive(Default)]
+pub(crate) struct Origin<'a> {
+    /// The bindings that have scored it, with the version of their model.
+    scored: Vec<(&'a Binding, u32)>,
+    unscored: &'a [Unscored],
+}
+
+impl<'a> Origin<'a> {
+    pub(crate) fn of_row(row: &'a Row) -> Self {
+        Origin::new(row.lineage.iter().map(|from| (&*from.binding, from.model_version)), &row.unscored)
+    }
+
+    pub(crate) fn of_put(put: &'a Put) -> Self {
+        Origin::new(put.scores.iter().map(|score| (&*score.binding, score.model_version)), &put.unscored)
+    }
+
+    fn new(versions: impl Iterator<Item = (&'a Binding, u32)>, unscored: &'a [Unscored]) -> Self {
+        // Version 0 stands for a refusal.
+        Origin { scored: versions.filter(|(_, version)| *version > 0).collect(), unscored }
+    }
+
+    /// By score column.
+    pub(crate) fn model_versions(&self) -> BTreeMap<&'a str, u32> {
+        let each = |&(binding, version): &(&'a Binding, u32)| {
+            binding.columns.iter().map(move |column| (column.as_str(), version))
+        };
+        self.scored.iter().flat_map(each).collect()
+    }
+
+    /// The reasons, by score column.
+    pub(crate) fn reasons(&self) -> BTreeMap<&'a str, &'a str> {
+        let each = |unscored: &'a Unscored| {
+            unscored.columns.iter().map(|column| (column.as_str(), unscored.reason.as_str()))
+        };
+        self.unscored.iter().flat_map(each).collect()
+    }
+
+    fn model(&self, of: &Binding) -> Option<String> {
+        let (binding, version) = self.scored.iter().find(|(binding, _)| binding.id == of.id)?;
+        Some(format!("{}@{version}", binding.model))
+    }
+
+    /// Empty for a score, and not null: `dropna` would drop the rows that have one.
+    fn reason(&self, of: &Binding) -> &'a str {
+        self.unscored
+            .iter()
+            .find(|unscored| unscored.binding == of.name)
+            .map_or("", |unscored| &unscored.reason)
+    }
+}
+
+/// The columns `__model.BINDING`, as an export has it, and `__unscored.BINDING`.
+pub(crate) fn columns(binding: &Binding, rows: &[Origin<'_>]) -> [OutputColumn; 2] {
+    let models: Vec<_> = rows.iter().map(|row| row.model(binding)).collect();
+    let models = models.iter().map(|model| model.as_deref().map_or(Scalar::Null, Scalar::Str));
+    let reasons = rows.iter().map(|row| Scalar::Str(row.reason(binding)));
+    [
+        OutputColumn::new(&format!("__model.{}", binding.name), Kind::Str, models),
+        OutputColumn::new(&format!("__unscored.{}", binding.name), Kind::Str, reasons),
+    ]
+}
