@@ -84,6 +84,9 @@ impl Init {
             .map_err(|error| Error::from(error).within(self.model.display()))?;
         let (name, existing) = self.existing(context)?;
         let mut table = self.table(&existing)?;
+        if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
+            table.set_scores_aside(schema);
+        }
         let features = self.features(&table, &model, &existing)?;
         table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
         let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 use super::survey;
 use crate::cli::rows::{Cells, Dialect, Records, VERSION, civil, unreadable};
 use embergrid_base::{
-    row::{Column, Kind, schema_file::check_column},
+    row::{Column, Kind, Schema, schema_file::check_column},
     types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
 };
 use embergrid_core::catalog::ElementKind;
@@ -20,6 +20,8 @@ pub(super) struct Table {
     pub(super) key_column: Option<Seen>,
     /// Columns of the file whose names no schema takes.
     pub(super) ignored: Vec<String>,
+    /// Columns of the file that are scores of the map, as an export has them.
+    pub(super) scores: Vec<String>,
     pub(super) rows: u64,
     pub(super) dialect: Dialect,
 }
@@ -86,6 +88,12 @@ impl Table {
         Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))
     }
 
+    /// Sets the columns aside that are scores in `schema`: they are no features, and their names are not taken.
+    pub(super) fn set_scores_aside(&mut self, schema: &Schema) {
+        let is_score = |column: &mut Seen| schema.named(&column.name).is_some_and(|column| column.is_score);
+        self.scores = self.columns.extract_if(.., is_score).map(|column| column.name).collect();
+    }
+
     /// Whether `map export` wrote the file.
     pub(super) fn is_export(&self) -> bool {
         self.ignored.iter().any(|name| name == VERSION)
@@ -138,7 +146,7 @@ impl Table {
             columns.iter_mut().for_each(|column| column.is_epoch = column.holds_times(unit));
         }
         let (columns, key_column, ignored) = usable(columns, key.name());
-        Ok(Table { columns, key, key_column, ignored, rows, dialect })
+        Ok(Table { columns, key, key_column, ignored, scores: Vec::new(), rows, dialect })
     }
 }
 

@@ -156,7 +156,7 @@ impl Trial {
 
     fn computed(&self, table: &Table) -> Vec<String> {
         let is_computed = |name: &&String| self.shape.schema.named(name).is_some_and(Column::is_computed);
-        let names = table.columns.iter().map(|column| &column.name).filter(is_computed);
+        let names = table.columns.iter().map(|column| &column.name).filter(is_computed).chain(&table.scores);
         names.filter(|_| !table.is_export()).cloned().collect()
     }
 
