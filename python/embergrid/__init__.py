@@ -14,7 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Deployed, Event, Put, Rows, StoredRow
+from ._results import Defined, Deployed, Event, Put, Rows, StoredRow
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
     ConflictError,
@@ -38,6 +38,7 @@ __all__ = [
     "AsyncSubscription",
     "ConflictError",
     "DeadlineError",
+    "Defined",
     "DeniedError",
     "Deployed",
     "Error",

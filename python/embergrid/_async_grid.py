@@ -13,7 +13,7 @@ from . import _native, _schema, _settings, _toml
 from ._async_map import AsyncMap
 from ._frames import NumpyFrame, listed, wrap
 from ._model import ModelVersion
-from ._results import Deployed
+from ._results import Defined, Deployed
 from ._session import AsyncioSession, Session
 from ._settings import Address, File
 from ._values import MILLISECOND, Seconds, Zone, duration
@@ -139,8 +139,13 @@ class AsyncGrid:
 
     async def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> AsyncMap:
         """See `Grid.create_map`."""
-        await self._session.run((await self._session.client()).create_map(name, _toml.document(map=name, **schema)))
-        return await self.map(name, timezone=timezone)
+        client = await self._session.client()
+        defined = Defined(*await self._session.run(client.create_map(name, _toml.document(map=name, **schema))))
+        if defined.outcome == "altered":
+            warnings.warn("\n  ".join([f"altered the map `{name}`", *defined.changes]), stacklevel=2)
+        opened = await self.map(name, timezone=timezone)
+        opened.defined = defined
+        return opened
 
     async def map(self, name: str, *, timezone: Zone = None) -> AsyncMap:
         """See `Grid.map`."""

@@ -11,7 +11,7 @@ from typing import Any
 from . import _native
 from ._columns import to_table
 from ._frames import Frame, listed, wrap
-from ._results import EventKind, Put, Rows, StoredRow
+from ._results import Defined, EventKind, Put, Rows, StoredRow
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
@@ -23,6 +23,7 @@ class AsyncMap:
 
     def __init__(self, session: Session, name: str, timezone: Zone) -> None:
         self.name = name
+        self.defined: Defined | None = None
         self._session = session
         self._timezone = None if timezone is None else to_tzinfo(timezone)
 

@@ -191,9 +191,12 @@ class Grid:
         )
 
     def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> Map:
-        """Creates a map, or adds what it lacks. The arguments are the entries of a schema file.
+        """Creates or alters a map. The arguments are the entries of a schema file.
 
-        Rolling features that the map has and the arguments lack are retired: new rows have null there.
+        Rolling features that the map has and the arguments lack are retired: new rows have null there. `ttl` and
+        `max_idle`, and `lateness` and `keep` of `rolling`, become what the arguments say, or their defaults. The map's
+        `defined` tells whether it was created, altered or unchanged. An alteration also comes as a warning, which says
+        what holds for stored rows and windows.
 
         Example::
 

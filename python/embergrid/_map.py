@@ -16,10 +16,14 @@ class Map:
 
     `NaN`, `NaT`, `pd.NA` and `None` are stored as null, categories as their values, and times in milliseconds.
     An `affinity` is a part of the key that keeps related rows in one partition.
+
+    Attributes:
+        defined: What `Grid.create_map` did, if the map comes from there; else None.
     """
 
     def __init__(self, rows: AsyncMap) -> None:
         self.name = rows.name
+        self.defined = rows.defined
         self._rows = rows
 
     def put(

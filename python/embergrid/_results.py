@@ -42,6 +42,14 @@ class Put:
 
 
 @dataclass(slots=True)
+class Defined:
+    """What `create_map` did. Each of the `changes` names an alteration, and what holds for stored rows and windows."""
+
+    outcome: Literal["created", "altered", "unchanged"]
+    changes: list[str]
+
+
+@dataclass(slots=True)
 class Deployed:
     """A deployed version, with the columns that it reads (`features`) and gives (`scores`)."""
 

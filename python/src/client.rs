@@ -72,7 +72,10 @@ impl Client {
 
     fn create_map(&self, name: String, schema: String) -> Call {
         let client = self.0.clone();
-        Call::new(async move { client.create_map(&name, Some(&schema)).await.map(drop) })
+        Call::new(async move {
+            let defined = client.create_map(&name, Some(&schema)).await?;
+            Ok((defined.outcome.name(), defined.changes))
+        })
     }
 
     /// Deletes the map's bindings too.

@@ -107,3 +107,22 @@ def test_score_on_write_adds_columns_and_keeps_the_rolling_features(grid, name):
     scores = logins.put_all(rows)
     assert list(scores[name]) == pytest.approx(model.predict_proba(pd.DataFrame({"n": range(3)}))[:, 1], abs=1e-5)
     assert logins.get(2, affinity="ada")["device"] == "phone"
+
+
+def test_python_and_http_say_when_they_alter_a_map(grid, address, name):
+    schema = {
+        "key": {"name": "id", "type": "i64", "affinity": "who"},
+        "columns": [{"name": "who", "type": "str"}, {"name": "time", "type": "timestamp"}],
+    }
+    rolling = {"entity": "who", "time": "time", "features": [{"name": "n", "agg": "count", "over": "30d"}]}
+    for outcome in ["created", "unchanged"]:
+        assert grid.create_map(name, **schema, rolling=rolling).defined == embergrid.Defined(outcome, [])
+    with pytest.warns(UserWarning, match="`keep` is 1000, was 64"):
+        assert grid.create_map(name, **schema, rolling=rolling | {"keep": 1000}).defined.outcome == "altered"
+
+    url = f"http://{address}/v1/maps/{name}"
+    answer = requests.put(url, json=schema | {"ttl": "1d", "rolling": rolling | {"keep": 1000}}).json()
+    assert (answer["outcome"], answer["keep"], answer["ttl_ms"]) == ("altered", 1000, 86_400_000)
+    assert answer["changes"] == ["`ttl` is 1d, was none: stored rows get it only when they are put again"]
+    texts = [{"name": f"first_{at}", "agg": "first", "of": "who", "over": "1d"} for at in range(2)]
+    assert "`keep`" in requests.put(url, json=schema | {"rolling": rolling | {"keep": 100_000, "features": texts}}).text

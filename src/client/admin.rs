@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Binding, Client, Description, channel};
+use super::{Binding, Client, Defined, Description, channel};
 use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_base::types::{Result, Timestamp};
 
@@ -27,18 +27,20 @@ pub struct Deployment {
 }
 
 impl Client {
-    /// Creates a map: a feature map if given the text of a schema file, otherwise a plain one.
+    /// Creates or alters a map: a feature map if given the text of a schema file, otherwise a plain one.
     ///
-    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. The same definition
-    /// again changes nothing, so the call is repeated if its connection breaks.
-    pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Description> {
+    /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. An existing map takes new
+    /// nullable columns, other rolling features, and the file's `ttl`, `max_idle`, `lateness`, `keep` and `future`; any other
+    /// difference is a conflict. The same definition again changes nothing, so the call is repeated if its connection breaks; it may
+    /// then report its own change as [`Unchanged`](super::MapOutcome::Unchanged).
+    pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Defined> {
         let request =
             v1::CreateMapRequest { name: name.to_string(), schema: schema.map(ToString::to_string) };
         let created = self.call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::admin(channel).create_map(request).await }
         });
-        Description::new(created.await?)
+        created.await?.try_into()
     }
 
     /// Drops a map and its rows.

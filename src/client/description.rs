@@ -34,6 +34,56 @@ pub struct Description {
     pub event_order: Option<EventOrder>,
 }
 
+/// The result of [`Client::create_map`](super::Client::create_map).
+#[derive(Clone, Debug)]
+pub struct Defined {
+    /// The map as it is now.
+    pub map: Description,
+    /// What became of it.
+    pub outcome: MapOutcome,
+    /// If it was altered: a sentence for each change, with what holds for the rows and windows that exist.
+    pub changes: Vec<String>,
+}
+
+/// What a definition has done to its map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MapOutcome {
+    /// There was no such map.
+    Created,
+    /// The map had another definition.
+    Altered,
+    /// The map had this definition.
+    Unchanged,
+}
+
+impl MapOutcome {
+    /// `created`, `altered` or `unchanged`.
+    pub fn name(self) -> &'static str {
+        match self {
+            MapOutcome::Created => "created",
+            MapOutcome::Altered => "altered",
+            MapOutcome::Unchanged => "unchanged",
+        }
+    }
+}
+
+impl TryFrom<v1::MapDescription> for Defined {
+    type Error = Error;
+
+    fn try_from(mut wire: v1::MapDescription) -> Result<Self> {
+        let outcome = match wire.outcome() {
+            v1::MapOutcome::Created => MapOutcome::Created,
+            v1::MapOutcome::Altered => MapOutcome::Altered,
+            v1::MapOutcome::Unchanged => MapOutcome::Unchanged,
+            v1::MapOutcome::Unspecified => {
+                return Err(Error::internal("the node has not said what became of the map"));
+            }
+        };
+        let changes = std::mem::take(&mut wire.changes);
+        Ok(Defined { map: Description::new(wire)?, outcome, changes })
+    }
+}
+
 impl Description {
     pub(super) fn new(wire: v1::MapDescription) -> Result<Self> {
         let schema = present_schema(&wire.schemas)?;

@@ -35,7 +35,7 @@ mod writer;
 pub use admin::Deployment;
 pub use backup::BackupSummary;
 pub use cluster::Client;
-pub use description::Description;
+pub use description::{Defined, Description, MapOutcome};
 // What the SDK takes and gives, so that its users depend on one crate.
 pub use embergrid_base::{
     row::{Expiry, Kind, RowRef, Scalar, Schema},

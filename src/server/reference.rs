@@ -96,7 +96,7 @@ These are fixed. [Settings] has those that can be changed. What exceeds one is r
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 17] {
+fn limits() -> [(&'static str, usize); 18] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
@@ -106,6 +106,7 @@ fn limits() -> [(&'static str, usize); 17] {
             "bytes that the rolling features of a map may keep of one entity",
             embergrid_core::rolling::MAX_HISTORY_BYTES,
         ),
+        ("`keep` of a map with rolling features", embergrid_base::row::rolling_file::MAX_KEEP as usize),
         ("rows or keys of a batch over HTTP", MAX_BATCH_ROWS),
         ("maps", catalog::MAX_MAPS),
         ("models", catalog::MAX_MODELS),

@@ -36,13 +36,11 @@ struct Trial {
     rolling: Rolling,
 }
 
-/// Refuses the features that a definition adds to a map if its histories may grow too long, or if they fail on its rows.
+/// Refuses a definition whose histories may grow too long, or that adds features which fail on the map's rows.
 pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, map: &Map) -> Result<()> {
     let (Some(schema), Some(rolling)) = (map.schema(), &map.rolling) else { return Ok(()) };
+    Plan::compile(schema, map.key_kind, rolling)?.check_history_bytes()?;
     let added = map.features_added(before);
-    if before.is_none() || !added.is_empty() {
-        Plan::compile(schema, map.key_kind, rolling)?.check_history_bytes()?;
-    }
     if added.is_empty() {
         return Ok(());
     }

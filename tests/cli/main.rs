@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod alter;
 mod amplification;
 mod bad_input;
 mod burn;

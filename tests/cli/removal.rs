@@ -19,7 +19,6 @@ fn rows_of_a_plain_map_expire() {
     for (flag, field) in [("--ttl", "ttl_ms"), ("--max-idle", "max_idle_ms")] {
         node.run(&["map", "create", "cache", "--plain", flag, "50ms"]).json();
         assert_eq!(node.run(&["map", "list"]).json()["maps"][0][field], 50);
-        assert!(node.run(&["map", "create", "cache", "--plain"]).stderr.contains("50ms`, not `none`"));
         assert_eq!(node.run(&["map", "create", "cache", "--schema", "s.toml", flag, "1s"]).code, Some(2));
         node.run(&["map", "put", "cache", "a", "\"AAAA\""]).json();
         assert!((0..600).any(|_| {

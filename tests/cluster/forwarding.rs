@@ -122,7 +122,7 @@ async fn answers(address: &str, ops: Vec<v1::Op>) -> BTreeMap<u32, Answer> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_at_one_node_reaches_the_rows_of_all() {
     let cluster = Cluster::found(3).await;
-    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().id.0;
+    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().map.id.0;
     let value = |number: u64| Bytes::from(format!("value {number}"));
     // Each under its own number, and again under the same: what was answered first is answered again.
     let puts: Vec<v1::Op> = (1..101).map(|number| put(map, number, value(number))).collect();
@@ -146,7 +146,7 @@ async fn a_session_at_one_node_reaches_the_rows_of_all() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_long_values_pass_through_one_node_within_its_credit() {
     let cluster = Cluster::found(3).await;
-    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().id.0;
+    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().map.id.0;
     let value = Bytes::from(vec![7; 100 << 10]);
     let (sender, mut replies) = session(&cluster.nodes[0].address).await;
     let sending = tokio::spawn(async move {

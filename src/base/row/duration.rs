@@ -18,7 +18,7 @@ pub(super) fn parse(text: &str, max_days: i64) -> Result<i64> {
 }
 
 /// Writes milliseconds in the largest unit that divides them, up to days.
-pub(super) fn format(ms: i64) -> String {
+pub fn format(ms: i64) -> String {
     let fits = |(_, unit_ms): &(&str, i64)| *unit_ms <= DAY_MS && ms % unit_ms == 0;
     let (unit, unit_ms) = UNITS.into_iter().rfind(fits).unwrap_or(UNITS[0]);
     format!("{}{unit}", ms / unit_ms)

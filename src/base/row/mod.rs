@@ -11,7 +11,7 @@ mod bulk;
 mod column;
 mod convert;
 mod de;
-mod duration;
+pub mod duration;
 mod event_order;
 mod expiry;
 mod json;

@@ -15,6 +15,10 @@ use crate::types::{Error, Result, SchemaId, shown_name};
 pub const MAX_FEATURES: usize = 128;
 /// The longest window, and the greatest lateness, in days.
 pub const MAX_DAYS: i64 = 731;
+/// The default of `keep`.
+pub const DEFAULT_KEEP: u32 = 64;
+/// The greatest `keep`.
+pub const MAX_KEEP: u32 = 100_000;
 
 /// The rolling features of a map. Their entity is the affinity of its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +27,8 @@ pub struct Rolling {
     pub time: String,
     /// How much older than its entity's newest event an event may be and still get features, in milliseconds.
     pub lateness_ms: i64,
+    /// How many of an entity's newest events are kept one by one. Windows over them are exact.
+    pub keep: u32,
     /// The treatment of events from the future.
     pub future: FutureEvents,
     /// The features, one for each window, in the order in which they were added to the map. Retired ones keep their places.
@@ -93,6 +99,16 @@ pub enum FutureEvents {
     Now,
 }
 
+impl FutureEvents {
+    /// The name in a schema file.
+    pub fn name(self) -> &'static str {
+        match self {
+            FutureEvents::Refuse => "refuse",
+            FutureEvents::Now => "now",
+        }
+    }
+}
+
 impl Rolling {
     /// The features that are computed.
     pub fn active(&self) -> impl Iterator<Item = &Feature> {
@@ -108,15 +124,12 @@ impl Rolling {
     pub fn to_toml(&self, schema: &Schema) -> String {
         let entity = toml::Value::from(schema.affinity().map_or("", |at| &schema.columns()[at].name));
         let time = toml::Value::from(self.time.as_str());
-        let lateness = duration::format(self.lateness_ms);
-        let future = match self.future {
-            FutureEvents::Refuse => "refuse",
-            FutureEvents::Now => "now",
-        };
+        let (lateness, keep) = (duration::format(self.lateness_ms), self.keep);
+        let future = self.future.name();
         let features: String = self.active().map(Feature::to_toml).collect();
         format!(
-            "[rolling]\nentity = {entity}\ntime = {time}\nlateness = \"{lateness}\"\nfuture = \"{future}\"\n\
-             features = [\n{features}]\n"
+            "[rolling]\nentity = {entity}\ntime = {time}\nlateness = \"{lateness}\"\nkeep = {keep}\n\
+             future = \"{future}\"\nfeatures = [\n{features}]\n"
         )
     }
 }
@@ -151,6 +164,7 @@ pub(super) struct Section {
     entity: Spanned<String>,
     time: Spanned<String>,
     lateness: Option<Spanned<String>>,
+    keep: Option<Spanned<i64>>,
     #[serde(default)]
     future: FutureEvents,
     features: Vec<Spanned<FeatureEntry>>,
@@ -187,6 +201,10 @@ impl Section {
             }
             None => DAY_MS / 24,
         };
+        let keep = match &self.keep {
+            Some(keep) => check_keep(*keep.get_ref()).map_err(|error| error.within(at(keep.span().start)))?,
+            None => DEFAULT_KEEP,
+        };
         let mut features = Vec::new();
         for entry in &self.features {
             entry.get_ref().expand(schema, &mut features).map_err(|error| {
@@ -194,7 +212,7 @@ impl Section {
                 error.within(format_args!("{}: feature `{feature}`", at(entry.span().start)))
             })?;
         }
-        Ok(Rolling { time: self.time.get_ref().clone(), lateness_ms, future: self.future, features })
+        Ok(Rolling { time: self.time.get_ref().clone(), lateness_ms, keep, future: self.future, features })
     }
 }
 
@@ -244,6 +262,13 @@ impl FeatureEntry {
         }
         Ok(())
     }
+}
+
+fn check_keep(keep: i64) -> Result<u32> {
+    u32::try_from(keep).ok().filter(|keep| (1..=MAX_KEEP).contains(keep)).ok_or_else(|| {
+        Error::invalid(format!("`keep` is {keep}, not 1 to {MAX_KEEP}"))
+            .hint("write the most events that an entity has in its longest window and the lateness")
+    })
 }
 
 fn check_entity(schema: &Schema, entity: &str) -> Result<()> {

@@ -11,13 +11,14 @@ use crate::cli::{
     failure::Result,
 };
 use embergrid_base::row::Expiry;
-use embergrid_client::Description;
+use embergrid_client::{Defined, MapOutcome};
 
-/// Create a map: a feature map from its schema file, or a plain map of opaque bytes.
+/// Create or alter a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
 /// Creating it again with the same definition does nothing. New nullable columns, scores and rolling features are added, and a
-/// job computes the features for the stored rows. Rolling features that the file lacks are retired. Any other change is a
-/// conflict.
+/// job computes the features for the stored rows. Rolling features that the file lacks are retired. `ttl`, `max_idle`,
+/// `lateness`, `keep` and `future` become what the definition says, or their defaults. Any other change is a conflict. The answer
+/// says whether the map was created, altered or unchanged, and what holds for the rows and windows that exist.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kind").required(true).args(["schema", "plain"]))]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]
@@ -45,17 +46,7 @@ impl Create {
     pub(super) async fn run(self, context: &Context) -> Result {
         let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
         let client = context.connect().await?;
-        let before = client.maps().await.unwrap_or_default().into_iter().find(|map| map.name == self.map);
-        let map = client.create_map(&self.map, schema.as_deref()).await?;
-        let kept = feature_names(&map);
-        let retired: Vec<String> =
-            before.iter().flat_map(feature_names).filter(|name| !kept.contains(name)).collect();
-        if !retired.is_empty() {
-            context.output.note(format_args!(
-                "retired {}, which the file lacks: new rows have null there",
-                retired.join(", ")
-            ));
-        }
+        let Defined { map, outcome, changes } = client.create_map(&self.map, schema.as_deref()).await?;
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) =
             jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
@@ -68,11 +59,15 @@ impl Create {
         }
         let columns = map.schema.as_ref().map_or(0, |schema| schema.columns().len());
         let kind = if map.schema.is_some() { "feature" } else { "plain" };
-        let text = match kind {
-            "plain" => format!("created the plain map {}", map.name),
-            _ => format!("created the feature map {} with {columns} columns", map.name),
+        let size = if map.schema.is_some() { format!(" with {columns} columns") } else { String::new() };
+        let mut text = match outcome {
+            MapOutcome::Created => format!("created the {kind} map {}{size}", map.name),
+            MapOutcome::Altered => format!("altered the {kind} map {}", map.name),
+            MapOutcome::Unchanged => format!("the {kind} map {} is unchanged", map.name),
         };
-        Ok(context.output.answer(&json!({ "map": map.name, "kind": kind, "columns": columns }), text)?)
+        text.extend(changes.iter().map(|change| format!("\n  {change}")));
+        let answer = json!({ "map": map.name, "kind": kind, "columns": columns, "outcome": outcome.name(), "changes": changes });
+        Ok(context.output.answer(&answer, text)?)
     }
 
     /// The schema file of a plain map, which says what its flags say; none without any.
@@ -82,17 +77,4 @@ impl Create {
         let map = toml::Value::from(self.map.as_str());
         (!settings.is_empty()).then(|| format!("format = 1\nmap = {map}\nkind = \"plain\"\n{settings}"))
     }
-}
-
-/// The rolling features that a map computes.
-fn feature_names(map: &Description) -> Vec<String> {
-    let names = || {
-        let file: toml::Table = map.rolling.as_ref()?.parse().ok()?;
-        let features = file.get("rolling")?.get("features")?.as_array()?;
-        features
-            .iter()
-            .map(|feature| Some(feature.get("name")?.as_str()?.to_owned()))
-            .collect::<Option<Vec<_>>>()
-    };
-    names().unwrap_or_default()
 }

@@ -250,6 +250,18 @@ pub enum Command {
     },
 }
 
+/// What a definition has done to its map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MapOutcome {
+    /// There was no such map.
+    Created,
+    /// The map had another definition. Each sentence names a change, and what holds for existing rows and windows.
+    Altered(Vec<String>),
+    /// The map had this definition.
+    Unchanged,
+}
+
 /// The response to a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -288,8 +300,8 @@ pub enum Response {
         id: MapId,
         /// The id of its present schema; none for a plain map.
         schema: Option<SchemaId>,
-        /// Whether anything changed.
-        changed: bool,
+        /// What became of it.
+        outcome: MapOutcome,
     },
     /// The map is dropped.
     MapDropped {

@@ -47,7 +47,7 @@ pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
 pub use binding::{Binding, BindingFile, Mode, ModelReference, Nan, OnDeadline, Target};
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
-pub use command::{Command, Response};
+pub use command::{Command, MapOutcome, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};
 pub use durability::{Durability, FoundReplica, Integrity, Inventory};
 pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};

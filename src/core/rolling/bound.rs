@@ -12,7 +12,7 @@ use super::{
     numbers::{Summary, TILED_TOGETHER},
     plan::SeriesPlan,
     set::{EXACT_VALUES, HASH_BYTES, MAX_OCCURRENCES},
-    timeline::{EXACT_RECENT_EVENTS, Timeline},
+    timeline::Timeline,
 };
 
 /// The longest history that a definition may allow, in bytes.
@@ -31,40 +31,43 @@ impl Plan {
         Err(Error::invalid(format!(
             "with these rolling features the history of one entity may take {bytes} bytes, more than the limit of {MAX_HISTORY_BYTES}"
         ))
-        .hint("have fewer features, above all `first` and `last` of texts, `distinct` and `unseen`, or a shorter `lateness`"))
+        .hint("have fewer features, above all `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
     }
 
     /// An upper bound, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for their hashes.
     pub(super) fn max_history_bytes(&self) -> usize {
-        self.layout.series.iter().zip(&self.series).map(|(series, plan)| max_bytes(series, plan)).sum()
+        let series = self.layout.series.iter().zip(&self.series);
+        series.map(|(series, plan)| max_bytes(series, plan, self.layout.lateness_ms)).sum()
     }
 }
 
-fn max_bytes(series: &Series, plan: &SeriesPlan) -> usize {
+fn max_bytes(series: &Series, plan: &SeriesPlan, lateness_ms: i64) -> usize {
     let (Some(feature), Some(shortest_ms)) = (plan.features.first(), series.windows_ms.first()) else {
         return 0;
     };
-    let time = Timeline::new(series, &[], 0).time_bytes();
+    let timeline = Timeline::new(series, &[], 0, lateness_ms);
+    let (time, reach_ms) = (timeline.time_bytes(), series.reach_ms(lateness_ms));
     let value =
         if matches!(feature.kind, Kind::Str | Kind::Bytes) { MAX_SAMPLE_BYTES } else { size_of::<f64>() };
-    let values = |reach_ms| (EXACT_RECENT_EVENTS + max_tiles(series, reach_ms)) * (time + 1 + value);
+    let values = |reach_ms| (timeline.max_exact() + max_tiles(&timeline, reach_ms)) * (time + 1 + value);
     match series.kind {
         SeriesKind::Times | SeriesKind::Numbers => {
-            let events = (EXACT_RECENT_EVENTS + TILED_TOGETHER) * (time + size_of::<f64>());
-            events + max_tiles(series, series.reach_ms()) * (2 * time + size_of::<Summary>())
+            let events = (timeline.max_exact() + TILED_TOGETHER) * (time + size_of::<f64>());
+            events + max_tiles(&timeline, reach_ms) * (2 * time + size_of::<Summary>())
         }
-        SeriesKind::First => values(series.reach_ms()),
-        SeriesKind::Last => values(series.lateness_ms),
+        SeriesKind::First => values(reach_ms),
+        SeriesKind::Last => values(lateness_ms),
         SeriesKind::Set => {
             // Within the lateness, a value keeps up to two occurrences for each length of the shortest window.
-            let occurrences = 1 + 2 * (series.lateness_ms / shortest_ms) as usize;
+            let occurrences = 1 + 2 * (lateness_ms / shortest_ms) as usize;
             SAMPLED_VALUES.saturating_mul(occurrences).min(MAX_OCCURRENCES) * (time + HASH_BYTES)
         }
     }
 }
 
 /// The most tiles up to an age. Any two neighbours together span more than one tile may.
-fn max_tiles(series: &Series, reach_ms: i64) -> usize {
-    let ages = std::iter::successors(Some(0), |age_ms| Some(age_ms + series.tile_ms(*age_ms) + 1));
+fn max_tiles(timeline: &Timeline<'_>, reach_ms: i64) -> usize {
+    let next = |age_ms: &i64| Some(age_ms + timeline.tile_ms(timeline.newest - age_ms) + 1);
+    let ages = std::iter::successors(Some(0), next);
     2 * ages.take_while(|age_ms| *age_ms <= reach_ms).count()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use embergrid_base::{
     row::{
         CREATED, Column, Kind, Schema,
-        rolling_file::{Aggregate, Feature, Rolling},
+        rolling_file::{Aggregate, DEFAULT_KEEP, Feature, Rolling},
     },
     types::{Error, KeyKind, Result, SchemaId},
 };
@@ -133,7 +133,9 @@ impl Plan {
                 windows_ms.clear();
             }
             let of = of.filter(|_| group.iter().any(|located| located.feature.of.is_some()));
-            layout.push(Series { kind, windows_ms, lateness_ms: rolling.lateness_ms });
+            // The last value does not depend on a window's old edge, and texts would use up a history's bytes.
+            let keep = if kind == SeriesKind::Last { DEFAULT_KEEP } else { rolling.keep } as usize;
+            layout.push(Series { kind, windows_ms, keep });
             let features = group.iter().map(|&Located { feature, column, .. }| FeaturePlan {
                 column,
                 kind: schema.columns()[column].kind,
@@ -149,11 +151,10 @@ impl Plan {
                 .map(|(at, _)| at)
                 .collect(),
             schema: schema.clone(),
-            layout: Arc::new(Layout { series: layout }),
+            layout: Arc::new(Layout { series: layout, lateness_ms: rolling.lateness_ms }),
             series,
             time: schema.require(&rolling.time)?,
             created: schema.require(CREATED)?,
-            lateness_ms: rolling.lateness_ms,
             future: rolling.future,
         })
     }

@@ -2,12 +2,16 @@
 //!
 //! ```text
 //! newest (8)        the latest event time, in milliseconds since the Unix epoch
+//! lateness (5)      the lateness that the series are packed for, in milliseconds
 //! fallback          its length (LEB128); unless that is 0, a byte 1 and a history that has no fallback itself
 //! for each series   its length (LEB128) and its bytes
 //! ```
 //!
 //! An entity's first event, or one that is far ahead of all others, may be an *outlier*: its date may be wrong. Until a later
 //! event confirms that time, the history keeps a *fallback*, which has all events but that one (protocol rule 31).
+//!
+//! A history has its own lateness because the map's can change. It has dropped what only a later event would read, so its
+//! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
 
 use super::{
     Event, Layout,
@@ -19,6 +23,8 @@ use super::{
 
 /// An event that is more than this ahead of the others may be an outlier: 30 days, in milliseconds.
 const OUTLIER_MS: i64 = 30 * 86_400_000;
+const LATENESS_BYTES: usize = 5;
+const HEADER_BYTES: usize = size_of::<i64>() + LATENESS_BYTES;
 
 /// A packed history. No bytes are the history of an entity without events.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,14 +51,40 @@ impl<'a> History<'a> {
 
     /// The section of the fallback, and those of the series.
     fn sections(self) -> (&'a [u8], &'a [u8]) {
-        let mut rest = self.0.get(size_of::<i64>()..).unwrap_or_default();
+        let mut rest = self.0.get(HEADER_BYTES..).unwrap_or_default();
         (take_section(&mut rest), rest)
+    }
+
+    /// The lateness that it is packed for.
+    fn packed_lateness_ms(self) -> Option<i64> {
+        let &[.., a, b, c, d, e] = self.0.first_chunk::<HEADER_BYTES>()?;
+        Some(i64::from_le_bytes([a, b, c, d, e, 0, 0, 0]))
+    }
+
+    /// How much older than the newest one an event may be and still get features.
+    pub(super) fn lateness_ms(self, layout: &Layout) -> i64 {
+        self.packed_lateness_ms().map_or(layout.lateness_ms, |packed| packed.min(layout.lateness_ms))
+    }
+
+    /// By how much its lateness is shorter than the layout's, which was raised.
+    pub fn lateness_shortfall_ms(self, layout: &Layout) -> i64 {
+        layout.lateness_ms - self.lateness_ms(layout)
+    }
+
+    /// Its lateness once its newest time has moved on to `newest`.
+    fn lateness_ms_at(self, layout: &Layout, newest: i64) -> i64 {
+        let advance_ms = self.newest().map_or(0, |before| newest - before);
+        layout.lateness_ms.min(self.lateness_ms(layout) + advance_ms)
     }
 
     /// Each series of the layout. One that was added after the last event is empty.
     pub(super) fn timelines(self, layout: &'a Layout) -> impl Iterator<Item = Timeline<'a>> {
-        let (newest, mut rest) = (self.newest().unwrap_or(0), self.sections().1);
-        layout.series.iter().map(move |series| Timeline::new(series, take_section(&mut rest), newest))
+        let (newest, lateness_ms) = (self.newest().unwrap_or(0), self.packed_lateness_ms().unwrap_or(0));
+        let mut rest = self.sections().1;
+        layout
+            .series
+            .iter()
+            .map(move |series| Timeline::new(series, take_section(&mut rest), newest, lateness_ms))
     }
 
     /// The history with one more event. The same events in the same order give the same bytes on every machine.
@@ -67,34 +99,49 @@ impl<'a> History<'a> {
     }
 
     fn without_fallback(self) -> Vec<u8> {
-        [self.0.get(..size_of::<i64>()).unwrap_or_default(), &[0], self.sections().1].concat()
+        [self.0.get(..HEADER_BYTES).unwrap_or_default(), &[0], self.sections().1].concat()
     }
 
     fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<&[u8]>) -> Vec<u8> {
         let time = event.time();
         let samples = event.samples().map(|value| Some(Sample { time, value: value? }));
         let newest = self.newest().map_or(time, |newest| newest.max(time));
-        let capacity = self.0.len() + event.0.len() + 8 * layout.series();
-        pack(newest, fallback, self.timelines(layout).zip(samples), capacity)
+        let capacity = self.0.len() + event.0.len() + 8 * layout.series() + LATENESS_BYTES;
+        pack(
+            newest,
+            self.lateness_ms_at(layout, newest),
+            fallback,
+            self.timelines(layout).zip(samples),
+            capacity,
+        )
     }
 
     /// The first `kept` series of this history, and the others of `rebuilt`. It has no fallback.
     pub fn backfill(self, layout: &Layout, kept: usize, rebuilt: History<'_>) -> Vec<u8> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
+        let lateness_ms = self.lateness_ms_at(layout, newest).min(rebuilt.lateness_ms_at(layout, newest));
         let timelines = self.timelines(layout).take(kept).chain(rebuilt.timelines(layout).skip(kept));
-        pack(newest, None, timelines.map(|timeline| (timeline, None)), self.0.len() + rebuilt.0.len())
+        pack(
+            newest,
+            lateness_ms,
+            None,
+            timelines.map(|timeline| (timeline, None)),
+            self.0.len() + rebuilt.0.len(),
+        )
     }
 }
 
-/// Packs each series as of the time `newest`, with its sample added.
+/// Packs each series as of the time `newest` and for this lateness, with its sample added.
 fn pack<'a>(
     newest: i64,
+    lateness_ms: i64,
     fallback: Option<&[u8]>,
     series: impl Iterator<Item = (Timeline<'a>, Option<Sample<'a>>)>,
     capacity: usize,
 ) -> Vec<u8> {
     let mut out = Vec::with_capacity(capacity);
     out.extend_from_slice(&newest.to_le_bytes());
+    out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
     push_section(&mut out, |out| {
         if let Some(fallback) = fallback {
             out.push(1);
@@ -102,11 +149,12 @@ fn pack<'a>(
         }
     });
     for (timeline, sample) in series {
-        let sample = sample.filter(|sample| newest - sample.time < timeline.series.reach_ms());
+        let next = Timeline::new(timeline.series, &[], newest, lateness_ms);
+        let sample = sample.filter(|sample| sample.time > next.floor());
         push_section(&mut out, |out| match timeline.series.kind {
-            SeriesKind::Times | SeriesKind::Numbers => numbers::fold(timeline, newest, sample, out),
-            SeriesKind::Set => set::fold(timeline, newest, sample, out),
-            SeriesKind::First | SeriesKind::Last => values::fold(timeline, newest, sample, out),
+            SeriesKind::Times | SeriesKind::Numbers => numbers::fold(timeline, &next, sample, out),
+            SeriesKind::Set => set::fold(timeline, &next, sample, out),
+            SeriesKind::First | SeriesKind::Last => values::fold(timeline, &next, sample, out),
         });
     }
     out

@@ -9,10 +9,12 @@ const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 /// How far an event may be ahead of partition time, in milliseconds.
 pub(super) const MAX_AHEAD_MS: i64 = 60_000;
 
-/// The series of a map's histories. A later layout of the map only appends series, or retires them.
+/// The series of a map's histories. A later layout of the map appends series, retires them, or has another lateness or `keep`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub(super) series: Vec<Series>,
+    /// The map's lateness. A history that was packed for a shorter one grows into it.
+    pub(super) lateness_ms: i64,
 }
 
 /// One series of a history.
@@ -21,7 +23,8 @@ pub(super) struct Series {
     pub(super) kind: SeriesKind,
     /// The windows of its features, shortest first; none once all are retired, so that it keeps nothing.
     pub(super) windows_ms: Vec<i64>,
-    pub(super) lateness_ms: i64,
+    /// So many of the newest events are kept one by one.
+    pub(super) keep: usize,
 }
 
 /// What a series keeps of an event, beside its time.
@@ -52,19 +55,24 @@ impl Layout {
 
     /// For how many milliseconds a history is kept after its last change: until no event on time can read anything of it.
     pub fn retention_ms(&self) -> i64 {
-        self.series.iter().map(Series::reach_ms).max().unwrap_or(0).saturating_add(MAX_AHEAD_MS)
+        self.series
+            .iter()
+            .map(|series| series.reach_ms(self.lateness_ms))
+            .max()
+            .unwrap_or(0)
+            .saturating_add(MAX_AHEAD_MS)
     }
 }
 
 impl Series {
     /// The age from which no window holds an event, counted from the entity's newest one.
-    pub(super) fn reach_ms(&self) -> i64 {
-        self.windows_ms.last().map_or(0, |longest| longest.saturating_add(self.lateness_ms))
+    pub(super) fn reach_ms(&self, lateness_ms: i64) -> i64 {
+        self.windows_ms.last().map_or(0, |longest| longest.saturating_add(lateness_ms))
     }
 
     /// The longest span of events of this age that may be treated as one. It grows with the age.
-    pub(super) fn tile_ms(&self, age_ms: i64) -> i64 {
-        let shortest = self.windows_ms.iter().find(|window| age_ms - self.lateness_ms < **window);
+    pub(super) fn tile_ms(&self, age_ms: i64, lateness_ms: i64) -> i64 {
+        let shortest = self.windows_ms.iter().find(|window| age_ms - lateness_ms < **window);
         shortest.map_or(0, |window| window / WINDOW_STEPS).max(age_ms / AGE_STEPS)
     }
 }

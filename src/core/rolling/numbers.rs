@@ -2,7 +2,7 @@
 //!
 //! A tile summarises events that are close in time, and is in a window if its last event is. So the window's new edge
 //! slides and its old edge hops, as in Chronon's sawtooth windows. Tiles are not aligned to the clock: neighbours merge while
-//! they span no more than [`Series::tile_ms`].
+//! they span no more than [`Timeline::tile_ms`].
 //!
 //! ```text
 //! length of the events (LEB128)
@@ -13,8 +13,8 @@
 use std::cmp::Reverse;
 
 use super::{
-    layout::{Series, SeriesKind},
-    timeline::{Sample, Timeline, is_exact, push_section, take_section},
+    layout::SeriesKind,
+    timeline::{Sample, Timeline, push_section, take_section},
 };
 
 /// Events are moved into tiles so many at a time.
@@ -121,17 +121,16 @@ impl<'a> Numbers<'a> {
     }
 
     /// Takes off the oldest events, if enough of them are due for tiles.
-    fn take_due(&mut self, newest: i64) -> Option<&'a [u8]> {
+    fn take_due(&mut self, next: &Timeline<'_>) -> Option<&'a [u8]> {
         let kept = (self.events.len() / self.event_bytes).checked_sub(TILED_TOGETHER)?;
-        let age_ms = newest - self.timeline.time(&self.events[kept * self.event_bytes..]);
-        if is_exact(self.timeline.series, kept, age_ms) {
+        if next.is_exact(kept, self.timeline.time(&self.events[kept * self.event_bytes..])) {
             return None;
         }
         self.events.split_off(kept * self.event_bytes..)
     }
 
     /// Appends the tiles with these events in them.
-    fn push_tiles(&self, events: &[u8], newest: i64, out: &mut Vec<u8>) {
+    fn push_tiles(&self, events: &[u8], next: &Timeline<'_>, out: &mut Vec<u8>) {
         let line = self.timeline;
         let of_event =
             |event| Tile { last: line.time(event), first: line.time(event), summary: Summary::of(event) };
@@ -144,11 +143,11 @@ impl<'a> Numbers<'a> {
         tiles.extend(self.tiles.chunks_exact(self.tile_bytes).map(unpack));
         tiles.sort_by_key(|tile| Reverse(tile.last));
         // Events of the same time first, so that no edge falls between them.
-        tiles.dedup_by(|older, newer| older.last == newer.last && newer.absorb(older, line.series, newest));
-        tiles.dedup_by(|older, newer| newer.absorb(older, line.series, newest));
+        tiles.dedup_by(|older, newer| older.last == newer.last && newer.absorb(older, next));
+        tiles.dedup_by(|older, newer| newer.absorb(older, next));
         for tile in tiles {
-            line.push_time(tile.last, out);
-            line.push_time(tile.first, out);
+            next.push_time(tile.last, out);
+            next.push_time(tile.first, out);
             tile.summary.pack(out);
         }
     }
@@ -156,9 +155,9 @@ impl<'a> Numbers<'a> {
 
 impl Tile {
     /// Merges the next older tile into this one, unless they span too long a time.
-    fn absorb(&mut self, older: &Tile, series: &Series, newest: i64) -> bool {
+    fn absorb(&mut self, older: &Tile, line: &Timeline<'_>) -> bool {
         let first = self.first.min(older.first);
-        let fits = self.last - first <= series.tile_ms(newest - self.last);
+        let fits = self.last - first <= line.tile_ms(self.last);
         if fits {
             self.first = first;
             self.summary.merge(older.summary);
@@ -167,23 +166,29 @@ impl Tile {
     }
 }
 
-/// Appends the series as of the time `newest`, with the sample in it.
-pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
+/// Appends the series as `next` packs it, with the sample in it.
+pub(super) fn fold(
+    timeline: Timeline<'_>,
+    next: &Timeline<'_>,
+    sample: Option<Sample<'_>>,
+    out: &mut Vec<u8>,
+) {
     let mut numbers = Numbers::new(timeline);
-    numbers.events = timeline.in_reach(numbers.events, numbers.event_bytes, newest);
-    numbers.tiles = timeline.in_reach(numbers.tiles, numbers.tile_bytes, newest);
-    let due = numbers.take_due(newest);
+    numbers.events = timeline.after(numbers.events, numbers.event_bytes, next.floor());
+    numbers.tiles = timeline.after(numbers.tiles, numbers.tile_bytes, next.floor());
+    let due = numbers.take_due(next);
+    let copy_events = |events, out: &mut Vec<u8>| timeline.copy(events, numbers.event_bytes, 1, next, out);
     push_section(out, |out| {
-        let Some(sample) = sample else { return out.extend_from_slice(numbers.events) };
+        let Some(sample) = sample else { return copy_events(numbers.events, out) };
         let (later, earlier) = timeline.split(numbers.events, numbers.event_bytes, sample.time);
-        out.extend_from_slice(later);
-        timeline.push_time(sample.time, out);
+        copy_events(later, out);
+        next.push_time(sample.time, out);
         out.extend_from_slice(sample.value);
-        out.extend_from_slice(earlier);
+        copy_events(earlier, out);
     });
     match due {
-        Some(events) => numbers.push_tiles(events, newest, out),
-        None => out.extend_from_slice(numbers.tiles),
+        Some(events) => numbers.push_tiles(events, next, out),
+        None => timeline.copy(numbers.tiles, numbers.tile_bytes, 2, next, out),
     }
 }
 

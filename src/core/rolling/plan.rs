@@ -42,7 +42,6 @@ pub struct Plan {
     pub(super) series: Vec<SeriesPlan>,
     /// The columns of features that are no longer computed.
     pub(super) retired: Vec<usize>,
-    pub(super) lateness_ms: i64,
     pub(super) future: FutureEvents,
 }
 
@@ -97,8 +96,13 @@ impl Plan {
         if time.0.saturating_sub(now.0) > MAX_AHEAD_MS {
             return Some(Untimely::Future);
         }
-        let late_ms = history.at(time.0).newest()?.saturating_sub(time.0);
-        (late_ms > 0).then_some(if late_ms > self.lateness_ms { Untimely::TooLate } else { Untimely::Late })
+        let history = history.at(time.0);
+        let late_ms = history.newest()?.saturating_sub(time.0);
+        (late_ms > 0).then_some(if late_ms > history.lateness_ms(&self.layout) {
+            Untimely::TooLate
+        } else {
+            Untimely::Late
+        })
     }
 
     /// The time at which an event counts, given the one that it states and partition time.
@@ -151,7 +155,7 @@ impl Plan {
         row: Option<&Source<'_>>,
     ) -> Features<'a> {
         let (history, mut features) = (history.at(until), Features::new());
-        if history.newest().is_none_or(|newest| newest - until <= self.lateness_ms) {
+        if history.newest().is_none_or(|newest| newest - until <= history.lateness_ms(&self.layout)) {
             for (series, timeline) in self.series.iter().zip(history.timelines(&self.layout)).take(ready) {
                 series.read(timeline, until, row, &mut features);
             }

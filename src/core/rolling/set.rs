@@ -53,14 +53,19 @@ fn occurrences(timeline: Timeline<'_>, after: i64) -> impl Iterator<Item = Occur
     all.take_while(move |occurrence| occurrence.time > after)
 }
 
-/// Appends the series as of the time `newest`, with the sample in it.
-pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
+/// Appends the series as `next` packs it, with the sample in it.
+pub(super) fn fold(
+    timeline: Timeline<'_>,
+    next: &Timeline<'_>,
+    sample: Option<Sample<'_>>,
+    out: &mut Vec<u8>,
+) {
     let series = timeline.series;
     let mut set = Occurrences::with_capacity(timeline.bytes.len() / 8 + 1);
-    set.extend(occurrences(timeline, newest - series.reach_ms()));
+    set.extend(occurrences(timeline, next.floor()));
     let length = set.len();
     // Occurrences that no late event can precede any more make older ones redundant. Few are looked at, to bound the work.
-    let (was_settled, settled) = (timeline.newest - series.lateness_ms, newest - series.lateness_ms);
+    let (was_settled, settled) = (timeline.settled(), next.settled());
     let settling = set.iter().skip_while(|one| one.time > settled).take_while(|one| one.time > was_settled);
     let mut changed: SmallVec<[u64; 8]> = settling.map(|one| one.hash).take(7).collect();
     if let Some(Sample { time, value }) = sample {
@@ -77,7 +82,7 @@ pub(super) fn fold(timeline: Timeline<'_>, newest: i64, sample: Option<Sample<'_
         set[MAX_OCCURRENCES - 1].hash = CUT_OFF;
     }
     for &Occurrence { time, hash } in &set {
-        timeline.push_time(time, out);
+        next.push_time(time, out);
         out.extend_from_slice(&hash.to_le_bytes()[..HASH_BYTES]);
     }
 }

@@ -42,16 +42,21 @@ struct Entity {
 
 impl Entity {
     fn new(aggregates: &[&str], hours: &[i64]) -> Self {
+        Entity {
+            plan: Entity::plan(aggregates, hours, "lateness = '1h'"),
+            history: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+
+    fn plan(aggregates: &[&str], hours: &[i64], settings: &str) -> Plan {
         let over: Vec<_> = hours.iter().map(|hours| format!("{hours}h")).collect();
         let features: String = aggregates
             .iter()
             .map(|agg| format!("{{ name = '{agg}', agg = '{agg}', of = 'x', over = {over:?} }},"))
             .collect();
-        Entity {
-            plan: compile(&format!("{HEAD}features = [{features}]")).unwrap(),
-            history: Vec::new(),
-            events: Vec::new(),
-        }
+        let head = HEAD.replace("lateness = \"1h\"", settings);
+        compile(&format!("{head}features = [{features}]")).unwrap()
     }
 
     fn with_row<T>(&self, x: Option<f64>, with: impl FnOnce(&Source<'_>) -> T) -> T {
@@ -132,6 +137,68 @@ proptest! {
     }
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// With a window of 590 hours, times take 4 bytes under the shorter latenesses and 5 under the longer ones.
+    #[test]
+    fn features_are_exact_or_null_while_the_lateness_changes(
+        events in prop::collection::vec((-30..30i64, 0..6, prop::option::weighted(0.2, 0..12i64)), 1..64),
+    ) {
+        let plan = |lateness: i64| Entity::plan(&AGGREGATES, &[1, 590], &format!("lateness = '{lateness}h'"));
+        let (mut entity, mut lateness) = (Entity::new(&AGGREGATES, &[1, 590]), 1);
+        // The newest time, and the earliest one that the history can serve.
+        let (mut newest, mut settled) = (0, -HOUR);
+        entity.add(0, Some(0.0));
+        for (step, x, changed) in events {
+            if let Some(changed) = changed {
+                (entity.plan, lateness) = (plan(changed), changed);
+            }
+            let (time, x) = (newest + step * HOUR / 4, Some(f64::from(x)));
+            let (read, has_features) = (entity.read(time, x), time >= settled.max(newest - lateness * HOUR));
+            for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, 590)]) {
+                let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
+                prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");
+            }
+            drop(read);
+            entity.add(time, x);
+            newest = newest.max(time);
+            settled = settled.max(newest - lateness * HOUR);
+        }
+    }
+}
+
+#[test]
+fn a_raised_keep_makes_a_window_exact_once_the_folded_events_have_left_it() {
+    let plan = |settings| Entity::plan(&AGGREGATES, &[590], settings);
+    let (mut entity, mut inexact) = (Entity::new(&AGGREGATES, &[590]), Vec::new());
+    for i in 0..1_200i64 {
+        // Both changes repack the times of events and tiles.
+        match i {
+            400 => entity.plan = plan("lateness = '10h'\nkeep = 300"),
+            1_000 => entity.plan = plan("lateness = '1h'\nkeep = 300"),
+            _ => {}
+        }
+        let (time, x) = (i * 2 * HOUR, Some((i * i % 101) as f64));
+        let (read, edge) = (entity.read(time, x), time - 590 * HOUR);
+        let count = entity.expected("count", edge, time, x).unwrap();
+        assert!((count..count + 8.0).contains(&read("count", 590).unwrap()), "event {i}");
+        if !AGGREGATES.iter().all(|of| is_close(read(of, 590), entity.expected(of, edge, time, x))) {
+            inexact.push(i);
+        }
+        drop(read);
+        entity.add(time, x);
+    }
+    assert!(inexact.len() > 100 && inexact.last() < Some(&695), "{inexact:?}");
+}
+
+#[test]
+fn keep_counts_against_the_bytes_of_a_history() {
+    let check = |aggregates: &[&str]| Entity::plan(aggregates, &[720], "keep = 100000").check_history_bytes();
+    assert!(check(&["sum", "last", "distinct"]).is_ok());
+    assert!(check(&["sum", "first"]).unwrap_err().to_string().contains("a smaller `keep`"));
+}
+
 #[test]
 fn the_old_edge_of_a_busy_window_moves_by_a_48th_at_most() {
     let mut entity = Entity::new(&AGGREGATES, &[2, 24]);
@@ -177,6 +244,8 @@ fn definitions_that_cannot_work_are_refused() {
         (", affinity = \"card\"", "", "m.toml:7: the entity `card` is not the affinity"),
         ("affinity = \"card\"", "affinity = \"x\"", "m.toml:3: the column `x` cannot be the affinity"),
         ("time = \"time\"", "time = \"x\"", "m.toml:8: the column `x` cannot hold the time"),
+        ("lateness = \"1h\"", "keep = 0", "m.toml:9: `keep` is 0, not 1 to 100000"),
+        ("lateness = \"1h\"", "keep = 100001", "m.toml:9: `keep` is 100001"),
         ("'sum'", "'median'", "m.toml:10: there is no choice `median`"),
         ("'1d'", "'0s'", "m.toml:10: feature `f`: a window of 0"),
         ("'1d'", "'10y'", "at most 731 days"),

@@ -5,10 +5,8 @@
 
 use super::layout::Series;
 
-/// So many of the newest events are kept one by one.
-pub(super) const EXACT_EVENTS: usize = 64;
-/// Up to so many are, while a late event can still fall between them.
-pub(super) const EXACT_RECENT_EVENTS: usize = 256;
+/// At least so many of the newest events are kept one by one while a late event can still fall between them.
+const EXACT_RECENT_EVENTS: usize = 256;
 
 /// The bytes of one series of one history.
 #[derive(Clone, Copy)]
@@ -17,6 +15,8 @@ pub(super) struct Timeline<'a> {
     pub(super) bytes: &'a [u8],
     /// The entity's newest time when the bytes were written.
     pub(super) newest: i64,
+    /// The lateness that they were packed for.
+    pub(super) lateness_ms: i64,
     is_wide: bool,
 }
 
@@ -35,9 +35,35 @@ pub(super) struct Window {
 }
 
 impl<'a> Timeline<'a> {
-    pub(super) fn new(series: &'a Series, bytes: &'a [u8], newest: i64) -> Self {
+    pub(super) fn new(series: &'a Series, bytes: &'a [u8], newest: i64, lateness_ms: i64) -> Self {
         // With a bit to spare for a tile that begins before the reach.
-        Timeline { series, bytes, newest, is_wide: series.reach_ms() > i64::from(i32::MAX) }
+        let is_wide = series.reach_ms(lateness_ms) > i64::from(i32::MAX);
+        Timeline { series, bytes, newest, lateness_ms, is_wide }
+    }
+
+    /// The latest time that no window holds any more.
+    pub(super) fn floor(&self) -> i64 {
+        self.newest - self.series.reach_ms(self.lateness_ms)
+    }
+
+    /// The earliest time at which an event still gets features.
+    pub(super) fn settled(&self) -> i64 {
+        self.newest - self.lateness_ms
+    }
+
+    /// The longest span of events up to this time that may be treated as one.
+    pub(super) fn tile_ms(&self, last: i64) -> i64 {
+        self.series.tile_ms(self.newest - last, self.lateness_ms)
+    }
+
+    /// The most events that are kept one by one.
+    pub(super) fn max_exact(&self) -> usize {
+        self.series.keep.max(EXACT_RECENT_EVENTS)
+    }
+
+    /// Whether the `rank`-th newest event, counted from 0, is kept as it is.
+    pub(super) fn is_exact(&self, rank: usize, time: i64) -> bool {
+        rank < self.series.keep || (rank < self.max_exact() && time > self.settled())
     }
 
     /// The length of a packed time.
@@ -72,17 +98,31 @@ impl<'a> Timeline<'a> {
         items.split_at(later * stride)
     }
 
-    /// The items of `stride` bytes that are in reach once the entity's newest time is `newest`.
-    pub(super) fn in_reach(&self, items: &'a [u8], stride: usize, newest: i64) -> &'a [u8] {
-        let floor = newest - self.series.reach_ms();
+    /// The items of `stride` bytes that are later than `floor`.
+    pub(super) fn after(&self, items: &'a [u8], stride: usize, floor: i64) -> &'a [u8] {
         let last = items.chunks_exact(stride).rposition(|item| self.time(item) > floor);
         &items[..last.map_or(0, |last| (last + 1) * stride)]
     }
-}
 
-/// Whether the `rank`-th newest event of a series, counted from 0, is kept as it is.
-pub(super) fn is_exact(series: &Series, rank: usize, age_ms: i64) -> bool {
-    rank < EXACT_EVENTS || (rank < EXACT_RECENT_EVENTS && age_ms < series.lateness_ms)
+    /// Appends items of `stride` bytes that begin with so many `times`, packed as `next` packs them.
+    #[inline]
+    pub(super) fn copy(
+        &self,
+        items: &[u8],
+        stride: usize,
+        times: usize,
+        next: &Timeline<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        if self.is_wide == next.is_wide {
+            return out.extend_from_slice(items);
+        }
+        for item in items.chunks_exact(stride) {
+            let (head, rest) = item.split_at(times * self.time_bytes());
+            head.chunks_exact(self.time_bytes()).for_each(|time| next.push_time(self.time(time), out));
+            out.extend_from_slice(rest);
+        }
+    }
 }
 
 /// Appends what `write` appends, behind its length as a LEB128 number.

@@ -9,7 +9,7 @@ use embergrid_base::{
 
 use super::{
     layout::SeriesKind,
-    timeline::{Sample, Timeline, Window, is_exact},
+    timeline::{Sample, Timeline, Window},
 };
 use crate::expr::Value;
 
@@ -51,12 +51,17 @@ pub(super) fn within(timeline: Timeline<'_>, window: Window) -> impl Iterator<It
         .take_while(move |sample| sample.time > window.after)
 }
 
-/// Appends the series as of the time `newest`, with the sample in it.
-pub(super) fn fold<'a>(timeline: Timeline<'a>, newest: i64, sample: Option<Sample<'a>>, out: &mut Vec<u8>) {
-    let series = timeline.series;
+/// Appends the series as `next` packs it, with the sample in it.
+pub(super) fn fold<'a>(
+    timeline: Timeline<'a>,
+    next: &Timeline<'_>,
+    sample: Option<Sample<'a>>,
+    out: &mut Vec<u8>,
+) {
+    let Timeline { series, newest, .. } = *next;
     let time = sample.map_or(newest, |sample| sample.time);
     let later = within(timeline, Window { after: time, until: newest });
-    let earlier = within(timeline, Window { after: newest - series.reach_ms(), until: time });
+    let earlier = within(timeline, Window { after: next.floor(), until: time });
     let mut samples = later.chain(sample).chain(earlier).peekable();
     let (mut rank, mut newer) = (0, newest);
     while let Some(Sample { time, value }) = samples.next() {
@@ -64,12 +69,12 @@ pub(super) fn fold<'a>(timeline: Timeline<'a>, newest: i64, sample: Option<Sampl
         if series.kind == SeriesKind::First && samples.peek().is_some_and(|older| older.time == time) {
             continue;
         }
-        let is_close = |older: &Sample<'_>| newer - older.time <= series.tile_ms(newest - newer);
-        let is_final = series.kind == SeriesKind::Last && newest - time >= series.lateness_ms;
-        if !is_final && !is_exact(series, rank, newest - time) && samples.peek().is_some_and(is_close) {
+        let is_close = |older: &Sample<'_>| newer - older.time <= next.tile_ms(newer);
+        let is_final = series.kind == SeriesKind::Last && time <= next.settled();
+        if !is_final && !next.is_exact(rank, time) && samples.peek().is_some_and(is_close) {
             continue;
         }
-        timeline.push_time(time, out);
+        next.push_time(time, out);
         out.push(value.len() as u8);
         out.extend_from_slice(value);
         if is_final {

@@ -92,6 +92,13 @@ impl Writer {
         self.tables.get(&map).map_or_else(Vec::new, |table| table.age_shard(index, max_age))
     }
 
+    /// Resets the ages of all rows of a map.
+    pub fn reset_ages(&self, map: MapId) {
+        if let Some(ages) = self.tables.get(&map).and_then(|table| table.ages()) {
+            ages.reset_all();
+        }
+    }
+
     /// Resets the age of a row, as a read does.
     pub fn touch(&self, map: MapId, hash: KeyHash) {
         if let Some(table) = self.tables.get(&map) {

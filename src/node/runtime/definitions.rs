@@ -21,6 +21,8 @@ fn maps(before: &Catalog, after: &Catalog, lines: &mut Vec<String>) {
     lines.extend(dropped.map(|map| format!("the map `{}` was dropped, with all its rows", map.name)));
     let created = after.maps().filter(|map| before.map_by_id(map.id).is_none());
     lines.extend(created.map(|map| format!("the map `{}` was created", map.name)));
+    let altered = after.maps().filter(|map| before.map_by_id(map.id).is_some_and(|known| known != *map));
+    lines.extend(altered.map(|map| format!("the map `{}` was altered", map.name)));
     for map in after.maps() {
         let (Some(known), Some(rolling)) = (before.map_by_id(map.id), &map.rolling) else { continue };
         let retired = known

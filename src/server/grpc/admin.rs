@@ -27,8 +27,8 @@ impl Admin for Service {
     async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
         self.respond(request, async |request, caller| {
             let file = map_file(&request)?;
-            self.define_map(&caller, file).await?;
-            describe::named_map(&self.grid.catalog(), &request.name)
+            let outcome = self.define_map(&caller, file).await?;
+            Ok(describe::with_outcome(describe::named_map(&self.grid.catalog(), &request.name)?, outcome))
         })
         .await
     }

@@ -6,8 +6,8 @@ use embergrid_base::types::{MapId, NodeId, PartitionId, Result, Timestamp};
 use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{
-        Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, Member, Mode, Model,
-        ModelVersion, NullPolicy, Replica, User, supervisor::MemoryUse,
+        Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, MapOutcome, Member, Mode,
+        Model, ModelVersion, NullPolicy, Replica, User, supervisor::MemoryUse,
     },
     partition::{Account, MapView, Progress},
 };
@@ -43,7 +43,19 @@ pub(super) fn map(catalog: &Catalog, map: &Arc<Map>) -> Result<v1::MapDescriptio
         rolling: map.rolling.as_ref().zip(map.schema()).map(|(rolling, schema)| rolling.to_toml(schema)),
         event_time: map.rolling.as_ref().map(|rolling| rolling.time.clone()),
         model_inputs: model_inputs.into_iter().map(|column| column as u32).collect(),
+        outcome: v1::MapOutcome::Unspecified.into(),
+        changes: Vec::new(),
     })
+}
+
+/// A description as the reply to a definition.
+pub(super) fn with_outcome(map: v1::MapDescription, outcome: MapOutcome) -> v1::MapDescription {
+    let (outcome, changes) = match outcome {
+        MapOutcome::Created => (v1::MapOutcome::Created, Vec::new()),
+        MapOutcome::Altered(changes) => (v1::MapOutcome::Altered, changes),
+        MapOutcome::Unchanged => (v1::MapOutcome::Unchanged, Vec::new()),
+    };
+    v1::MapDescription { outcome: outcome.into(), changes, ..map }
 }
 
 pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {

@@ -32,8 +32,12 @@ pub(super) async fn create_map(call: Call) -> Result<Response> {
     let (name, body) = (call.segment("map"), call.body().await?);
     let schema = (!body.is_empty()).then(|| file(&body, &[("map", name)])).transpose()?;
     let request = call.transcode(v1::CreateMapRequest { name: name.to_owned(), schema });
-    call.service.create_map(request).await.map_err(from_status)?;
-    get_map(call).await
+    let reply = call.service.create_map(request).await.map_err(from_status)?.into_inner();
+    let outcome = reply.outcome().as_str_name().trim_start_matches("MAP_OUTCOME_").to_lowercase();
+    let catalog = call.service.grid.catalog();
+    let mut answer = map(&catalog, catalog.map(name)?);
+    (answer["outcome"], answer["changes"]) = (outcome.into(), reply.changes.into());
+    respond(&answer)
 }
 
 pub(super) async fn drop_map(call: Call) -> Result<Response> {
@@ -110,6 +114,8 @@ fn map(catalog: &Catalog, map: &Map) -> Value {
         "scores": columns(|column| column.is_score),
         "ttl_ms": map.expiry.ttl_ms,
         "max_idle_ms": map.expiry.max_idle_ms,
+        "lateness_ms": map.rolling.as_ref().map(|rolling| rolling.lateness_ms),
+        "keep": map.rolling.as_ref().map(|rolling| rolling.keep),
         "bindings": catalog.bindings_of(map.id).map(|found| binding(found)).collect::<Value>(),
     })
 }

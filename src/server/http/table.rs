@@ -109,7 +109,7 @@ fn maps() -> Vec<Route> {
             .says("The key, columns and bindings of a map.")
             .gives(200, "Map"),
         Route::new("PUT map", MAP, Define, definitions::create_map)
-            .says("Creates a map from a schema file; a plain map without a body.")
+            .says("Creates or alters a map by a schema file, and says which; a plain map without a body.")
             .takes("SchemaFile")
             .gives(200, "Map"),
         Route::new("DELETE map", MAP, Define, definitions::drop_map)

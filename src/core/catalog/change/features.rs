@@ -20,10 +20,10 @@ pub(super) fn evolve(
     let Some(present) = present else { return Ok(asked.cloned()) };
     let none = Rolling { features: Vec::new(), ..present.clone() };
     let asked = asked.unwrap_or(&none);
-    if (&asked.time, asked.lateness_ms) != (&present.time, present.lateness_ms) {
+    if asked.time != present.time {
         return Err(Error::conflict(format!(
-            "[rolling] has the time `{}` and a lateness of {} ms, which cannot change",
-            present.time, present.lateness_ms
+            "[rolling] has the time `{}`, which cannot change",
+            present.time
         ))
         .hint("drop the map to define it anew"));
     }

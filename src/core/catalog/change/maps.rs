@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Change, check_limit, features, jobs, listing, take};
-use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind, Response, check_name};
+use super::{Change, alterations, check_limit, features, jobs, listing, take};
+use crate::catalog::{
+    Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind, MapOutcome, Response, check_name,
+};
 use crate::rolling::with_features;
 use embergrid_base::{
     row::{Column, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
@@ -52,7 +54,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
     let schema = map.schema().map(|schema| schema.id());
     catalog.map_ids.insert(map.name.clone(), id);
     catalog.maps.insert(id, Arc::new(map));
-    Ok((Response::Map { id, schema, changed: true }, true))
+    Ok((Response::Map { id, schema, outcome: MapOutcome::Created }, true))
 }
 
 /// Checks that no column has the name of the key, which would make files ambiguous.
@@ -65,7 +67,8 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
     }
 }
 
-/// Applies a file to an existing map: it may add columns, and add or retire rolling features. Anything else is a conflict.
+/// Applies a file to an existing map: it may add columns, add or retire rolling features, and change settings of expiry and of
+/// `[rolling]`. Anything else is a conflict.
 fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
@@ -73,11 +76,9 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
         return Err(Error::conflict(format!("{place} has another `when_full`"))
             .hint("drop the map to define it anew"));
     }
-    check_same_expiry(map, file).map_err(|error| error.within(&place))?;
+    let altered = Map { expiry: file.expiry, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {
-        (MapKind::Plain, None) => {
-            return Ok((Response::Map { id: map.id, schema: None, changed: false }, false));
-        }
+        (MapKind::Plain, None) => return replace(catalog, map, altered),
         (MapKind::Feature { schemas }, Some(asked)) => (schemas, asked),
         (MapKind::Plain, Some(_)) => {
             return Err(Error::conflict(format!("{place} is plain: it has no schema")));
@@ -95,43 +96,36 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let asked = &features::with_retired_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
-        let changed = rolling != map.rolling;
         let count = |rolling: &Option<Rolling>| rolling.as_ref().map(|rolling| rolling.features.len());
         if count(&rolling) > count(&map.rolling) {
             // A revived feature has this id as its place in the order, though no schema gets it.
             take(&mut catalog.next.schema, "schema")?;
         }
-        if changed {
-            replace(catalog, Map { rolling, ..map.clone() });
-        }
-        return Ok((Response::Map { id: map.id, schema: Some(present.id()), changed }, changed));
+        return replace(catalog, map, Map { rolling, ..altered });
     }
     let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
     check_key_name(map.key_name.as_deref(), &schema)?;
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
     schemas.push(Arc::new(schema));
-    replace(catalog, Map { kind: MapKind::Feature { schemas }, rolling, ..map.clone() });
-    Ok((Response::Map { id: map.id, schema: Some(id), changed: true }, true))
+    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, rolling, ..altered })
 }
 
-/// Stores an evolved map, and ends a backfill that has nothing left to compute.
-fn replace(catalog: &mut Catalog, map: Map) {
+/// Stores a map if it differs from the one `before`, and ends a backfill that has nothing left to compute.
+fn replace(catalog: &mut Catalog, before: &Map, map: Map) -> Change {
+    let (id, schema) = (map.id, map.schema().map(|schema| schema.id()));
+    if map == *before {
+        return Ok((Response::Map { id, schema, outcome: MapOutcome::Unchanged }, false));
+    }
+    let outcome = MapOutcome::Altered(alterations::describe(before, &map));
     let is_retired = |name: &String| map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
     let is_void = |job: &Job| {
         job.map == map.id
             && matches!(&job.task, JobTask::Backfill { features } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
-    catalog.maps.insert(map.id, Arc::new(map));
-}
-
-fn check_same_expiry(map: &Map, file: &MapFile) -> Result<()> {
-    if map.expiry == file.expiry {
-        return Ok(());
-    }
-    Err(Error::conflict(format!("the expiry is `{}`, not `{}`", map.expiry, file.expiry))
-        .hint("keep `ttl` and `max_idle` as they are, or drop the map to define it anew"))
+    catalog.maps.insert(id, Arc::new(map));
+    Ok((Response::Map { id, schema, outcome }, true))
 }
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {

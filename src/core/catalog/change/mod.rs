@@ -1,5 +1,6 @@
 //! The effect of each command. A command is checked completely before it changes anything.
 
+mod alterations;
 mod authorities;
 mod bindings;
 mod configurations;

@@ -22,7 +22,7 @@ impl Primary<'_> {
             return;
         }
         let before = std::mem::replace(&mut self.primary.view, view.clone());
-        self.primary.maintenance.idle_rows.cut_over(&view, self.context);
+        self.primary.maintenance.idle_rows.cut_over(&view, self.context, &self.state.store);
         if view.version == self.primary.head.catalog {
             // A previous primary has cut over to this version.
             return;

@@ -2,12 +2,16 @@
 //!
 //! The histories are swept shard by shard. An expiry queue, as rows have, would take a third of their memory again.
 
-use embergrid_base::{mutant::Mutant, types::MapId};
+use embergrid_base::{
+    mutant::Mutant,
+    types::{MapId, Timestamp},
+};
 use smallvec::SmallVec;
 
 use super::{LogWriter, entities::committed, log_writer::NewEntry};
 use crate::{
     partition::{Change, Definition, Effect, HistoryChange, context::Context},
+    rolling::History,
     store::{Parts, Record},
 };
 
@@ -63,9 +67,10 @@ pub(super) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     if sweep.idle.is_empty() {
         let histories = log.state.store.shard(map.histories(), sweep.shard);
         sweep.shard = if histories.is_some() { sweep.shard + 1 } else { 0 };
+        let definition = log.head.definitions.get(&map);
         let is_idle =
-            |history: &Record| history.expires_at() <= Some(now) || Mutant::DropsActiveEntities.is_on();
-        sweep.idle = histories.iter().flatten().filter(|history| is_idle(history)).cloned().collect();
+            |history: &&Record| definition.is_some_and(|definition| is_idle(history, definition, now));
+        sweep.idle = histories.iter().flatten().filter(is_idle).cloned().collect();
     }
     let idle = sweep.idle.split_off(sweep.idle.len().saturating_sub(DROPPED_PER_TICK));
     sweep.next_us = now_us + if sweep.idle.is_empty() { sweep.pause_us } else { DROP_PAUSE_US };
@@ -74,6 +79,13 @@ pub(super) fn sweep(log: &mut LogWriter<'_>, effects: &mut Vec<Effect>) {
     if !entry.changes.is_empty() {
         log.append(entry, effects);
     }
+}
+
+/// Whether no event on time can read a history any more. One from before the lateness was raised is kept so much longer.
+fn is_idle(history: &Record, definition: &Definition, now: Timestamp) -> bool {
+    let shortfall_ms = History(history.value()).lateness_shortfall_ms(&definition.layout);
+    history.expires_at() <= Some(Timestamp(now.0.saturating_sub(shortfall_ms)))
+        || Mutant::DropsActiveEntities.is_on()
 }
 
 /// The change that drops a history; none if the entity has had an event since it was found idle.

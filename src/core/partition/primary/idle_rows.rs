@@ -10,7 +10,7 @@ use embergrid_base::types::MapId;
 use super::{log_writer::NewEntry, operations::Operations};
 use crate::{
     partition::{Change, Effect, View, context::Context},
-    store::{Record, SHARDS},
+    store::{Record, SHARDS, Writer},
 };
 
 /// Steps of a sweep within `max_idle`, at most: about eight rounds.
@@ -26,6 +26,7 @@ pub(super) struct IdleRows(BTreeMap<MapId, RowSweep>);
 
 #[derive(Debug)]
 struct RowSweep {
+    max_idle_ms: u64,
     pause_us: u64,
     /// A row that is older has been idle for `max_idle`.
     max_age: u8,
@@ -36,9 +37,11 @@ struct RowSweep {
 }
 
 impl IdleRows {
-    /// Begins the sweeps of new maps, and ends those of dropped ones.
-    pub(super) fn cut_over(&mut self, view: &View, context: &Context) {
-        self.0.retain(|map, _| view.max_idle_ms.contains_key(map));
+    /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep begins anew: ages count
+    /// steps of another length.
+    pub(super) fn cut_over(&mut self, view: &View, context: &Context, store: &Writer) {
+        let ended = self.0.extract_if(.., |map, sweep| view.max_idle_ms.get(map) != Some(&sweep.max_idle_ms));
+        ended.for_each(|(map, _)| store.reset_ages(map));
         for (map, max_idle_ms) in &view.max_idle_ms {
             self.0.entry(*map).or_insert_with(|| RowSweep::new(*max_idle_ms, context));
         }
@@ -68,7 +71,7 @@ impl RowSweep {
         let max_age = steps.div_ceil(SHARDS as u64) as u8;
         // Partitions begin at different times.
         let next_step_us = context.now.mono_us + pause_us / 256 * u64::from(context.partition.0 % 256 + 1);
-        RowSweep { pause_us, max_age, next_step_us, shard: 0, idle: Vec::new() }
+        RowSweep { max_idle_ms, pause_us, max_age, next_step_us, shard: 0, idle: Vec::new() }
     }
 
     fn step(&mut self, map: MapId, operations: &Operations<'_>) {

@@ -11,8 +11,7 @@ pub(crate) const EXPIRING: MapId = MapId(3);
 
 fn bench(expiry: Expiry) -> Bench {
     let mut bench = Bench::new();
-    bench.apply(Command::CreateMap(MapFile { expiry, ..MapFile::plain("expiring") }));
-    bench.cut_over();
+    alter(&mut bench, expiry);
     bench
 }
 
@@ -87,4 +86,34 @@ fn a_dropped_map_is_not_swept() {
     bench.apply(Command::DropMap { name: "expiring".into() });
     bench.cut_over();
     assert_eq!(bench.core.next_deadline(), None);
+}
+
+fn alter(bench: &mut Bench, expiry: Expiry) {
+    bench.apply(Command::CreateMap(MapFile { expiry, ..MapFile::plain("expiring") }));
+    bench.cut_over();
+}
+
+#[test]
+fn a_new_ttl_holds_for_later_puts() {
+    let mut bench = bench(Expiry { ttl_ms: Some(200), max_idle_ms: None });
+    send(&mut bench, put(1, "a", "x"));
+    alter(&mut bench, Expiry { ttl_ms: Some(100), max_idle_ms: None });
+    send(&mut bench, put(2, "b", "x"));
+    alter(&mut bench, Expiry::default());
+    send(&mut bench, put(3, "c", "x"));
+    assert_eq!([99, 1, 99, 1, 1_000].map(|ms| rows_after(&mut bench, ms)), [3, 2, 2, 1, 1]);
+}
+
+#[test]
+fn idle_time_begins_anew_with_another_max_idle() {
+    let mut bench = with_max_idle(10_000);
+    send(&mut bench, put(1, "a", "x"));
+    assert_eq!(rows_after(&mut bench, 9_000), 1);
+    alter(&mut bench, Expiry::default());
+    assert_eq!(rows_after(&mut bench, 50_000), 1);
+    for ms in [10_000, 100_000] {
+        alter(&mut bench, Expiry { ttl_ms: None, max_idle_ms: Some(ms) });
+        assert_eq!(rows_after(&mut bench, ms), 1, "{ms}");
+    }
+    assert_eq!(rows_after(&mut bench, 25_000), 0);
 }

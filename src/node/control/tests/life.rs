@@ -2,6 +2,7 @@
 
 use super::*;
 use embergrid_base::types::{CallError, Class, Error, Incarnation};
+use embergrid_core::catalog::MapOutcome;
 
 /// Takes the leader out.
 async fn leader(nodes: &mut Vec<Node>) -> Node {
@@ -41,7 +42,10 @@ async fn proposals_that_are_under_way_when_the_leader_stops_take_effect_once() {
             let name = format!("m{number}");
             for _ in 0..5 {
                 let created = control.propose(Command::CreateMap(MapFile::plain(&name))).await;
-                assert!(matches!(created, Ok(Response::Map { changed: true, .. })), "{created:?}");
+                assert!(
+                    matches!(created, Ok(Response::Map { outcome: MapOutcome::Created, .. })),
+                    "{created:?}"
+                );
                 control.propose(Command::DropMap { name: name.clone() }).await.unwrap();
             }
         });

@@ -14,7 +14,7 @@ use super::{
     options,
 };
 use embergrid_base::types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
-use embergrid_core::catalog::{Command, MapFile, Response};
+use embergrid_core::catalog::{Command, MapFile, MapOutcome, Response};
 
 struct OnDisk;
 
@@ -58,7 +58,7 @@ fn what_was_answered_survives_the_process() {
     let (first, digest) = life(folder.path(), async |control| {
         assert_eq!(
             control.propose(create("a")).await,
-            Ok(Response::Map { id: MapId(1), schema: None, changed: true })
+            Ok(Response::Map { id: MapId(1), schema: None, outcome: MapOutcome::Created })
         );
         assert_eq!(control.propose(create("a b")).await.unwrap_err().class, Class::Invalid);
         control.blobs().put(Bytes::from_static(b"model")).await.unwrap()

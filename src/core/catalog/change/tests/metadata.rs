@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
 use crate::catalog::{
-    BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, Mode,
-    ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature, Replica,
+    BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, MapOutcome,
+    Mode, ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature, Replica,
     Response,
 };
 use embergrid_base::{
@@ -151,23 +151,30 @@ fn one_node_founds_a_cluster_that_holds_every_partition() {
 fn a_map_is_created_once_and_takes_nullable_columns() {
     let mut catalog = after(&[found()]);
     let created =
-        |schema, changed| Ok(Response::Map { id: MapId(1), schema: Some(SchemaId(schema)), changed });
-    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, true));
-    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, false));
+        |schema, outcome| Ok(Response::Map { id: MapId(1), schema: Some(SchemaId(schema)), outcome });
+    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, MapOutcome::Created));
+    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, MapOutcome::Unchanged));
     assert_eq!(catalog.version, CatalogVersion(2));
 
     let mut more = columns();
     more.insert(1, Column::new("diagnosis", Kind::Str).nullable());
-    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more.clone()))), created(2, true));
-    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more))), created(2, false));
+    let altered = MapOutcome::Altered(vec!["added `diagnosis`: stored rows have null there".into()]);
+    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more.clone()))), created(2, altered));
+    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more))), created(2, MapOutcome::Unchanged));
     let map = catalog.map("screening").unwrap();
     assert_eq!(map.schema().unwrap().column("diagnosis"), Some(1));
     assert_eq!(map.schema().unwrap().id(), SchemaId(2));
     assert!(map.schema().unwrap().reads(SchemaId(1)));
 
     let plain = Command::CreateMap(MapFile::plain("cache"));
-    assert_eq!(catalog.apply(&plain), Ok(Response::Map { id: MapId(2), schema: None, changed: true }));
-    assert_eq!(catalog.apply(&plain), Ok(Response::Map { id: MapId(2), schema: None, changed: false }));
+    assert_eq!(
+        catalog.apply(&plain),
+        Ok(Response::Map { id: MapId(2), schema: None, outcome: MapOutcome::Created })
+    );
+    assert_eq!(
+        catalog.apply(&plain),
+        Ok(Response::Map { id: MapId(2), schema: None, outcome: MapOutcome::Unchanged })
+    );
     assert_eq!(
         refused(&mut catalog, &Command::CreateMap(MapFile::plain("screening"))),
         "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type`"
@@ -209,7 +216,7 @@ fn ids_are_never_reused() {
     assert_eq!(refused(&mut catalog, &drop), "not_found: there is no map `screening`");
     assert_eq!(
         catalog.apply(&Command::CreateMap(screening())),
-        Ok(Response::Map { id: MapId(2), schema: Some(SchemaId(2)), changed: true })
+        Ok(Response::Map { id: MapId(2), schema: Some(SchemaId(2)), outcome: MapOutcome::Created })
     );
     assert_eq!(catalog.map_by_id(MapId(1)), None);
 }

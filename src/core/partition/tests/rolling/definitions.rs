@@ -4,7 +4,7 @@ use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
 
 use crate::{
     binding::admit,
-    catalog::{Catalog, Command, JobPart, JobState, JobTally, JobTask, Response},
+    catalog::{Catalog, Command, JobPart, JobState, JobTally, JobTask, MapOutcome, Response},
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},
@@ -24,13 +24,13 @@ fn backfill(feature: &str) -> Command {
 fn a_definition_never_changes_in_place() {
     let mut catalog = Payments::new().bench.catalog;
     let (before, file) = (catalog.clone(), rolling(&[COUNT]));
-    let changed = [("10s", "11s"), ("'2s'", "'3s'"), ("over", "where = 'amount > 1', over")];
+    let changed = [("10s", "11s"), ("over", "where = 'amount > 1', over")];
     for (from, to) in changed {
         let error = catalog.apply(&payments(&file.replace(from, to))).unwrap_err();
         assert_eq!(error.class, Class::Conflict, "{to}: {error}");
     }
     let same = catalog.apply(&payments(&file.replace("10s", "10000ms")));
-    assert!(matches!(same, Ok(Response::Map { changed: false, .. })), "{same:?}");
+    assert!(matches!(same, Ok(Response::Map { outcome: MapOutcome::Unchanged, .. })), "{same:?}");
     assert_eq!(catalog, before);
 }
 
@@ -116,4 +116,26 @@ fn a_feature_that_a_binding_reads_is_not_retired() {
     bench.apply(binding("on_deadline = 'store_unscored'\n[features]\namount = 'n + 1'"));
     let error = admit(&bench.catalog, &payments(&rolling(&[SUM]))).unwrap_err();
     assert!(error.message.contains("reads the rolling feature `n`"), "{error}");
+}
+
+#[test]
+fn a_raised_lateness_reaches_no_further_back_than_a_history_does() {
+    let mut map = Payments::new();
+    map.pay("a1", -30_000);
+    map.pay("a2", -20_000);
+    map.apply(payments(&rolling(&[COUNT]).replace("'2s'", "'40s'")));
+    assert_eq!(map.pay("a3", -25_000), ["too_late", "a3 n=null"]);
+    map.pay("a4", 0);
+    assert_eq!(map.pay("a5", -22_000), ["late", "a5 n=2"]);
+    map.apply(payments(&rolling(&[COUNT])));
+    assert_eq!(map.pay("a6", -3_000), ["too_late", "a6 n=null"]);
+}
+
+#[test]
+fn a_raised_lateness_keeps_existing_histories_longer() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.apply(payments(&rolling(&[COUNT]).replace("'2s'", "'200s'")));
+    map.pass_until(200_000);
+    assert_eq!(map.pay("a2", 1_000), ["a2 n=1"]);
 }

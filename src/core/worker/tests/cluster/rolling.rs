@@ -47,6 +47,23 @@ fn backups_fold_by_the_definition_in_the_log_whatever_their_catalog() {
 }
 
 #[test]
+fn lateness_and_keep_change_at_one_entry_on_every_replica() {
+    let mut map = Payments::new();
+    let mut cluster = cluster_with(&map, 3, 3);
+    map.bench.apply(payments(&rolling(&[COUNT]).replace("'2s'", "'30d'\nkeep = 1000")));
+    // A backup learns of it before the primary, and the other one never.
+    for (informed, ids) in [(2, 0..3), (1, 3..6)] {
+        cluster.input(informed, Input::View(map.view()));
+        for id in ids {
+            let row = written(&mut cluster, &map, 1, map.payment(&format!("a{id}"), id, 1.0));
+            assert_eq!(row, format!("a{id} n={id}"));
+        }
+        cluster.live(200_000);
+        cluster.assert_equal();
+    }
+}
+
+#[test]
 fn a_learner_folds_the_events_that_its_copy_lacks_and_no_others() {
     let map = Payments::new();
     let mut cluster = cluster_with(&map, 2, 1);
