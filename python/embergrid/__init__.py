@@ -14,7 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Defined, Deployed, Event, Put, Rows, StoredRow
+from ._results import Defined, Deployed, Event, Put, Rows, StoredRow, Updated
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
     ConflictError,
@@ -29,6 +29,7 @@ from .errors import (
     PutAllError,
     UnauthenticatedError,
     UnavailableError,
+    UpdateAllError,
 )
 
 __version__ = _version("embergrid")
@@ -57,6 +58,8 @@ __all__ = [
     "Subscription",
     "UnauthenticatedError",
     "UnavailableError",
+    "UpdateAllError",
+    "Updated",
     "connect",
     "connect_async",
     "local",

@@ -8,10 +8,10 @@ from datetime import datetime
 from numbers import Integral
 from typing import Any
 
-from . import _native
+from . import _native, _updates
 from ._columns import to_table
 from ._frames import Frame, listed, wrap
-from ._results import Defined, EventKind, Put, Rows, StoredRow
+from ._results import Defined, EventKind, Put, Rows, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
@@ -79,6 +79,21 @@ class AsyncMap:
         if late and not allow_late:
             raise LateRowsError(late, scores)
         return scores
+
+    async def update_all(
+        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+    ) -> Updated:
+        """See `Map.update_all`."""
+        native, rows = await self._open(), _updates.frame_of(frame)
+        info = await self._session.run(native.refresh())
+        # The stored rows have what the models read.
+        info["model_inputs"] = []
+        zone = timezone or self._timezone
+        keys, columns = await self._session.compute(lambda: self._encode(rows, info, zone, affinity))
+        if rows.rows and all(name == info["affinity"] for name, _ in columns):
+            raise InvalidError("the frame has no column to set", "give at least one column beside the key")
+        report = await self._session.run(native.update_all(keys, columns, time_unit))
+        return _updates.conclude(rows, info["key"], report)
 
     def _encode(
         self, frame: Frame, info: _native.MapInfo, zone: Zone, affinity: str | None

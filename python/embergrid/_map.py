@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Any
 
 from ._async_map import AsyncMap
-from ._results import EventKind, Put, Rows, StoredRow
+from ._results import EventKind, Put, Rows, StoredRow, Updated
 from ._session import complete
 from ._subscription import Subscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone
@@ -97,6 +97,28 @@ class Map:
                 frame, timezone=timezone, time_unit=time_unit, affinity=affinity, allow_late=allow_late, lineage=lineage
             )
         )
+
+    def update_all(
+        self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
+    ) -> Updated:
+        """Sets the frame's columns in the stored rows with its keys, nulls included. No row is created.
+
+        A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A frame may
+        lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. The
+        arguments are those of `put_all`.
+
+        Returns:
+            The number of applied updates, and the keys that no row or several rows have. These also give a warning.
+
+        Raises:
+            InvalidError: The frame's columns do not fit the map. Nothing is changed.
+            UpdateAllError: Some rows were refused. The others are applied.
+
+        Example::
+
+            payments.update_all(chargebacks[["id", "is_fraud"]]).absent
+        """
+        return complete(self._rows.update_all(frame, timezone=timezone, time_unit=time_unit, affinity=affinity))
 
     def get(self, key: Key, *, affinity: Key | None = None) -> StoredRow | None:
         """The row's columns and scores, with times in UTC; None if there is no such row."""

@@ -42,6 +42,21 @@ class Put:
 
 
 @dataclass(slots=True)
+class Updated:
+    """The result of `update_all`.
+
+    Attributes:
+        updated: The number of rows of the frame that were applied.
+        absent: The keys that no stored row has, in the order of the frame.
+        ambiguous: The keys that came without their affinity and that several stored rows have. They changed none.
+    """
+
+    updated: int
+    absent: list[Key]
+    ambiguous: list[Key]
+
+
+@dataclass(slots=True)
 class Defined:
     """What `create_map` did. Each of the `changes` names an alteration, and what holds for stored rows and windows."""
 

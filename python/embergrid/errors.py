@@ -95,6 +95,29 @@ class LateRowsError(Error):
         return type(self), (self.late, self.scores)
 
 
+class UpdateAllError(Error):
+    """Some rows of a frame of updates were refused. The others are applied.
+
+    Attributes:
+        failed: The refused rows, as a frame of the given kind with their index.
+        errors: The error of each refused row, by its position in the given frame.
+        result: What `update_all` would have returned for the others.
+    """
+
+    def __init__(self, failed: Any, errors: dict[int, Error], result: Any) -> None:
+        position, first = next(iter(errors.items()))
+        super().__init__(
+            f"{len(errors):,} updates were refused, the first at position {position:,}: {first}",
+            "the others are applied; see `.failed`, `.errors` and `.result`",
+        )
+        self.failed = failed
+        self.errors = errors
+        self.result = result
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.failed, self.errors, self.result)
+
+
 _CLASSES: dict[str, type[Error]] = {
     "invalid": InvalidError,
     "not_found": NotFoundError,

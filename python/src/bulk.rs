@@ -20,19 +20,19 @@ const YIELD_ROWS: usize = 128;
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub(crate) struct Keys {
-    rows: usize,
+    pub(crate) rows: usize,
     payloads: InputColumn,
     affinities: Option<InputColumn>,
 }
 
 impl Keys {
-    fn get(&self, row: usize) -> Result<Key> {
+    pub(crate) fn get(&self, row: usize) -> Result<Key> {
         let affinity = self.affinities.as_ref().map_or(Ok(Scalar::Null), |column| column.get(row))?;
         value::key(self.payloads.get(row).map_err(|error| error.within("the key"))?, affinity)
     }
 
     /// Refuses a frame with several empty keys.
-    fn check_empty(&self) -> Result<()> {
+    pub(crate) fn check_empty(&self) -> Result<()> {
         let mut empty_keys = EmptyKeys::default();
         let mut keys = (0..self.rows).filter_map(|row| Some((row, self.get(row).ok()?)));
         keys.try_for_each(|(row, key)| {
@@ -68,7 +68,7 @@ impl Batch {
 }
 
 /// The position of a row, and the class and text of its error.
-type Refusal = (usize, &'static str, String);
+pub(crate) type Refusal = (usize, &'static str, String);
 
 /// The number of rows that were stored without a score, and the position and the reason of the first.
 type NullScores = (usize, usize, String);

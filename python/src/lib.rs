@@ -11,6 +11,7 @@ mod lineage;
 mod map;
 mod runtime;
 mod subscription;
+mod update;
 mod value;
 
 use embergrid_client::Error;

@@ -21,6 +21,7 @@ use crate::{
     lineage::{self, Origin},
     runtime::{Call, ForkSafe},
     subscription::Subscription,
+    update,
     value::{self, PyKey, PyRow, PyTimeUnit, Value},
 };
 
@@ -91,6 +92,10 @@ impl Map {
         with_lineage: bool,
     ) -> Call {
         Call::new(bulk::put_all(self.0.clone(), keys, columns, time_unit.0, with_lineage))
+    }
+
+    fn update_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>, time_unit: PyTimeUnit) -> Call {
+        Call::new(update::update_all(self.0.clone(), keys, columns, time_unit.0))
     }
 
     fn get(&self, key: PyKey) -> Call {

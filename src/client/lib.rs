@@ -27,6 +27,7 @@ mod score;
 mod subscription;
 mod tls;
 mod unary;
+mod update;
 mod users;
 pub mod wire;
 mod write;
@@ -38,7 +39,7 @@ pub use cluster::Client;
 pub use description::{Defined, Description, MapOutcome};
 // What the SDK takes and gives, so that its users depend on one crate.
 pub use embergrid_base::{
-    row::{Expiry, Kind, RowRef, Scalar, Schema},
+    row::{Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;
@@ -51,5 +52,6 @@ pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
+pub use update::{Updated, Updater};
 pub use write::Put;
 pub use writer::RetryingWriter;

@@ -81,12 +81,27 @@ impl Map {
             r#where: predicate.to_string(),
             limit: limit.unwrap_or(0),
             packed: true,
+            only_keys: false,
         };
+        Ok(Rows { map: self.clone(), replies: self.open_query(request).await?, ready: VecDeque::new() })
+    }
+
+    /// Gives the key of every row to `take`.
+    pub(super) async fn scan_keys(&self, mut take: impl FnMut(Key) -> Result<()>) -> Result<()> {
+        let request = v1::QueryRequest { map: self.name(), only_keys: true, ..Default::default() };
+        let mut replies = self.open_query(request).await?;
+        while let Some(reply) = replies.message().await.map_err(from_status)? {
+            reply.rows.into_iter().try_for_each(|row| take(map::key(row.key)?))?;
+        }
+        Ok(())
+    }
+
+    async fn open_query(&self, request: v1::QueryRequest) -> Result<Streaming<v1::QueryReply>> {
         let asked = self.client().call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).query(request).await }
         });
-        Ok(Rows { map: self.clone(), replies: asked.await?, ready: VecDeque::new() })
+        asked.await
     }
 }
 

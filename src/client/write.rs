@@ -174,7 +174,7 @@ impl Map {
         self.put_batch(ops).await
     }
 
-    /// Sends puts together; their results come in their order.
+    /// Sends puts or patches together; their results come in their order.
     pub(super) async fn put_batch(&self, ops: EncodedOps) -> Result<Vec<Result<Put>>> {
         let answers = self.call_all(ops).await;
         let written: Vec<Result<v1::Written>> =

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Map, Put};
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
-    row::{SortKey, event_order},
+    row::{Patch, SortKey, event_order},
     session::{Attempt, BulkWrite, Sequencer},
     types::{Backoff, Class, Error, Key, Result},
 };
@@ -28,22 +28,28 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_mi
 #[derive(Debug)]
 pub struct RetryingWriter {
     map: Map,
+    pace: Pace,
+    sequencer: Sequencer,
+}
+
+/// The adaptive batch size, and the limit of retries.
+#[derive(Debug)]
+struct Pace {
     max_batch: usize,
     batch: usize,
     max_stalls: u32,
-    sequencer: Sequencer,
 }
 
 impl RetryingWriter {
     /// A writer whose batches have at most `max_batch` rows.
     pub fn new(map: Map, max_batch: usize) -> Self {
         let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(fastrand::u64(..)));
-        RetryingWriter { map, max_batch, batch: max_batch, max_stalls: MAX_STALLS, sequencer }
+        RetryingWriter { map, pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS }, sequencer }
     }
 
     /// Gives a row up as soon as the session does.
     pub(super) fn without_retries(self) -> Self {
-        RetryingWriter { max_stalls: 0, ..self }
+        RetryingWriter { pace: Pace { max_stalls: 0, ..self.pace }, ..self }
     }
 
     /// Puts rows; their answers come in their order. Of two rows with one key the later is put after the earlier. The rows of a
@@ -62,7 +68,7 @@ impl RetryingWriter {
         rows: &[(Key, Bytes)],
         sort: fn(&[SortKey]) -> Vec<usize>,
     ) -> Result<Vec<Result<Put>>> {
-        let mut write = match &self.map.description().event_order {
+        let write = match &self.map.description().event_order {
             Some(order) => {
                 let events: Vec<_> = rows.iter().map(|(key, row)| order.sort_key(key, row)).collect();
                 let order = sort(&events);
@@ -72,16 +78,32 @@ impl RetryingWriter {
                     Some(&mut self.sequencer),
                 )
             }
-            None => BulkWrite::new(
-                rows.iter().map(|(key, _)| key.clone()).collect(),
-                (0..rows.len()).collect(),
-                None,
-            ),
+            None => in_given_order(rows),
         };
+        self.pace.send(&self.map, write, rows, put).await
+    }
+
+    /// Applies patches; their answers come in their order. Of two with one key the later is applied after the earlier.
+    pub(super) async fn patch(&mut self, patches: &[(Key, Patch)]) -> Result<Vec<Result<Put>>> {
+        self.pace.send(&self.map, in_given_order(patches), patches, |patch, _| patch.clone().into()).await
+    }
+}
+
+impl Pace {
+    /// Sends the rows of a bulk write until each has its answer.
+    async fn send<T>(
+        &mut self,
+        map: &Map,
+        mut write: BulkWrite<'_, Put>,
+        rows: &[(Key, T)],
+        verb: fn(&T, &Attempt) -> Verb,
+    ) -> Result<Vec<Result<Put>>> {
         let (mut stalls, mut backoff) = (0, RETRY);
         while let Some(batch) = write.next_batch(self.batch) {
-            let ops = self.map.encode(batch.iter().map(|attempt| put(rows, attempt)))?;
-            let puts = self.map.put_batch(ops).await?;
+            let ops = map.encode(
+                batch.iter().map(|attempt| (&rows[attempt.row].0, verb(&rows[attempt.row].1, attempt))),
+            )?;
+            let puts = map.put_batch(ops).await?;
             let (sent, mut answered, mut must_wait) = (batch.len(), 0, false);
             for (attempt, put) in batch.into_iter().zip(puts) {
                 match put {
@@ -100,10 +122,13 @@ impl RetryingWriter {
     }
 }
 
-fn put<'a>(rows: &'a [(Key, Bytes)], attempt: &Attempt) -> (&'a Key, Verb) {
-    let (key, value) = &rows[attempt.row];
+fn in_given_order<T>(rows: &[(Key, T)]) -> BulkWrite<'static, Put> {
+    BulkWrite::new(rows.iter().map(|(key, _)| key.clone()).collect(), (0..rows.len()).collect(), None)
+}
+
+fn put(value: &Bytes, attempt: &Attempt) -> Verb {
     let put = v1::PutOp { value: value.clone(), ..Default::default() };
-    (key, Verb::Put(put.with_precedence(attempt.precedence)))
+    Verb::Put(put.with_precedence(attempt.precedence))
 }
 
 /// Whether to put the row again. For a partition that cannot serve, the client has waited long enough already.

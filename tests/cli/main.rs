@@ -20,6 +20,7 @@ mod removal;
 mod storage;
 mod texts;
 mod tour;
+mod update;
 mod usage;
 mod user;
 mod versions;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use embergrid_client::{Class, Map, Row, Timestamp};
+use embergrid_client::{Class, Map, Row, Timestamp, Updated};
 use serde_json::{Value, json};
 
 use crate::{
@@ -172,4 +172,31 @@ async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
     for (card, before) in [(1, 99), (2, 98)] {
         assert_eq!(number(&map.get_raw((card, 0)).await.unwrap().unwrap(), "n"), Some(before));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_find_their_rows_at_every_node_and_are_no_events() {
+    let cluster = Cluster::found(3).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(&schema(""))).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    pay(&map, 0..1, now).await;
+    map.set(0, &payment(CARDS, now)).await.unwrap();
+
+    let with_card = [(1, json!({ "card": 1, "amount": 9.0 })), (1, json!({ "card": 2, "amount": 9.0 }))];
+    let without = (0..=5 * CARDS).map(|id| (id, json!({ "amount": id })));
+    let results = soon(map.update_all(with_card.into_iter().chain(without))).await.unwrap();
+    let results = results.into_iter().map(Result::unwrap).enumerate();
+    let others: Vec<_> = results.filter(|(_, result)| !matches!(result, Updated::Applied(_))).collect();
+    assert_eq!(others, [(1, Updated::Absent), (2, Updated::Ambiguous), (102, Updated::Absent)]);
+
+    assert_eq!(map.size().await.unwrap(), 101);
+    for id in 0..5 * CARDS {
+        let row = map.get_raw((id % CARDS, id)).await.unwrap().unwrap();
+        let amount = if id == 0 { 2 } else { id };
+        assert_eq!((number(&row, "amount"), number(&row, "n")), (Some(amount), Some(id / CARDS)));
+    }
+    let refusal = map.update_all([(1, json!({ "amount": null }))]).await.unwrap_err();
+    assert_eq!(refusal.class, Class::Invalid, "{refusal}");
 }

@@ -114,6 +114,10 @@ impl SlotSet {
         SlotSet(bits.into())
     }
 
+    pub(super) fn into_bitmap(self) -> Vec<u8> {
+        self.0.into()
+    }
+
     /// Whether the bitmap has the bit of one of the slots set.
     pub(super) fn meets(&self, bitmap: &[u8]) -> bool {
         self.0.iter().zip(bitmap).any(|(member, bit)| member & bit != 0)

@@ -19,7 +19,9 @@ mod json_reader;
 mod json_text;
 mod kind;
 mod layout;
+mod lookup;
 mod packed;
+mod patch;
 #[cfg(test)]
 mod properties;
 pub mod rolling_file;
@@ -45,7 +47,9 @@ pub use json::{features_to_json, from_json, scalar_to_json, special as special_f
 pub use json_reader::read_json;
 pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
+pub use lookup::{Found, KeyLookup, lacks_affinity};
 pub use packed::RowRef;
+pub use patch::{Patch, Patcher};
 pub use scalar::{Scalar, VectorRef};
 pub use schema::Schema;
 pub use scores::with_scores;

@@ -186,7 +186,7 @@ impl Schema {
         names.join(", ")
     }
 
-    fn from_columns(id: SchemaId, columns: Vec<Column>) -> Result<Self> {
+    pub(super) fn from_columns(id: SchemaId, columns: Vec<Column>) -> Result<Self> {
         if columns.is_empty() {
             return Err(Error::invalid("the schema has no columns"));
         }

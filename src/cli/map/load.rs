@@ -1,6 +1,10 @@
 //! `embergrid map load`
 
-use std::{fmt, io, path::PathBuf, time::Instant};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    time::Instant,
+};
 
 use bytes::Bytes;
 use clap::Args;
@@ -114,7 +118,7 @@ impl Load {
         let description = map.description();
         let shape = Shape {
             schema: description.require_schema()?.clone(),
-            key: self.key_column(&description)?,
+            key: key_column(self.key.as_ref(), &description)?,
             key_kind: description.key_kind,
             ignored: self.ignore_columns.clone(),
             model_inputs: description.model_inputs.clone(),
@@ -150,13 +154,6 @@ impl Load {
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
 
-    fn key_column(&self, map: &Description) -> types::Result<String> {
-        self.key.clone().or_else(|| map.key_name.clone()).ok_or_else(|| {
-            Error::invalid(format!("the map `{}` does not name its key", map.name))
-                .hint("`--key COLUMN` says which column of the file it is")
-        })
-    }
-
     /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of rows.
     async fn check(&self, mut batches: Batches, order: &mut Option<OrderCheck>) -> Result<u64> {
         let mut total = 0;
@@ -172,31 +169,40 @@ impl Load {
                         order.iter_mut().for_each(|order| order.push(&line));
                     }
                     Err(Fault::Line(_)) if self.skip_errors => {}
-                    Err(Fault::Line(error)) => return Err(self.broken(error).into()),
+                    Err(Fault::Line(error)) => return Err(broken(error, &self.file).into()),
                     Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
                 }
             }
         }
     }
+}
 
-    fn broken(&self, error: Error) -> Error {
-        let error = error.within(self.file.display());
-        match error.hint {
-            Some(_) => error,
-            None => error.hint("nothing was sent; `--skip-errors` leaves broken lines out"),
-        }
+/// The column of a file that is the key: the one that was `given`, else the one that the map names.
+pub(super) fn key_column(given: Option<&String>, map: &Description) -> types::Result<String> {
+    given.or(map.key_name.as_ref()).cloned().ok_or_else(|| {
+        Error::invalid(format!("the map `{}` does not name its key", map.name))
+            .hint("`--key COLUMN` says which column of the file it is")
+    })
+}
+
+/// The refusal of a file with a broken line.
+pub(super) fn broken(error: Error, file: &Path) -> Error {
+    let error = error.within(file.display());
+    match error.hint {
+        Some(_) => error,
+        None => error.hint("nothing was sent; `--skip-errors` leaves broken lines out"),
     }
 }
 
 /// The lines of a file, read ahead by a thread: a read that waits (of a terminal, of a pipe) must not keep Ctrl-C
 /// waiting too.
-struct Batches {
-    lines: mpsc::Receiver<Parsed>,
+pub(super) struct Batches<T = Parsed> {
+    lines: mpsc::Receiver<T>,
     interrupt: Interrupt,
 }
 
-impl Batches {
-    fn read(mut lines: Box<dyn Iterator<Item = Parsed> + Send>, interrupt: Interrupt) -> Self {
+impl<T: Send + 'static> Batches<T> {
+    pub(super) fn read(mut lines: Box<dyn Iterator<Item = T> + Send>, interrupt: Interrupt) -> Self {
         let (sender, receiver) = mpsc::channel(2 * BATCH);
         // Detached: where it waits for input that never comes, the end of the process ends it.
         std::thread::spawn(move || lines.try_for_each(|line| sender.blocking_send(line)));
@@ -204,12 +210,12 @@ impl Batches {
     }
 
     /// What has been read by now: a slow source's rows do not wait for a full batch. Empty: the end.
-    async fn next(&mut self) -> Result<Vec<Parsed>> {
+    pub(super) async fn next(&mut self) -> Result<Vec<T>> {
         let mut batch = Vec::new();
         tokio::select! {
             biased;
             () = self.interrupt.wait() => Err(Error::unavailable("stopped before the end of the file")
-                .hint("what was acknowledged is stored; load the file again to write the rest")
+                .hint("what was acknowledged is stored; run the command again to write the rest")
                 .into()),
             _ = self.lines.recv_many(&mut batch, BATCH) => Ok(batch),
         }

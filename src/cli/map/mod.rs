@@ -16,6 +16,7 @@ mod put;
 mod query;
 mod remove;
 mod size;
+mod update;
 
 /// Create maps, put rows, read, load and query them.
 #[derive(Debug, Args)]
@@ -37,6 +38,7 @@ enum Command {
     Forget(forget::Forget),
     Remove(remove::Remove),
     Load(load::Load),
+    Update(update::Update),
     Export(export::Export),
     Query(query::Query),
 }
@@ -54,6 +56,7 @@ impl Map {
             Command::Get(command) => command.run(context).await,
             Command::Remove(command) => command.run(context).await,
             Command::Load(command) => command.run(context).await,
+            Command::Update(command) => command.run(context).await,
             Command::Export(command) => command.run(context).await,
             Command::Query(command) => command.run(context).await,
         }

@@ -47,6 +47,12 @@ impl<R: Read> Lines<R> {
         })
     }
 
+    /// The columns that the header names, by index.
+    pub(super) fn columns(&self) -> Vec<usize> {
+        let vectors = self.plan.vectors.iter().map(|(_, column)| *column);
+        self.plan.cells.iter().map(|(_, column)| *column).chain(vectors).collect()
+    }
+
     fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
         // An export quotes the empty key, and has no key twice.
         let text = if self.plan.is_export { cell.text } else { cell.text.trim() };

@@ -1,7 +1,11 @@
 //! One JSON object a line.
 
-use std::io::{BufRead, BufReader, Read};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, BufReader, Read},
+};
 
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::{Fault, Line, Parsed, Shape, bounded::Bounded, export};
@@ -34,7 +38,7 @@ impl<R: Read> Lines<R> {
     }
 
     fn line(&mut self) -> Parsed {
-        let text = self.text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.text);
+        let text = without_bom(&self.text);
         let mut object: Map<String, Value> =
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
         let key = self.key(&object)?;
@@ -58,6 +62,14 @@ impl<R: Read> Lines<R> {
         Ok(Line { number: self.number, key, row: from_json(self.shape.builder(), &object)? })
     }
 
+    /// The columns that the last line names, by index.
+    pub(super) fn columns(&self) -> Vec<usize> {
+        let members: BTreeMap<String, IgnoredAny> = parse_json(without_bom(&self.text)).unwrap_or_default();
+        let is_export = members.contains_key(export::VERSION);
+        let names = members.keys().filter(|name| !self.shape.skips(name, is_export));
+        names.filter_map(|name| self.shape.schema.column(name)).collect()
+    }
+
     fn key(&self, object: &Map<String, Value>) -> Result<Key> {
         let text = match object.get(&self.shape.key) {
             Some(Value::String(text)) => text.clone(),
@@ -78,6 +90,10 @@ impl<R: Read> Lines<R> {
         Key::parse(&text, self.shape.key_kind, None)
             .map_err(|error| error.within(format_args!("column `{}`", self.shape.key)))
     }
+}
+
+fn without_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 
 impl<R: Read> Iterator for Lines<R> {

@@ -6,6 +6,7 @@ mod dialect;
 mod export;
 mod header;
 mod jsonl;
+mod patches;
 mod records;
 mod sort;
 
@@ -24,6 +25,7 @@ use embergrid_base::{
     types::{Error, Key, KeyKind, Result},
 };
 pub(super) use export::{ExportLayout, VERSION};
+pub(super) use patches::{ParsedPatch, PatchLine, Patches, read_patches};
 pub(super) use records::{Cell, Record, Records, csv_line};
 pub(super) use sort::OrderCheck;
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use embergrid_base::types::Precedence;
+use embergrid_base::{row::Patch, types::Precedence};
 use prost::{
     DecodeError, Message,
     encoding::{self, DecodeContext, WireType},
@@ -57,6 +57,9 @@ impl<'a> OpRef<'a> {
                     op.verb =
                         Some(Verb::Features(v1::FeaturesOp::decode(delimited(wire_type, tag, &mut rest)?)?))
                 }
+                12 => {
+                    op.verb = Some(Verb::Patch(v1::PatchOp::decode(delimited(wire_type, tag, &mut rest)?)?))
+                }
                 _ => encoding::skip_field(wire_type, tag, &mut rest, context())?,
             }
         }
@@ -70,7 +73,7 @@ impl Verb {
         match self {
             Verb::Get(_) | Verb::Features(_) => true,
             Verb::Put(put) => put.mode == v1::PutMode::DryRun as i32,
-            Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) => false,
+            Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => false,
         }
     }
 }
@@ -85,6 +88,18 @@ impl v1::PutOp {
     #[must_use]
     pub fn with_precedence(self, Precedence { after, token }: Precedence) -> Self {
         v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
+    }
+}
+
+impl From<Patch> for Verb {
+    fn from(Patch { assigned, values }: Patch) -> Self {
+        Verb::Patch(v1::PatchOp { assigned: assigned.into(), values: values.into() })
+    }
+}
+
+impl From<v1::PatchOp> for Patch {
+    fn from(v1::PatchOp { assigned, values }: v1::PatchOp) -> Self {
+        Patch { assigned: assigned.into(), values: values.into() }
     }
 }
 
@@ -150,6 +165,8 @@ mod tests {
             )),
             any::<u64>().prop_map(|ttl_ms| Some(Verb::SetTtl(v1::TtlOp { ttl_ms }))),
             "[ -~]{0,40}".prop_map(|update| Some(Verb::Execute(v1::ExecuteOp { update }))),
+            (value(), value())
+                .prop_map(|(assigned, values)| Some(Verb::Patch(v1::PatchOp { assigned, values }))),
         ]
     }
 

@@ -25,6 +25,7 @@ impl Cost {
         let value = match &request.op {
             Op::Put { value, .. } => value.len(),
             Op::Update(update) => update.text().len(),
+            Op::Patch(patch) => patch.size(),
             Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::SetTtl { .. } | Op::Features { .. } => 0,
         };
         Cost { bytes: FIXED + request.key.packed().len() + 2 * value }

@@ -14,8 +14,11 @@ use crate::{
     catalog::{Configuration, WhenFull},
     expr::Update,
 };
-use embergrid_base::types::{
-    Epoch, Error, JoinId, Key, MapId, NodeId, Precedence, RequestId, RowVersion, SessionId, Timestamp,
+use embergrid_base::{
+    row::Patch,
+    types::{
+        Epoch, Error, JoinId, Key, MapId, NodeId, Precedence, RequestId, RowVersion, SessionId, Timestamp,
+    },
 };
 
 /// An event that a core handles.
@@ -136,6 +139,8 @@ pub enum Op {
     },
     /// Computes the new row from the current one. The expiry stays. Refused if there is no row.
     Update(Arc<Update>),
+    /// Sets some columns of the current row. The expiry stays. Not applied if there is no row.
+    Patch(Patch),
     /// Sets a row's time to live. Its version stays.
     SetTtl {
         /// Counted from now; for ever if none.

@@ -15,7 +15,7 @@ use crate::{
     store::{KeyHash, Record},
 };
 use embergrid_base::{
-    row::RowRef,
+    row::{Patch, RowRef},
     types::{Error, Key, RowVersion, Timestamp},
 };
 
@@ -84,6 +84,8 @@ pub(super) enum Decision<'a> {
     Write(&'a Bytes, Lifetime),
     /// The row is computed from this one.
     Update(Record, Arc<Update>),
+    /// Some columns of this row are set.
+    Patch(Record, &'a Patch),
     /// This row is removed.
     Remove(Record),
     /// This row's expiry changes.
@@ -126,6 +128,10 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) ->
         Op::Update(update) => match current {
             Some(record) => Decision::Update(record.clone(), update.clone()),
             None => Decision::Answer(Err(Box::new(Error::not_found("there is no row to update")))),
+        },
+        Op::Patch(patch) => match current {
+            Some(record) => Decision::Patch(record.clone(), patch),
+            None => Decision::Answer(Ok(not_applied(None, false))),
         },
         Op::Features { at } => Decision::Features(*at),
         Op::SetTtl { ttl } => match current {
@@ -192,6 +198,12 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
     let row = RowRef::trusted(schema, old.value())?;
     let value = update.apply(row, key.payload())?.into();
     Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()), event: None })
+}
+
+/// The row that a patch makes of the current one.
+pub(super) fn patched(patch: &Patch, map: &MapView, old: &Record) -> Result<Bytes, Error> {
+    let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has got a patch"))?;
+    Ok(patch.apply(RowRef::trusted(schema, old.value())?)?.into())
 }
 
 /// The reply to an operation that was applied.

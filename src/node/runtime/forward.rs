@@ -10,9 +10,12 @@ use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{grid::Grid, threads::outcome};
 use crate::net::{Call, Net, Raw};
-use embergrid_base::types::{
-    CatalogVersion, Error, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, Precedence, RequestId,
-    Result, RowVersion, Timestamp,
+use embergrid_base::{
+    row::Patch,
+    types::{
+        CatalogVersion, Error, Key, MapId, NodeId, Now, PartitionId, PlacementVersion, Precedence, RequestId,
+        Result, RowVersion, Timestamp,
+    },
 };
 use embergrid_core::{
     expr::Update,
@@ -71,6 +74,7 @@ enum PackedOp {
     },
     /// Its text, which is compiled anew.
     Update(String),
+    Patch(Patch),
     SetTtl(Option<Ttl>),
     Features(Option<Timestamp>),
     RemoveUnchanged {
@@ -186,6 +190,7 @@ impl Packed {
             Op::Remove { expected, want_old } => PackedOp::Remove { expected, want_old },
             Op::RemoveUnchanged { version, value_hash } => PackedOp::RemoveUnchanged { version, value_hash },
             Op::Update(update) => PackedOp::Update(update.text().to_owned()),
+            Op::Patch(patch) => PackedOp::Patch(patch),
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
             Op::Features { at } => PackedOp::Features(at),
         };
@@ -197,6 +202,7 @@ impl Packed {
         let value = match &self.op {
             PackedOp::Put { value: Raw(value), .. } => value.len(),
             PackedOp::Update(text) => text.len(),
+            PackedOp::Patch(patch) => patch.size(),
             PackedOp::Remove { .. }
             | PackedOp::RemoveUnchanged { .. }
             | PackedOp::SetTtl(_)
@@ -214,6 +220,7 @@ impl Packed {
             PackedOp::Remove { expected, want_old } => Op::Remove { expected, want_old },
             PackedOp::RemoveUnchanged { version, value_hash } => Op::RemoveUnchanged { version, value_hash },
             PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text, now.wall)?)),
+            PackedOp::Patch(patch) => Op::Patch(patch),
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
             PackedOp::Features(at) => Op::Features { at },
         };

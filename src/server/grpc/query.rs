@@ -9,7 +9,7 @@ use tonic::{codegen::BoxStream, metadata::MetadataMap};
 use super::streaming;
 use crate::server::{
     access::Caller,
-    query::{DistributedScan, Selection},
+    query::{DistributedScan, RowForm, Selection},
     service::Service,
 };
 use embergrid_base::types::{Error, Result};
@@ -24,7 +24,12 @@ pub(super) fn open(
 ) -> Result<BoxStream<v1::QueryReply>> {
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
     let now = service.grid.cluster_time();
-    let selection = Selection::new(service.map(&request.map)?, request.r#where, now, request.packed)?;
+    let form = match (request.only_keys, request.packed) {
+        (true, _) => RowForm::Keys,
+        (false, true) => RowForm::Packed,
+        (false, false) => RowForm::Columns,
+    };
+    let selection = Selection::new(service.map(&request.map)?, request.r#where, now, form)?;
     let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;
     let ended = async move {
         tokio::select! {

@@ -1,6 +1,6 @@
 //! Requests about many rows. A batch is no transaction: each row succeeds or fails by itself, and has its answer at its index.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, mem, sync::Arc};
 
 use axum::{
     http::StatusCode,
@@ -13,16 +13,17 @@ use super::{
     call::Call,
     decode,
     encode::{self, Page, Row, keyed},
-    error,
+    error, lookup,
     rows::{Written, put_options},
 };
 use crate::server::{
     offload::offload,
-    pipeline::{ANSWER_BYTES, Bulk, Done},
+    pipeline::{ANSWER_BYTES, Bulk, Done, schema_to_update},
     receive::{FREE_BYTES, charged},
+    service::no_row,
 };
 use embergrid_base::{
-    row::{EmptyKeys, EventOrder, event_order},
+    row::{EmptyKeys, EventOrder, KeyLookup, Patcher, event_order},
     types::{Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -54,6 +55,21 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     }
 }
 
+pub(super) async fn update(call: Call) -> Result<Response> {
+    let patcher = Patcher::new(schema_to_update(&*call.map()?)?.clone())?;
+    let unit = call.parse("time_unit")?;
+    let decode = move |view: &MapView, text: &[u8]| {
+        Ok(decode::keyed_patch(&view.map, &patcher, unit, text).map(|(key, patch)| (key, patch.into())))
+    };
+    let encode: Encode = |page, map, key, done| match done.written()? {
+        outcome if outcome.applied => page.push(&keyed(key, Written::of(map, key, &outcome)?)),
+        _ => Err(no_row(map, key)),
+    };
+    let mut batch = Batch::read(call, decode, encode).await?;
+    batch.complete_keys().await?;
+    batch.write("").await
+}
+
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let decode = |view: &MapView, text: &[u8]| {
         Ok(decode::key(&view.map, text).map(|key| (key, Verb::Remove(v1::RemoveOp::default()))))
@@ -79,9 +95,13 @@ pub(super) async fn get(call: Call) -> Result<Response> {
     encode::stream_rows(pages, caller).await
 }
 
-/// The value of a put; other operations have none.
+/// The packed row of a put or a patch; other operations have none.
 fn value(verb: &Verb) -> &[u8] {
-    if let Verb::Put(put) = verb { &put.value } else { &[] }
+    match verb {
+        Verb::Put(put) => &put.value,
+        Verb::Patch(patch) => &patch.values,
+        _ => &[],
+    }
 }
 
 /// Adds the answer for one row to a page.
@@ -94,15 +114,24 @@ type Element = Result<Result<(Key, Verb)>>;
 struct Decoded {
     /// Of those that are well-formed.
     operations: Vec<(Key, Verb)>,
-    /// The others, each with the number of operations before it.
-    malformed: VecDeque<(usize, Error)>,
+    /// The others, and those whose rows were not found.
+    refused: VecDeque<Refused>,
     /// Packed rows may be longer than their text: null columns take room.
     memory: ReceiveShare,
 }
 
+/// An element that is not executed.
+struct Refused {
+    /// The number of operations before it.
+    after: usize,
+    /// None if it is malformed.
+    key: Option<Key>,
+    error: Error,
+}
+
 impl Decoded {
     fn collect(elements: impl Iterator<Item = Element>, memory: ReceiveShare) -> Result<Self> {
-        let (mut operations, mut malformed) = (Vec::new(), VecDeque::new());
+        let (mut operations, mut refused) = (Vec::new(), VecDeque::new());
         for (index, element) in elements.enumerate() {
             match element.map_err(|error| error.within(format_args!("nothing was done; at index {index}")))? {
                 Ok(operation) => {
@@ -111,8 +140,8 @@ impl Decoded {
                     )?;
                     operations.push(operation);
                 }
-                Err(error) if malformed.len() < MAX_MALFORMED => {
-                    malformed.push_back((operations.len(), error))
+                Err(error) if refused.len() < MAX_MALFORMED => {
+                    refused.push_back(Refused { after: operations.len(), key: None, error })
                 }
                 Err(error) => {
                     let place = format!(
@@ -122,7 +151,24 @@ impl Decoded {
                 }
             }
         }
-        Ok(Decoded { operations, malformed, memory })
+        Ok(Decoded { operations, refused, memory })
+    }
+
+    /// Replaces the key of each operation, or refuses the operation.
+    fn map_keys(&mut self, replace: impl Fn(&Key) -> Result<Key>) {
+        let mut earlier = mem::take(&mut self.refused);
+        for (index, (key, verb)) in mem::take(&mut self.operations).into_iter().enumerate() {
+            let after = self.operations.len();
+            while let Some(refused) = earlier.pop_front_if(|refused| refused.after == index) {
+                self.refused.push_back(Refused { after, ..refused });
+            }
+            match replace(&key) {
+                Ok(key) => self.operations.push((key, verb)),
+                Err(error) => self.refused.push_back(Refused { after, key: Some(key), error }),
+            }
+        }
+        let after = self.operations.len();
+        self.refused.extend(earlier.into_iter().map(|refused| Refused { after, ..refused }));
     }
 }
 
@@ -162,6 +208,15 @@ impl Batch {
         Ok(Batch { call, map, bulk, decoded, encode, answered: 0, results: VecDeque::new(), failed: 0 })
     }
 
+    /// Completes the keys that lack their affinity, with one scan for all.
+    async fn complete_keys(&mut self) -> Result<()> {
+        let keys = self.decoded.operations.iter().map(|(key, _)| key);
+        let Some(mut found) = KeyLookup::new(schema_to_update(&self.map)?, keys) else { return Ok(()) };
+        lookup::scan(&self.call.service, &self.map, &mut found).await?;
+        self.decoded.map_keys(|key| lookup::complete(&found, &self.map, key));
+        Ok(())
+    }
+
     /// Executes the puts of a map with rolling features in the order of their events, and counts those that are too late.
     async fn write_events(mut self, order: EventOrder) -> Result<Response> {
         let operations = std::mem::take(&mut self.decoded.operations);
@@ -195,11 +250,14 @@ impl Batch {
     async fn next_page(&mut self, bytes: usize) -> Result<Page> {
         let mut page = Page::default();
         while page.bytes() < bytes {
-            if let Some((_, error)) =
-                self.decoded.malformed.pop_front_if(|(after, _)| *after == self.answered)
+            if let Some(Refused { key, error, .. }) =
+                self.decoded.refused.pop_front_if(|refused| refused.after == self.answered)
             {
                 self.failed += 1;
-                page.push(&error::to_json(&error))?;
+                match key {
+                    Some(key) => page.push(&keyed(&key, error::to_json(&error)))?,
+                    None => page.push(&error::to_json(&error))?,
+                }
             } else if let Some(result) = self.results.pop_front() {
                 self.answer(result, &mut page)?;
             } else if let rest @ [_, ..] = &self.decoded.operations[self.answered..] {

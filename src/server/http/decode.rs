@@ -8,7 +8,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::json::{List, for_each_member};
 use embergrid_base::{
-    row::{RowRef, Shallow, read_json, require_inputs, with_bare_words},
+    row::{Patch, Patcher, RowRef, Shallow, read_json, require_inputs, with_bare_words},
     types::{Error, Key, Result, TimeUnit, shown_name},
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
@@ -54,6 +54,20 @@ pub(super) fn require_members(map: &Map, inputs: &[usize], text: &[u8], packed: 
     require_inputs(schema, inputs, |at, _| {
         !row.is_null(at) || (*named).as_ref().is_ok_and(|named| named.contains(&at))
     })
+}
+
+/// An element of a batch of updates: a key, and the columns to set.
+pub(super) fn keyed_patch(
+    map: &Map,
+    patcher: &Patcher,
+    unit: Option<TimeUnit>,
+    text: &[u8],
+) -> Result<(Key, Patch)> {
+    let (schema, mut members) = (patcher.schema(), KeyMembers::default());
+    let values = read_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
+    let mut columns = Vec::new();
+    for_each_member(text, |name, _| columns.extend(schema.column(name))).map_err(not_json)?;
+    patcher.patch(members.key(map)?, &columns, values)
 }
 
 /// A key of a batch: bare, or an object with its affinity.

@@ -14,6 +14,7 @@ mod events;
 mod health;
 mod inference;
 mod json;
+mod lookup;
 mod models;
 mod openapi;
 mod predict;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::server::{
     pipeline::record,
-    query::{DistributedScan, Selection},
+    query::{DistributedScan, RowForm, Selection},
     rows, size,
 };
 use embergrid_base::types::{Error, Result};
@@ -20,7 +20,8 @@ use embergrid_core::partition::MapView;
 pub(super) async fn rows(call: Call) -> Result<Response> {
     let (map, limit) = (call.map()?, call.parse("limit")?.unwrap_or(u64::MAX));
     let now = call.service.grid.cluster_time();
-    let selection = Selection::new(map.clone(), call.condition().unwrap_or_default().to_owned(), now, true)?;
+    let selection =
+        Selection::new(map.clone(), call.condition().unwrap_or_default().to_owned(), now, RowForm::Packed)?;
     let Call { service, caller, .. } = call;
     let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;
     let pages = try_unfold((scan, service, map), |(mut scan, service, map)| async {

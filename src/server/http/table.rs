@@ -74,6 +74,12 @@ fn many_rows() -> Vec<Route> {
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),
+        Route::new("POST batch update", "/v1/maps/{map}/update", Update, batch::update)
+            .says("Sets some columns of a batch of rows, and creates none. A key without a row is an error at its index.")
+            .query(&["time_unit"])
+            .takes("Records")
+            .gives(200, "BatchPut")
+            .gives(207, "BatchPut"),
         Route::new("POST batch get", "/v1/maps/{map}/get", Read, batch::get)
             .says("The rows of a batch of keys; null where there is none.")
             .takes("Keys")

@@ -27,7 +27,7 @@ pub(super) use self::{
     bulk::Bulk,
     encoding::{named_scores, record, stored, unscored},
     forward::serve,
-    operation::{Operation, no_map},
+    operation::{Operation, no_map, schema_to_update},
     single::{Done, read_row, write_row},
 };
 

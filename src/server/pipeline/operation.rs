@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::DecodeError;
 
 use embergrid_base::{
-    row::{self, MAX_ROW_BYTES, RowRef, Writer},
+    row::{self, MAX_ROW_BYTES, Patch, RowRef, Schema, Writer},
     types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
 };
 use embergrid_client::wire::{
@@ -74,6 +74,7 @@ impl<'a> Operation<'a> {
         let payload = match &self.verb {
             Verb::Put(put) => put.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
+            Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
             Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Features(_) => 0,
         };
         self.key.packed().len() + payload
@@ -92,7 +93,7 @@ impl<'a> Operation<'a> {
             Verb::Put(_) => Kind::Put,
             Verb::Remove(_) => Kind::Remove,
             Verb::SetTtl(_) => Kind::SetTtl,
-            Verb::Execute(_) => Kind::Execute,
+            Verb::Execute(_) | Verb::Patch(_) => Kind::Execute,
         }
     }
 }
@@ -143,6 +144,7 @@ impl<'a> BatchContext<'a> {
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
             Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
             Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
+            Verb::Patch(op) => patch(map, op.into())?,
         };
         let request = Box::new(Request {
             origin: Origin { connection: 0, tag: slot as u64 },
@@ -217,12 +219,22 @@ fn remove(op: v1::RemoveOp) -> Result<Op> {
     }
 }
 
+/// The schema of a map whose rows are to be updated.
+pub(in crate::server) fn schema_to_update(map: &MapView) -> Result<&Arc<Schema>> {
+    map.map.schema().ok_or_else(|| {
+        Error::invalid(format!("the map `{}` is plain: its values have no columns to update", map.map.name))
+    })
+}
+
 /// An update that fits the map's schema.
 fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
-    let schema = map.map.schema().ok_or_else(|| {
-        Error::invalid(format!("the map `{}` is plain: its values have no columns to update", map.map.name))
-    })?;
-    Ok(Op::Update(Arc::new(Update::parse(text, schema, map.map.key_kind, now)?)))
+    Ok(Op::Update(Arc::new(Update::parse(text, schema_to_update(map)?, map.map.key_kind, now)?)))
+}
+
+/// A patch that fits the map's schema.
+fn patch(map: &MapView, patch: Patch) -> Result<Op> {
+    patch.check(schema_to_update(map)?)?;
+    Ok(Op::Patch(patch))
 }
 
 /// The mode of a put. An unknown one is refused: it is the condition of a newer client, and must not be ignored.

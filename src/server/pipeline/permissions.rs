@@ -97,7 +97,7 @@ fn need(verb: &Verb) -> Need {
         }
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // A new time to live takes effect only on a row that is there, and the answer says so.
-        Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) => Need::Update,
+        Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => Need::Update,
     }
 }
 
@@ -106,7 +106,7 @@ fn withhold_old(verb: &mut Verb) -> bool {
     match verb {
         Verb::Put(put) => std::mem::take(&mut put.want_old),
         Verb::Remove(remove) => std::mem::take(&mut remove.want_old),
-        Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Features(_) => false,
+        Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) | Verb::Features(_) => false,
     }
 }
 
@@ -127,6 +127,7 @@ mod tests {
         assert_eq!((need(&remove(None)), need(&remove(Some(0)))), (Need::Write, Need::Update));
         assert_eq!(need(&Verb::SetTtl(v1::TtlOp::default())), Need::Update);
         assert_eq!(need(&Verb::Execute(v1::ExecuteOp::default())), Need::Update);
+        assert_eq!(need(&Verb::Patch(v1::PatchOp::default())), Need::Update);
         assert_eq!(need(&Verb::Get(v1::GetOp::default())), Need::Read);
     }
 

@@ -153,7 +153,7 @@ impl DistributedScan {
             map: self.selection.map.map.id,
             condition: self.selection.condition.clone(),
             now: self.selection.now,
-            packed: self.selection.packed,
+            form: self.selection.form,
             size: self.page_size(),
             partitions: partitions.to_vec(),
             from: resume.and_then(Resume::position),

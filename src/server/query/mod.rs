@@ -8,4 +8,9 @@ mod open;
 mod page;
 mod selection;
 
-pub(super) use self::{distributed::DistributedScan, open::OpenQueries, page::serve, selection::Selection};
+pub(super) use self::{
+    distributed::DistributedScan,
+    open::OpenQueries,
+    page::serve,
+    selection::{RowForm, Selection},
+};

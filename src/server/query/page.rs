@@ -3,7 +3,7 @@
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::Selection;
+use super::{RowForm, Selection};
 use crate::server::{
     pipeline::no_map,
     scan::{Order, PartitionScan, ScanPosition},
@@ -41,7 +41,7 @@ pub(super) struct PageRequest {
     pub(super) map: MapId,
     pub(super) condition: String,
     pub(super) now: Timestamp,
-    pub(super) packed: bool,
+    pub(super) form: RowForm,
     pub(super) size: PageSize,
     pub(super) partitions: Vec<PartitionId>,
     /// Where the first of them continues; none: at its beginning.
@@ -94,7 +94,7 @@ pub(in crate::server) fn serve(grid: &Grid, net: &Net) {
 async fn answer(grid: &Grid, request: PageRequest) -> Result<(Raw, Progress<ScanPosition>)> {
     grid.adopt(request.catalog).await?;
     let map = grid.view().maps.get(&request.map).cloned().ok_or_else(|| no_map(grid, request.map))?;
-    let selection = Selection::new(map, request.condition, request.now, request.packed)?;
+    let selection = Selection::new(map, request.condition, request.now, request.form)?;
     let scan = match (request.from, request.partitions.first()) {
         (Some(position), Some(first)) => match PartitionScan::resume(grid, request.map, *first, &position) {
             Ok(scan) => Some(scan),

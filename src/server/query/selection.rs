@@ -2,10 +2,23 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::server::{pipeline::stored, rows};
 use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, keyed_row};
 use embergrid_core::{expr::StepBudget, filter::RowFilter, partition::MapView, store::Record};
+
+/// The form in which a query returns rows.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::server) enum RowForm {
+    /// By column names.
+    Columns,
+    /// As they are stored, for the SDK.
+    Packed,
+    /// Their packed keys alone.
+    Keys,
+}
 
 /// Which rows a query returns, and in which form.
 #[derive(Debug)]
@@ -15,8 +28,7 @@ pub(in crate::server) struct Selection {
     pub(super) condition: String,
     /// The value of `now()` in it, at every node.
     pub(super) now: Timestamp,
-    /// Rows as they are stored, for the SDK; else by column names.
-    pub(super) packed: bool,
+    pub(super) form: RowForm,
     filter: RowFilter,
 }
 
@@ -25,10 +37,10 @@ impl Selection {
         map: Arc<MapView>,
         condition: String,
         now: Timestamp,
-        packed: bool,
+        form: RowForm,
     ) -> Result<Self> {
         let text = Some(condition.as_str()).filter(|text| !text.trim().is_empty());
-        Ok(Selection { filter: RowFilter::compile_at(&map.map, text, now)?, map, condition, now, packed })
+        Ok(Selection { filter: RowFilter::compile_at(&map.map, text, now)?, map, condition, now, form })
     }
 
     /// The row in the form of the query, if it is selected.
@@ -36,12 +48,14 @@ impl Selection {
         if !self.filter.matches(record, steps)? {
             return Ok(None);
         }
-        if self.packed {
-            let row = Some(keyed_row::Row::Stored(stored(&self.map, record)));
-            return Ok(Some(v1::KeyedRow { key: Some(rows::packed_key(record)), row }));
-        }
-        let key = Some(rows::wire_key(&Key::from_packed(record.key())?));
-        let row = Some(keyed_row::Row::View(rows::view(&self.map, record)?));
-        Ok(Some(v1::KeyedRow { key, row }))
+        let (key, row) = match self.form {
+            RowForm::Columns => {
+                let view = rows::view(&self.map, record)?;
+                (rows::wire_key(&Key::from_packed(record.key())?), Some(keyed_row::Row::View(view)))
+            }
+            RowForm::Packed => (rows::packed_key(record), Some(keyed_row::Row::Stored(stored(&self.map, record)))),
+            RowForm::Keys => (rows::packed_key(record), None),
+        };
+        Ok(Some(v1::KeyedRow { key: Some(key), row }))
     }
 }

@@ -20,7 +20,7 @@ use crate::{
         Change, Effect, MapView, Op, Origin, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
-        operation::{Decision, Lifetime, Operation, Write, decide, updated},
+        operation::{Decision, Lifetime, Operation, Write, decide, patched, updated},
         pending::PendingReply,
         sessions::{RequestStatus, Room},
     },
@@ -153,7 +153,7 @@ impl<'a> Requests<'a> {
             Op::Put { ttl, .. } => ttl.is_some() || self.view.maps.get(&request.map).is_some_and(is_timed),
             Op::SetTtl { ttl } => ttl.is_some(),
             Op::Features { .. } => true,
-            Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) => false,
+            Op::Remove { .. } | Op::RemoveUnchanged { .. } | Op::Update(_) | Op::Patch(_) => false,
         }
     }
 
@@ -214,6 +214,12 @@ impl<'a> Requests<'a> {
                 Ok(Write { value, lifetime, .. }) => self.write(op, view, current, &value, lifetime),
                 Err(error) => Step::Complete(Completion::refusal(error)),
             },
+            Decision::Patch(old, patch) => {
+                match check_schema(view, &patch.values).and_then(|()| patched(patch, view, &old)) {
+                    Ok(value) => self.write(op, view, current, &value, Lifetime::Kept(old.expires_at())),
+                    Err(error) => Step::Complete(Completion::refusal(error)),
+                }
+            }
             Decision::Features(at) => Step::ReadFeatures(view.clone(), at),
             Decision::Remove(old) => Step::Complete(Completion::Change(Change::Remove { map: *map, old })),
             Decision::SetTtl(old, ttl) => {

@@ -141,6 +141,23 @@ fn a_row_that_is_removed_or_expires_still_counts_and_its_key_takes_another_event
     assert_eq!(map.pay("a1", 10), ["a1 n=2"]);
 }
 
+#[test]
+fn a_patch_creates_no_row_and_keeps_features_and_expiry() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("a2", 0);
+    map.request(about("a2", Op::SetTtl { ttl: Some(Ttl { ms: 5 }) }));
+    let before = map.record("a2");
+    let Op::Put { value, .. } = map.payment("a2", 9, 7.0).op else { unreachable!() };
+    let patcher = embergrid_base::row::Patcher::new(Arc::new(map.schema().clone())).unwrap();
+    let (_, patch) = patcher.patch(Key::from(2), &[2], value.into()).unwrap();
+    assert_eq!(map.request(about("a3", Op::Patch(patch.clone()))), ["not applied"]);
+    map.request(about("a2", Op::Patch(patch)));
+    assert_eq!(["amount", "time", "n"].map(|column| map.integer("a2", column)), [7, WALL, 1].map(Some));
+    assert_eq!(map.record("a2").expires_at(), before.expires_at());
+    assert_eq!(map.pay("a3", 0), ["a3 n=2"]);
+}
+
 fn histories(map: &Payments) -> usize {
     map.bench.core.state.store.len(PAYMENTS.histories())
 }

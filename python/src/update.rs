@@ -1,0 +1,64 @@
+//! Partial updates of the rows that a frame names.
+
+use embergrid_client::{Map, Patcher, Result, TimeUnit, Updated, Updater};
+use pyo3::prelude::*;
+
+use crate::{
+    bulk::{Keys, Refusal},
+    columns::{InputColumn, Packer},
+};
+
+/// Rows that are packed before the connections work again, and before a flush may be due.
+const BATCH_ROWS: usize = 2048;
+
+/// What became of a frame. Rows are named by their positions.
+#[derive(Default, IntoPyObject)]
+pub(crate) struct UpdateReport {
+    updated: usize,
+    absent: Vec<usize>,
+    ambiguous: Vec<usize>,
+    refusals: Vec<Refusal>,
+}
+
+impl UpdateReport {
+    fn note(&mut self, row: usize, result: Result<Updated>) {
+        match result {
+            Ok(Updated::Applied(_)) => self.updated += 1,
+            Ok(Updated::Absent) => self.absent.push(row),
+            Ok(Updated::Ambiguous) => self.ambiguous.push(row),
+            Err(error) => self.refusals.push((row, error.class.name(), error.to_string())),
+        }
+    }
+}
+
+/// Sets these columns of the rows with these keys.
+pub(crate) async fn update_all(
+    map: Map,
+    keys: Keys,
+    columns: Vec<(String, InputColumn)>,
+    time_unit: Option<TimeUnit>,
+) -> Result<UpdateReport> {
+    keys.check_empty()?;
+    let patcher = Patcher::new(map.description().require_schema()?.clone())?;
+    let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| patcher.schema().column(name)));
+    let packer = Packer::new(patcher.schema(), columns)?.with_time_unit(time_unit);
+    let (mut updater, mut held, mut report) = (Updater::new(map)?, Vec::new(), UpdateReport::default());
+    for first in (0..keys.rows).step_by(BATCH_ROWS) {
+        let end = keys.rows.min(first + BATCH_ROWS);
+        for row in first..end {
+            match keys.get(row).and_then(|key| patcher.patch(key, &assigned, packer.pack(row)?.into())) {
+                Ok((key, patch)) => {
+                    updater.push(key, patch);
+                    held.push(row);
+                }
+                Err(error) => report.note(row, Err(error)),
+            }
+        }
+        tokio::task::yield_now().await;
+        if updater.is_due() || end == keys.rows {
+            let results = updater.flush().await?;
+            held.drain(..).zip(results).for_each(|(row, (_, result))| report.note(row, result));
+        }
+    }
+    Ok(report)
+}

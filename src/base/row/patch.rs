@@ -1,0 +1,178 @@
+//! Partial updates: new values for some columns of a stored row.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Builder, Column, MAX_COLUMNS, RowRef, Schema, convert,
+    layout::{SlotSet, set_bits},
+    with_affinity,
+};
+use crate::types::{Error, Key, Result};
+
+/// New values for some columns of a row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Patch {
+    /// The columns that it sets, laid out like a row's null bitmap, whose order all versions of a schema share.
+    pub assigned: Vec<u8>,
+    /// A packed row with their values. Its other columns are ignored.
+    pub values: Vec<u8>,
+}
+
+impl Patch {
+    /// Its length in bytes.
+    pub fn size(&self) -> usize {
+        self.assigned.len() + self.values.len()
+    }
+
+    /// Checks a patch from outside against the schema of its map.
+    ///
+    /// # Errors
+    /// `invalid` if it is malformed, sets no column, or sets one that clients cannot change or to a null that it cannot hold.
+    pub fn check(&self, schema: &Schema) -> Result<()> {
+        let values = RowRef::new(schema, &self.values)?;
+        let unknown = || Error::invalid("the update sets a column that the map does not have");
+        if self.assigned.len() > MAX_COLUMNS.div_ceil(8) {
+            return Err(unknown());
+        }
+        if set_bits(&self.assigned).next().is_none() {
+            return Err(
+                Error::invalid("the update sets no column").hint("give at least one column beside the key")
+            );
+        }
+        set_bits(&self.assigned).try_for_each(|rank| {
+            let at = schema.at_slot(rank).ok_or_else(unknown)?;
+            check_assignment(&schema.columns()[at], values.is_null(at))
+        })
+    }
+
+    /// The row with the patch's values, under the schema that reads it. Columns that the grid fills are null.
+    ///
+    /// # Errors
+    /// `invalid` if a value is out of its column's range, or the row gets too long.
+    pub fn apply(&self, row: RowRef<'_>) -> Result<Vec<u8>> {
+        let schema = row.schema();
+        let (values, mut builder) = (RowRef::trusted(schema, &self.values)?, Builder::new(schema));
+        for at in 0..schema.data_columns() {
+            builder.set(at, if self.assigns(schema, at) { values.value(at) } else { row.value(at) })?;
+        }
+        builder.finish()
+    }
+
+    fn assigns(&self, schema: &Schema, column: usize) -> bool {
+        let is_set =
+            |rank: usize| self.assigned.get(rank / 8).is_some_and(|byte| byte >> (rank % 8) & 1 == 1);
+        schema.slot(column).is_some_and(|slot| is_set(slot.rank()))
+    }
+}
+
+fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
+    if column.is_computed() {
+        return Err(convert::computed_written(column));
+    }
+    if column.is_affinity {
+        return Err(Error::invalid(format!(
+            "the column `{}` is the affinity, a part of the key",
+            column.name
+        )));
+    }
+    if is_null && !column.nullable { Err(convert::missing(column)) } else { Ok(()) }
+}
+
+/// Makes the patches of one map from rows that lack columns.
+#[derive(Clone, Debug)]
+pub struct Patcher {
+    whole: Arc<Schema>,
+    partial: Arc<Schema>,
+}
+
+impl Patcher {
+    /// For a map with this schema.
+    pub fn new(schema: Arc<Schema>) -> Result<Self> {
+        let optional = |column: &Column| Column { nullable: true, is_affinity: false, ..column.clone() };
+        let partial = Schema::from_columns(schema.id(), schema.columns().iter().map(optional).collect())?;
+        Ok(Patcher { whole: schema, partial: Arc::new(partial) })
+    }
+
+    /// The map's schema with every column nullable: whatever packs whole rows packs partial ones by it, in the same layout.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.partial
+    }
+
+    /// The patch that sets these columns, by index, to their values in a packed row; and its key. A value of the affinity column
+    /// is not set: it completes the key.
+    ///
+    /// # Errors
+    /// Those of [`Patch::check`] and [`with_affinity`].
+    pub fn patch(&self, key: Key, columns: &[usize], values: Vec<u8>) -> Result<(Key, Patch)> {
+        let (schema, affinity) = (&*self.whole, self.whole.affinity());
+        let row = RowRef::trusted(schema, &values)?;
+        let key = if affinity.is_some_and(|at| !row.is_null(at)) { with_affinity(key, row)? } else { key };
+        let slots = columns.iter().filter(|at| Some(**at) != affinity).filter_map(|at| schema.slot(*at));
+        let assigned = SlotSet::of(schema.columns().len(), slots.map(|slot| slot.rank())).into_bitmap();
+        let patch = Patch { assigned, values };
+        patch.check(schema)?;
+        Ok((key, patch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        row::{Kind, Scalar},
+        types::SchemaId,
+    };
+
+    fn schema() -> Arc<Schema> {
+        let columns = vec![
+            Column { is_affinity: true, ..Column::new("card", Kind::Str) },
+            Column::new("amount", Kind::F64),
+            Column::new("note", Kind::Str).nullable(),
+            Column::score("risk", Kind::F32),
+        ];
+        Arc::new(Schema::new(SchemaId(1), columns).unwrap())
+    }
+
+    fn patch(values: &[(usize, Scalar<'_>)]) -> Result<(Key, Patch)> {
+        let patcher = Patcher::new(schema())?;
+        let mut row = Builder::new(patcher.schema());
+        values.iter().try_for_each(|(at, value)| row.set(*at, *value))?;
+        patcher.patch(Key::from(7), &Vec::from_iter(values.iter().map(|(at, _)| *at)), row.finish()?)
+    }
+
+    #[test]
+    fn a_patch_sets_its_own_columns_also_under_a_later_schema() {
+        let (key, patch) = patch(&[(0, Scalar::Str("c")), (2, Scalar::Null)]).unwrap();
+        assert_eq!(key.affinity(), Some(&b"c"[..]));
+        let mut columns = schema().columns().to_vec();
+        columns.insert(1, Column::new("label", Kind::Bool).nullable());
+        let later = schema().evolve(SchemaId(2), columns).unwrap();
+        let (mut row, kept) =
+            (Builder::new(&later), [Scalar::Str("c"), Scalar::Bool(true), Scalar::F64(2.0)]);
+        kept.into_iter()
+            .chain([Scalar::Str("x")])
+            .enumerate()
+            .for_each(|(at, value)| row.set(at, value).unwrap());
+        patch.check(&later).unwrap();
+        let patched = patch.apply(RowRef::new(&later, &row.finish().unwrap()).unwrap()).unwrap();
+        assert!(
+            RowRef::new(&later, &patched).unwrap().values().eq(kept.into_iter().chain([Scalar::Null; 2]))
+        );
+    }
+
+    #[test]
+    fn what_no_row_can_take_is_refused() {
+        for (at, value, part) in
+            [(0, Scalar::Str("c"), "no column"), (1, Scalar::Null, "`amount`"), (3, Scalar::Null, "`risk`")]
+        {
+            assert!(patch(&[(at, value)]).unwrap_err().message.contains(part), "{part}");
+        }
+        let (_, good) = patch(&[(1, Scalar::F64(1.0))]).unwrap();
+        for assigned in [vec![1], vec![16], vec![2; 200]] {
+            assert!(Patch { assigned, ..good.clone() }.check(&schema()).is_err());
+        }
+        assert!(Patch { values: good.values[..6].to_vec(), ..good }.check(&schema()).is_err());
+    }
+}

@@ -1,0 +1,230 @@
+//! `embergrid map update`
+
+use std::{fmt, fs::File, io, path::PathBuf};
+
+use clap::Args;
+use indicatif::ProgressBar;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::load::{Batches, broken, key_column};
+use crate::cli::{
+    context::Context,
+    failure::Result,
+    figures::count,
+    interrupt::Interrupt,
+    output::Output,
+    rows::{Dialect, Fault, Format, ParsedPatch, PatchLine, Patches, Shape, read_patches, unreadable},
+};
+use embergrid_base::{
+    row::Writer,
+    types::{self, Error, Key},
+};
+use embergrid_client::{Description, Patcher, Updated, Updater};
+
+/// The most keys of each kind in the JSON answer. All are named on stderr.
+const LISTED_KEYS: usize = 1_000;
+
+/// Set some columns of existing rows from a CSV or JSONL file; no row is created.
+///
+/// A line sets the columns that the header or its JSON object names; an empty cell sets null. Other columns, rolling features and
+/// the row's expiry stay. Of equal keys the last wins. Keys that no row has are reported, and are no failure. A file is checked
+/// whole before its first row is sent; stdin stops at the broken line.
+///
+/// The file may lack the map's affinity column. Its lines are then held in memory while the map's keys are scanned: once, and
+/// again for each further GiB. A key that several rows have is reported, and changes none.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid map update payments labels.csv")]
+pub(super) struct Update {
+    /// The map's name.
+    map: String,
+    /// The file, or `-` for stdin.
+    #[arg(value_name = "FILE|-")]
+    file: PathBuf,
+    /// The column that is the key [default: the one that the map's schema names].
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// The file's format, where its name does not say it; stdin is CSV unless told.
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Columns of the file that are not to be set.
+    #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
+    ignore_columns: Vec<String>,
+    #[command(flatten)]
+    dialect: Dialect,
+    /// Leave broken lines and refused updates out, and count them, instead of stopping.
+    #[arg(long)]
+    skip_errors: bool,
+}
+
+/// How far the updates came.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    read: u64,
+    updated: u64,
+    absent: u64,
+    ambiguous: u64,
+    skipped: u64,
+    absent_keys: Vec<Value>,
+    ambiguous_keys: Vec<Value>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [read, updated, absent, ambiguous, skipped] =
+            [self.read, self.updated, self.absent, self.ambiguous, self.skipped].map(count);
+        write!(
+            f,
+            "{read} rows read, {updated} updated, {absent} absent, {ambiguous} ambiguous, {skipped} skipped"
+        )
+    }
+}
+
+impl Update {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let interrupt = Interrupt::listen()?;
+        let map = context.map(&self.map).await?;
+        let description = map.description();
+        let total = match self.is_stdin() {
+            true => None,
+            false => Some(self.check(Batches::read(self.open(&description)?, interrupt.clone())).await?),
+        };
+        let batches = Batches::read(self.open(&description)?, interrupt);
+        let mut sending = Sending {
+            updater: Updater::new(map)?,
+            held: Vec::new(),
+            skip_errors: self.skip_errors,
+            output: context.output,
+            progress: context.output.progress(total, "rows"),
+            report: Report::default(),
+        };
+        let ended = sending.all(batches).await;
+        sending.progress.finish_and_clear();
+        context.output.answer(&sending.report, &sending.report)?;
+        ended
+    }
+
+    fn is_stdin(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
+
+    fn open(&self, map: &Description) -> types::Result<Patches> {
+        let patcher = Patcher::new(map.require_schema()?.clone())?;
+        let shape = Shape {
+            schema: patcher.schema().clone(),
+            key: key_column(self.key.as_ref(), map)?,
+            key_kind: map.key_kind,
+            ignored: self.ignore_columns.clone(),
+            model_inputs: Vec::new(),
+            writer: Writer::Client,
+            dialect: self.dialect.clone(),
+        };
+        if self.is_stdin() {
+            return read_patches(io::stdin(), self.format.unwrap_or(Format::Csv), &shape, patcher);
+        }
+        let format = self.format.map_or_else(|| Format::of(&self.file), Ok)?;
+        let file = File::open(&self.file).map_err(|error| unreadable(&self.file, &error))?;
+        read_patches(file, format, &shape, patcher).map_err(|error| error.within(self.file.display()))
+    }
+
+    /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of updates.
+    async fn check(&self, mut batches: Batches<ParsedPatch>) -> Result<u64> {
+        let mut total = 0;
+        loop {
+            let batch = batches.next().await?;
+            if batch.is_empty() {
+                return Ok(total);
+            }
+            for line in batch {
+                match line {
+                    Ok(_) => total += 1,
+                    Err(Fault::Line(_)) if self.skip_errors => {}
+                    Err(Fault::Line(error)) => return Err(broken(error, &self.file).into()),
+                    Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
+                }
+            }
+        }
+    }
+}
+
+/// Updates under way.
+struct Sending {
+    updater: Updater,
+    /// The lines of the updates that it holds.
+    held: Vec<u64>,
+    skip_errors: bool,
+    output: Output,
+    progress: ProgressBar,
+    report: Report,
+}
+
+impl Sending {
+    async fn all(&mut self, mut batches: Batches<ParsedPatch>) -> Result {
+        loop {
+            let batch = batches.next().await?;
+            if batch.is_empty() {
+                return self.flush().await;
+            }
+            for line in batch {
+                self.take(line).await?;
+            }
+            if self.updater.is_due() {
+                self.flush().await?;
+            }
+        }
+    }
+
+    async fn take(&mut self, line: ParsedPatch) -> Result {
+        self.report.read += 1;
+        match line {
+            Ok(PatchLine { number, key, patch }) => {
+                self.updater.push(key, patch);
+                self.held.push(number);
+                Ok(())
+            }
+            Err(Fault::Line(error)) if self.skip_errors => self.skip(error),
+            // What came before the broken line is applied.
+            Err(fault) => self.flush().await.and(Err(Error::from(fault).into())),
+        }
+    }
+
+    /// Applies the updates that are held, and reports on them.
+    async fn flush(&mut self) -> Result {
+        let (numbers, mut refusals) = (std::mem::take(&mut self.held), Vec::new());
+        for (number, (key, result)) in numbers.into_iter().zip(self.updater.flush().await?) {
+            match result {
+                Ok(updated) => self.count(number, &key, updated),
+                Err(error) => refusals.push(error.within(format_args!("line {number}"))),
+            }
+        }
+        self.progress.set_position(self.report.read);
+        // Every answer is counted before the first refusal stops the command.
+        refusals.into_iter().try_for_each(|refusal| self.skip(refusal))
+    }
+
+    fn count(&mut self, number: u64, key: &Key, updated: Updated) {
+        let report = &mut self.report;
+        let (total, keys, what) = match updated {
+            Updated::Applied(_) => return report.updated += 1,
+            Updated::Absent => (&mut report.absent, &mut report.absent_keys, "absent: no row has"),
+            Updated::Ambiguous => {
+                (&mut report.ambiguous, &mut report.ambiguous_keys, "ambiguous: several rows have")
+            }
+        };
+        *total += 1;
+        if keys.len() < LISTED_KEYS {
+            keys.push(json!(key.payload()));
+        }
+        self.progress.suspend(|| self.output.note(format_args!("line {number}: {what} the key {key}")));
+    }
+
+    /// Counts a line that is left out, or stops at it. A transient error is no fault of its line.
+    fn skip(&mut self, error: Error) -> Result {
+        if !self.skip_errors || error.is_transient() {
+            return Err(error.into());
+        }
+        self.report.skipped += 1;
+        self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Files of partial updates: each line has a key and some columns.
+
+use std::{io::Read, iter};
+
+use super::{Fault, Format, Line, Parsed, Shape, csv, jsonl};
+use embergrid_base::{
+    row::{Patch, Patcher},
+    types::{Key, Result},
+};
+
+/// One update of a file.
+#[derive(Debug)]
+pub(in crate::cli) struct PatchLine {
+    /// Counted from 1, the header included.
+    pub(in crate::cli) number: u64,
+    pub(in crate::cli) key: Key,
+    pub(in crate::cli) patch: Patch,
+}
+
+/// What one line came to.
+pub(in crate::cli) type ParsedPatch = std::result::Result<PatchLine, Fault>;
+
+/// The lines of a file.
+pub(in crate::cli) type Patches = Box<dyn Iterator<Item = ParsedPatch> + Send>;
+
+/// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The shape has the
+/// [schema of the patcher](Patcher::schema).
+pub(in crate::cli) fn read_patches<R: Read + Send + 'static>(
+    source: R,
+    format: Format,
+    shape: &Shape,
+    patcher: Patcher,
+) -> Result<Patches> {
+    Ok(match format {
+        Format::Csv => {
+            let lines = csv::Lines::new(source, shape)?;
+            let columns = lines.columns();
+            Box::new(lines.map(move |line| patch(&patcher, line, &columns)))
+        }
+        Format::Jsonl => {
+            let mut lines = jsonl::Lines::new(source, shape);
+            Box::new(iter::from_fn(move || Some(patch(&patcher, lines.next()?, &lines.columns()))))
+        }
+    })
+}
+
+fn patch(patcher: &Patcher, line: Parsed, columns: &[usize]) -> ParsedPatch {
+    let Line { number, key, row } = line?;
+    let (key, patch) =
+        patcher.patch(key, columns, row).map_err(|error| error.within(format_args!("line {number}")))?;
+    Ok(PatchLine { number, key, patch })
+}
