@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{backup::answer, context::Context, failure::Result, figures::count};
+use embergrid_client::Restored;
 
 /// Fill a new cluster of any size from a backup.
 ///
@@ -33,7 +34,11 @@ impl Restore {
         let bar = context.output.progress(None, "bytes");
         let restored = client.restore(&folder, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
-        let rows = restored?;
-        answer(context, &folder, json!({ "rows": rows }), format!("{} rows restored", count(rows))).await
+        let Restored { rows, expired } = restored?;
+        let mut text = format!("{} rows restored", count(rows));
+        if expired > 0 {
+            text += &format!(", of which {} had expired and are removed at once", count(expired));
+        }
+        answer(context, &folder, json!({ "rows": rows, "expired": expired }), text).await
     }
 }

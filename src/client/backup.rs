@@ -52,6 +52,15 @@ impl BackupSummary {
     }
 }
 
+/// The result of [`Client::restore`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// The rows of all maps in the backup.
+    pub rows: u64,
+    /// Those of them whose expiry time had passed: they are removed at once.
+    pub expired: u64,
+}
+
 impl Client {
     /// Writes the cluster's rows, histories, maps, models and bindings into a folder that is new, empty, or left by a backup that
     /// failed. Writes go on meanwhile; each partition is as it was at one moment. `progress` hears the bytes of each piece.
@@ -97,19 +106,20 @@ impl Client {
         locked.sync_all().await.map_err(failed(folder))
     }
 
-    /// Fills an empty cluster of any size from a backup, and returns the number of rows. All files are checked first. The cluster
+    /// Fills an empty cluster of any size from a backup, and counts its rows. All files are checked first. The cluster
     /// refuses reads and writes until it is done; after an interruption, call it again, or
     /// [`abort_restore`](Self::abort_restore). `progress` hears the bytes of each piece.
-    pub async fn restore(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<u64> {
+    pub async fn restore(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<Restored> {
         let mut names = verify(folder).await?;
         // Models, metadata, rows.
         names.sort_by_key(|name| (name.ends_with(".rows"), !name.ends_with(".model")));
         let (sender, pieces) = mpsc::channel(16);
         let restored = async {
             let reply = channel::admin(self.unary().channel()).restore(ReceiverStream::new(pieces)).await;
-            Ok(reply.map_err(from_status)?.into_inner().rows)
+            let v1::RestoreReply { rows, expired } = reply.map_err(from_status)?.into_inner();
+            Ok(Restored { rows, expired })
         };
-        tokio::try_join!(restored, send(folder, names, sender, progress)).map(|(rows, ())| rows)
+        tokio::try_join!(restored, send(folder, names, sender, progress)).map(|(restored, ())| restored)
     }
 
     /// Gives up a restore that is open. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.

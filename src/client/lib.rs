@@ -34,7 +34,7 @@ mod write;
 mod writer;
 
 pub use admin::Deployment;
-pub use backup::BackupSummary;
+pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
 pub use description::{Defined, Description, MapOutcome};
 // What the SDK takes and gives, so that its users depend on one crate.

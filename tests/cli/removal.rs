@@ -64,3 +64,18 @@ fn subscriptions_and_rolling_features_refuse_now() {
         assert!(ended.stderr.contains("now() at column 8 would change the result"), "{ended:?}");
     }
 }
+
+#[test]
+fn a_restore_counts_the_rows_that_had_expired() {
+    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let backup = folder.path().join("backup").to_str().unwrap().to_owned();
+    for ttl in ["1d", "1s"] {
+        node.run(&["map", "create", "cache", "--plain", "--ttl", ttl]).json();
+        node.run(&["map", "put", "cache", ttl, "\"AAAA\""]).json();
+    }
+    node.run(&["backup", &backup]).json();
+    sleep(Duration::from_secs(1));
+    let restored = Node::start(&[]).run(&["restore", &backup]).json();
+    // On a slow machine the second row expires before the backup.
+    assert_eq!(restored["rows"], restored["expired"].as_u64().unwrap() + 1);
+}

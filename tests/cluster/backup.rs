@@ -66,7 +66,7 @@ async fn an_interrupted_restore_serves_nothing_until_it_is_finished_or_aborted()
     client.abort_restore().await.unwrap();
     assert!(client.maps().await.unwrap().is_empty());
     interrupted_restore(&node.address, folder.path()).await;
-    assert_eq!(client.restore(folder.path(), drop).await.unwrap(), ROWS);
+    assert_eq!(client.restore(folder.path(), drop).await.unwrap().rows, ROWS);
     assert_eq!(client.abort_restore().await.unwrap_err().class, Class::Conflict);
     assert_eq!(client.map("payments").await.unwrap().size().await.unwrap(), ROWS);
     node.stop().await;

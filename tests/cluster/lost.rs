@@ -60,7 +60,7 @@ async fn what_is_lost_answers_with_an_error_until_it_is_reset() {
     patient.backup_skipping_lost(folder.path(), drop).await.unwrap();
     assert_eq!(BackupSummary::read(folder.path()).await.unwrap().skipped_partitions.len(), count);
     let other = crate::node::start().await;
-    assert_eq!(other.client().await.restore(folder.path(), drop).await.unwrap(), kept.len() as u64);
+    assert_eq!(other.client().await.restore(folder.path(), drop).await.unwrap().rows, kept.len() as u64);
     other.stop().await;
 
     assert_eq!(client.reset_lost(false).await.unwrap() as usize, count);

@@ -106,7 +106,7 @@ async fn a_damaged_model_file_makes_that_version_unavailable_until_it_is_deploye
     let (folder, other) = (tempfile::tempdir().unwrap(), node::start().await);
     assert!(client.backup(folder.path(), drop).await.unwrap_err().to_string().contains("--skip-lost"));
     client.backup_skipping_lost(folder.path(), drop).await.unwrap();
-    assert_eq!(soon(other.client().await.restore(folder.path(), drop)).await.unwrap(), 1);
+    assert_eq!(soon(other.client().await.restore(folder.path(), drop)).await.unwrap().rows, 1);
     other.stop().await;
 
     assert_eq!(client.deploy(model()).await.unwrap().version, 1);

@@ -7,7 +7,10 @@ use embergrid_base::{
     topology::partition_of_packed,
     types::{Error, MapId, PartitionId, Result, Seq},
 };
-use embergrid_client::wire::{from_status, v1::BackupPiece};
+use embergrid_client::wire::{
+    from_status,
+    v1::{BackupPiece, RestoreReply},
+};
 use embergrid_core::catalog::{Command, RestoreStep};
 use embergrid_node::{
     net::codec,
@@ -65,7 +68,7 @@ pub(in crate::server) struct Restore {
     /// The records that the metadata has announced.
     expected: u64,
     records: u64,
-    rows: u64,
+    reply: RestoreReply,
 }
 
 impl Restore {
@@ -79,12 +82,12 @@ impl Restore {
             backup: None,
             expected: 0,
             records: 0,
-            rows: 0,
+            reply: RestoreReply::default(),
         }
     }
 
-    /// Takes all pieces, and returns the number of rows. It stops when another client aborts the restore.
-    pub(in crate::server) async fn run(mut self, mut pieces: Streaming<BackupPiece>) -> Result<u64> {
+    /// Takes all pieces, and counts the rows. It stops when another client aborts the restore.
+    pub(in crate::server) async fn run(mut self, mut pieces: Streaming<BackupPiece>) -> Result<RestoreReply> {
         let mut catalog = self.grid.follow();
         loop {
             let backup = self.backup;
@@ -125,8 +128,8 @@ impl Restore {
         Ok(())
     }
 
-    /// All pieces have come. Returns the number of rows.
-    async fn finish(mut self) -> Result<u64> {
+    /// All pieces have come.
+    async fn finish(mut self) -> Result<RestoreReply> {
         self.end_file().await?;
         if self.backup.is_none() || self.expected != self.records {
             return Err(
@@ -134,7 +137,7 @@ impl Restore {
             );
         }
         self.grid.propose(Command::Restore(RestoreStep::End)).await?;
-        Ok(self.rows)
+        Ok(self.reply)
     }
 
     async fn end_file(&mut self) -> Result<()> {
@@ -203,7 +206,12 @@ impl Restore {
         let partitions: BTreeSet<_> =
             block.rows.iter().map(|row| partition_of_packed(row.key(), count)).collect();
         self.records += block.rows.len() as u64;
-        self.rows += if block.table < MapId::HISTORIES { block.rows.len() as u64 } else { 0 };
+        if block.table < MapId::HISTORIES {
+            let now = self.grid.time_of_day();
+            let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
+            self.reply.rows += block.rows.len() as u64;
+            self.reply.expired += expired.count() as u64;
+        }
         gather(&self.grid, &StoreBlock(block), partitions, |_, ()| {}).await
     }
 

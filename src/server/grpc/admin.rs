@@ -244,7 +244,7 @@ impl Admin for Service {
     async fn restore(&self, request: Request<Streaming<v1::BackupPiece>>) -> Reply<v1::RestoreReply> {
         self.respond(request, async |pieces, _| {
             let restore = Restore::new(self.grid.clone(), self.limits.model_bytes);
-            Ok(v1::RestoreReply { rows: restore.run(pieces).await? })
+            restore.run(pieces).await
         })
         .await
     }
