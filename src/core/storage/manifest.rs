@@ -11,7 +11,7 @@ use super::{
 };
 
 /// The format of the files.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
 
 /// The content of the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,9 +32,6 @@ pub(super) struct Manifest {
 /// The segments by number; none while one may grow.
 type Segments = BTreeMap<u32, Option<Sealed>>;
 
-/// The manifest of format 1: node, boot, `is_synced`, segments, `replay_from`, and the lengths of the snapshots.
-type FirstFormat = (NodeId, Option<String>, bool, Segments, u32, BTreeMap<PartitionId, u64>);
-
 /// A segment that is synced and does not grow any more.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sealed {
@@ -54,15 +51,7 @@ pub(super) struct Saved {
 impl Manifest {
     /// Reads the manifest; none if it is missing or damaged.
     pub(super) fn load(disk: &dyn Disk) -> io::Result<Option<Self>> {
-        let format = preamble(disk, File::Manifest)?.map(|preamble| preamble.format);
-        if format != Some(1) {
-            return Ok(record::read(disk, File::Manifest, FIRST_OFFSET)?.map(|(_, manifest)| manifest));
-        }
-        let first = record::read::<FirstFormat>(disk, File::Manifest, FIRST_OFFSET)?;
-        Ok(first.map(|(_, (node, boot, is_synced, segments, replay_from, lengths))| {
-            let snapshots = lengths.into_keys().map(|partition| (partition, Saved::default())).collect();
-            Manifest { node, boot, is_synced, segments, replay_from, held: 0..0, snapshots }
-        }))
+        Ok(record::read(disk, File::Manifest, FIRST_OFFSET)?.map(|(_, manifest)| manifest))
     }
 
     pub(super) fn save(&self, disk: &dyn Disk) -> io::Result<()> {
@@ -104,9 +93,9 @@ pub(super) struct Preamble {
 }
 
 impl Preamble {
-    /// Whether another node has written the file. Format 1 does not tell.
+    /// Whether another node has written the file.
     pub(super) fn is_foreign(self, node: NodeId) -> bool {
-        self.format > 1 && !self.link.is_owned_by(node)
+        !self.link.is_owned_by(node)
     }
 }
 

@@ -205,9 +205,9 @@ fn check_preambles(
     let mut foreign = BTreeSet::new();
     for file in files.keys() {
         let Some(preamble) = preamble(disk, *file).map_err(|error| unusable(disk, &error))? else { continue };
-        if preamble.format > FORMAT {
+        if preamble.format != FORMAT {
             return Err(Error::invalid(format!(
-                "{} has format {}, and this release reads up to {FORMAT}",
+                "{} has format {}, and this release reads {FORMAT}",
                 file.on(disk),
                 preamble.format
             ))

@@ -19,7 +19,8 @@ use embergrid_base::types::{Error, NodeId, Result, read_toml};
 const LOCK: &str = "lock";
 const NODE: &str = "node.toml";
 const DATABASE: &str = "control.redb";
-const FORMAT: u32 = 1;
+/// The format of everything in the folder.
+const FORMAT: u32 = 2;
 
 /// What to do about a folder that cannot be used.
 pub(super) const RESTORE: &str = "free some room if the disk is full; if the folder is damaged, \
@@ -46,8 +47,8 @@ struct NodeFile {
     /// The log has not been made yet.
     #[serde(default)]
     new: bool,
-    /// Of what is above, in hexadecimal. Release 0.1 wrote none.
-    sum: Option<String>,
+    /// Of what is above, in hexadecimal.
+    sum: String,
 }
 
 impl Folder {
@@ -71,7 +72,7 @@ impl Folder {
             }
             Err(TryLockError::Error(error)) => return Err(refuse(error)),
         }
-        let Known { node, is_new, .. } = match fs::read(path.join(NODE)) {
+        let Known { node, is_new } = match fs::read(path.join(NODE)) {
             Ok(bytes) => known(path, &bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => match has_log(path) {
                 true => return Err(missing(&path.join(NODE))),
@@ -111,38 +112,32 @@ struct Known {
     node: NodeId,
     /// The log has not been made yet.
     is_new: bool,
-    is_sealed: bool,
 }
 
 /// The node whose folder it is.
 fn known(folder: &Path, bytes: &[u8]) -> Result<Known> {
     let place = folder.join(NODE).display().to_string();
-    let known = read_node(&place, bytes).map_err(|error| error.hint(RESTORE))?;
+    let known = read_node(&place, bytes)?;
     if !fs::exists(database(folder)).unwrap_or(true) {
         return Err(missing(&database(folder)));
-    }
-    if !known.is_sealed {
-        write_node(folder, known.node, known.is_new)
-            .map_err(|error| Error::internal(format!("{place}: {error}")).hint(RESTORE))?;
     }
     Ok(known)
 }
 
 fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
-    let damaged = |what: &str| Error::invalid(format!("{place}: {what}"));
+    let damaged = |what: &str| Error::invalid(format!("{place}: {what}")).hint(RESTORE);
     let text = str::from_utf8(bytes).map_err(|_| damaged("this is no text"))?;
-    let NodeFile { format, node, new, sum } = read_toml(place, text)?;
-    if format != FORMAT {
-        return Err(damaged(&format!(
-            "format = {format} is not known: a later release wrote it, or it is damaged"
-        )));
-    }
-    if sum.as_ref().is_some_and(|sum| *sum != sum_of(format, &node, new)) {
+    let NodeFile { format, node, new, sum } = read_toml(place, text).map_err(|error| error.hint(RESTORE))?;
+    if sum != sum_of(format, &node, new) {
         return Err(damaged("the sum is not that of the node"));
+    }
+    if format != FORMAT {
+        return Err(Error::invalid(format!("{place}: the folder has format {format}, and this release reads {FORMAT}"))
+            .hint("start the release that has written it; `map export` and `map load` move its rows to a new folder"));
     }
     let id = u64::from_str_radix(&node, 16).ok().filter(|id| *id != 0);
     let id = id.ok_or_else(|| damaged(&format!("`{}` is not a node's id", node.escape_debug())))?;
-    Ok(Known { node: NodeId(id), is_new: new, is_sealed: sum.is_some() })
+    Ok(Known { node: NodeId(id), is_new: new })
 }
 
 fn has_log(folder: &Path) -> bool {
@@ -159,7 +154,7 @@ fn new(folder: &Path) -> io::Result<Known> {
     sync(folder)?;
     let node = NodeId(random());
     write_node(folder, node, true)?;
-    Ok(Known { node, is_new: true, is_sealed: true })
+    Ok(Known { node, is_new: true })
 }
 
 fn write_node(folder: &Path, node: NodeId, is_new: bool) -> io::Result<()> {
@@ -239,6 +234,22 @@ pub(super) fn random() -> u64 {
         let random = RandomState::new().hash_one("embergrid");
         if random != 0 {
             return random;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_of_another_format_is_refused_and_not_called_damaged() {
+        for format in [FORMAT - 1, FORMAT + 1] {
+            let text =
+                format!("format = {format}\nnode = \"ab\"\nsum = \"{}\"\n", sum_of(format, "ab", false));
+            let error = read_node("node.toml", text.as_bytes()).err().unwrap();
+            assert!(error.message.contains(&format!("has format {format},")), "{error}");
+            assert!(error.hint.unwrap().contains("map export"));
         }
     }
 }

@@ -11,9 +11,9 @@ use embergrid_base::types::{Incarnation, NodeId};
 
 /// The version of the peer protocol. Every change increases it. A release talks to its neighbours: the newer node sends what only
 /// it knows once the cluster's format says that all nodes do (protocol rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 6 } else { 5 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 7 } else { 6 };
 /// The first version that was made for this.
-const FIRST_COMPATIBLE: u16 = 5;
+const FIRST_COMPATIBLE: u16 = 6;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.

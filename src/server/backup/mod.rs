@@ -19,7 +19,7 @@ use super::gather;
 
 const METADATA: &str = "metadata.json";
 /// The format of all these files.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
@@ -32,19 +32,14 @@ struct Summary<M = Metadata> {
     /// The rows and histories in all files, by which a restore knows that it is complete.
     records: u64,
     /// The XXH3 checksum of each of the other files.
-    #[serde(default)]
     files: BTreeMap<String, u64>,
     /// The partitions that were left out.
-    #[serde(default)]
     skipped_partitions: Vec<PartitionId>,
     /// The model versions whose files were left out, as `name@1`.
-    #[serde(default)]
     skipped_models: Vec<String>,
     /// The names of the maps whose features await a backfill.
-    #[serde(default)]
     awaiting_backfill: BTreeSet<String>,
     /// For each of these maps, the number of series that are ready in all partitions.
-    #[serde(default)]
     ready_series: BTreeMap<MapId, usize>,
     metadata: M,
 }

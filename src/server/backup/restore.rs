@@ -153,9 +153,9 @@ impl Restore {
     async fn begin(&mut self, json: &[u8]) -> Result<()> {
         let unreadable = |error| self.invalid(&format!("cannot be read: {error}"));
         let Summary::<IgnoredAny> { format, .. } = serde_json::from_slice(json).map_err(unreadable)?;
-        if format > FORMAT {
+        if format != FORMAT {
             return Err(self
-                .invalid(&format!("has format {format}"))
+                .invalid(&format!("has format {format}, and this release reads {FORMAT}"))
                 .hint("restore it with the release that has written it"));
         }
         let Summary { id, seq, records, skipped_models, ready_series, metadata, .. } =

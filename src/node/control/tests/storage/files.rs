@@ -45,17 +45,6 @@ fn a_node_whose_id_is_damaged_does_not_take_another() {
 }
 
 #[test]
-fn what_release_0_1_wrote_is_read_and_sealed() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("node.toml");
-    fs::write(folder.path().join("control.redb"), "").unwrap();
-    fs::write(&file, "format = 1\nnode = \"00000000000000ab\"\n").unwrap();
-    assert_eq!(Folder::open(folder.path()).unwrap().node().0, 0xab);
-    assert!(fs::read_to_string(&file).unwrap().contains("\nsum = \""));
-    assert_eq!(Folder::open(folder.path()).unwrap().node().0, 0xab);
-}
-
-#[test]
 fn a_damaged_model_is_named_and_mended_by_deploying_it_again() {
     let folder = tempfile::tempdir().unwrap();
     let blobs = Blobs::in_folder(folder.path()).unwrap();
