@@ -38,7 +38,7 @@ pub enum WhenFull {
     /// It is refused.
     #[default]
     Refuse,
-    /// Other rows of the map are removed for it. Only plain maps may do so, which serve as caches.
+    /// The map, which must be plain, is a cache: its rows that are seldom read are removed for the writes to any map.
     Evict,
 }
 

@@ -2,7 +2,10 @@
 //!
 //! A worker keeps a balance in bytes for each full node. What its primaries commit to the node is debited, and what they evict
 //! from it is credited. At the end of a tick they evict in turn, until every balance is positive. So a write is paid for by any
-//! cache in any partition, and is refused only while there is a debt: when the caches are empty, or for a moment after a burst.
+//! cache in any partition of its worker, and is refused only while there is a debt.
+//!
+//! While a node stays full, every worker also evicts a little in the background. That makes room for the writes of other
+//! workers, and for jobs, which do not begin on a full node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +18,10 @@ use embergrid_base::types::{NodeId, Now, Seq};
 
 /// Rows that are evicted in one tick, about, so that a tick stays short.
 const EVICTED_PER_TICK: usize = 16_384;
+/// The pause between two background evictions.
+const BACKGROUND_PAUSE_US: u64 = 1_000_000;
+/// Each frees this part of the bytes of the worker's rows.
+const BACKGROUND_PART: u64 = 128;
 
 /// The balances of the full nodes.
 #[derive(Debug, Default)]
@@ -25,13 +32,31 @@ pub(super) struct Balances {
     /// The unit that evicts next.
     turn: usize,
     /// A debt is left that the next tick may pay.
-    pub(super) is_due: bool,
+    is_due: bool,
+    /// The next background eviction; none unless a node is full and there are caches.
+    background_us: Option<u64>,
 }
 
 impl Balances {
     /// These nodes are full from now on. The balance of any other is forgotten.
     pub(super) fn keep(&mut self, nodes: &BTreeSet<NodeId>) {
         self.bytes = nodes.iter().map(|node| (*node, self.bytes.get(node).copied().unwrap_or(0))).collect();
+    }
+
+    /// When the worker has to evict without a write.
+    pub(super) fn next_deadline(&self) -> Option<u64> {
+        if self.is_due { Some(0) } else { self.background_us }
+    }
+
+    /// Debits a background eviction to the nodes without a debt, if it is time for one.
+    fn debit_background(&mut self, now_us: u64, row_bytes: u64) {
+        let due_us = self.background_us.get_or_insert(now_us + BACKGROUND_PAUSE_US);
+        if *due_us <= now_us {
+            *due_us = now_us + BACKGROUND_PAUSE_US;
+            for balance in self.bytes.values_mut().filter(|balance| **balance > 0) {
+                *balance -= (row_bytes / BACKGROUND_PART) as i64;
+            }
+        }
     }
 
     /// Whether no node is full.
@@ -80,6 +105,10 @@ impl Worker {
     pub(super) fn pay_debts(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let (mut rows, mut in_vain) = (0, 0);
         let has_caches = !self.view.caches.is_empty();
+        match has_caches && !self.balances.is_empty() {
+            true => self.balances.debit_background(now.mono_us, self.rows.total()),
+            false => self.balances.background_us = None,
+        }
         while has_caches && self.balances.has_debt() && in_vain < self.units.len() && rows < EVICTED_PER_TICK
         {
             let unit = self.balances.turn;

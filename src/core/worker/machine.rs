@@ -203,10 +203,7 @@ impl Worker {
     /// When to hand in [`Input::Tick`] at the latest, on the clock of `mono_us`; `u64::MAX` if nothing is due. Feeds that are left
     /// are another matter: see [`Worker::has_feeds_left`].
     pub fn next_deadline(&self) -> u64 {
-        if self.balances.is_due {
-            return 0;
-        }
-        self.due_us.iter().copied().min().unwrap_or(u64::MAX)
+        self.due_us.iter().copied().chain(self.balances.next_deadline()).min().unwrap_or(u64::MAX)
     }
 
     /// Software prefetch for the rows of requests that are about to be handled.

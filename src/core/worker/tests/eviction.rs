@@ -8,7 +8,7 @@ use crate::{
     partition::{Limits, Request, tests::bench::*},
     worker::{Input, Worker},
 };
-use embergrid_base::types::{Class, Error, MapId, NodeId, PartitionId};
+use embergrid_base::types::{Class, Error, MapId, NodeId, Now, PartitionId};
 
 /// A full node whose cache has the rows of these keys, with 100 bytes each.
 struct FullNode {
@@ -96,6 +96,21 @@ fn a_debt_that_is_too_large_for_one_tick_is_paid_in_the_next() {
     assert_eq!(node.worker.next_deadline(), 0);
     tick(&mut node.worker, Input::Tick);
     assert_eq!(node.put(PLAIN, 1, 100), []);
+}
+
+#[test]
+fn a_node_that_stays_full_evicts_without_a_write() {
+    let mut node = FullNode::new(0..1_000);
+    let before = node.worker.row_bytes();
+    for _ in 0..8 {
+        let now = Now { mono_us: node.worker.next_deadline(), ..Now::default() };
+        node.worker.handle(now, Input::Tick, &mut Vec::new());
+        node.worker.flush(now, &mut Vec::new());
+    }
+    let freed = before - node.worker.row_bytes();
+    assert!((before / 32..before / 8).contains(&freed), "{freed} of {before}");
+    tick(&mut node.worker, Input::RowLimit(u64::MAX));
+    assert_eq!(node.worker.next_deadline(), u64::MAX);
 }
 
 #[test]
