@@ -9,14 +9,20 @@ const MAX_CHARS: usize = 48;
 
 /// Whether two labels name the same class. Libraries write the class 1 as `1`, `1.0` or `True`, after the type of the target.
 pub fn is_same_class(a: &str, b: &str) -> bool {
-    fn integer(label: &str) -> &str {
-        match label {
-            "False" | "false" => "0",
-            "True" | "true" => "1",
-            _ => label.strip_suffix(".0").filter(|whole| whole.parse::<i64>().is_ok()).unwrap_or(label),
-        }
+    canonical(a) == canonical(b)
+}
+
+/// The number of a class whose label is a whole number from 0, in any of its spellings.
+pub fn class_number(label: &str) -> Option<usize> {
+    canonical(label).parse().ok()
+}
+
+fn canonical(label: &str) -> &str {
+    match label {
+        "False" | "false" => "0",
+        "True" | "true" => "1",
+        _ => label.strip_suffix(".0").filter(|whole| whole.parse::<i64>().is_ok()).unwrap_or(label),
     }
-    integer(a) == integer(b)
 }
 
 /// A different word of letters, digits and `_` for each label: `AA`, `AA_plus`, `AA_minus`.

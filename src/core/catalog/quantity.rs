@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ModelVersion, OutputRole, OutputSignature, change::listing};
-use embergrid_base::types::{Error, Result, is_same_class, nearest};
+use embergrid_base::types::{Error, Result, class_number, is_same_class, nearest};
 
 /// One value that a model gives for a row, such as the probability of the class `fraud`. It is displayed as a binding file names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,12 +23,13 @@ pub struct Quantity {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Element {
-    Label(String),
-    /// An element without a label. Its position means nothing in an output of another width.
-    Position {
-        at: usize,
-        width: usize,
+    Label {
+        label: String,
+        /// The [`numbering`] of its output. A number stands for the same class only among the same numbers.
+        numbering: Option<usize>,
     },
+    /// An element without a label. Its position means nothing in an output of another width.
+    Position { at: usize, width: usize },
 }
 
 /// Where one version of a model has a quantity.
@@ -47,7 +48,9 @@ impl Quantity {
     pub fn new(output: &OutputSignature, at: usize, outputs: &[OutputSignature]) -> Quantity {
         let has_labels = output.role == OutputRole::Probabilities || !output.is_numbered();
         let element = match output.labels().nth(at) {
-            Some(label) if has_labels => Element::Label(label.to_owned()),
+            Some(label) if has_labels => {
+                Element::Label { label: label.to_owned(), numbering: numbering(output) }
+            }
             _ => Element::Position { at, width: output.elements.len() },
         };
         let is_standard = output.standard_name(outputs).is_some();
@@ -96,14 +99,24 @@ impl Quantity {
     fn lacks_element(&self, output: &OutputSignature, model: &ModelVersion) -> Error {
         let (version, labels) = (format!("{}@{}", model.name, model.version), listing(output.labels()));
         let lacks = match &self.element {
-            Element::Label(label) => format!("has no label `{label}`, only {labels}"),
+            Element::Label { label, .. } if find_label(output.labels(), label).is_none() => {
+                format!("has no label `{label}`, only {labels}")
+            }
+            Element::Label { label, .. } => {
+                format!(
+                    "has other classes, {labels}, among which the label `{label}` may stand for another one"
+                )
+            }
             Element::Position { width, .. } => {
                 format!("has {} elements there, not {width}", output.elements.len())
             }
         };
         let error = Error::invalid(format!("the column holds `{self}`, and `{version}` {lacks}"));
         error.hint(match (&self.element, output.is_numbered()) {
-            (Element::Label(_), true) => {
+            (Element::Label { numbering: Some(_), .. }, _) => {
+                "name the classes with `labels` in the manifest, or `classes=` in Python, and bind the column to a name; or delete the binding first"
+            }
+            (Element::Label { .. }, true) => {
                 "if these numbers stand for the same classes, name them with `labels` in the manifest, or `classes=` in Python"
             }
             _ => "apply a binding without this column first, or delete the binding",
@@ -115,7 +128,9 @@ impl Element {
     /// Its position among the labels of an output.
     fn position(&self, output: &OutputSignature) -> Option<usize> {
         match self {
-            Element::Label(label) => find_label(output.labels(), label),
+            Element::Label { label, numbering: bound } => {
+                find_label(output.labels(), label).filter(|_| *bound == numbering(output))
+            }
             Element::Position { at, width } => (output.elements.len() == *width).then_some(*at),
         }
     }
@@ -125,7 +140,7 @@ impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_standard { self.role.name() } else { &self.output })?;
         match &self.element {
-            Element::Label(label) => write!(f, ".{label}"),
+            Element::Label { label, .. } => write!(f, ".{label}"),
             Element::Position { width: 1, .. } => Ok(()),
             Element::Position { at, .. } => write!(f, "[{at}]"),
         }
@@ -171,6 +186,12 @@ impl<'a> View<'a> {
         let index = rest.strip_prefix('[')?.strip_suffix(']')?.parse().ok()?;
         (index < self.labels().count()).then_some(index)
     }
+}
+
+/// The number of labels, if they only count from 0, as boosters, networks and label encoders do whatever the classes are.
+fn numbering(output: &OutputSignature) -> Option<usize> {
+    let count = output.labels().count();
+    output.labels().all(|label| class_number(label).is_some_and(|number| number < count)).then_some(count)
 }
 
 fn find_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone, wanted: &str) -> Option<usize> {

@@ -58,7 +58,7 @@ pub struct Deployed {
     pub alias: Option<String>,
     /// How many nodes have loaded it.
     pub nodes: u32,
-    /// The version whose features, nulls and labels a file without a manifest has inherited.
+    /// The version whose features and nulls a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
     /// What differs from the version before, a sentence each.
     pub changes: Vec<String>,

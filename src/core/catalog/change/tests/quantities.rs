@@ -86,6 +86,20 @@ fn a_challenger_may_call_its_output_otherwise_and_give_one_of_two_classes() {
 }
 
 #[test]
+fn a_number_stands_for_a_class_among_the_same_numbers_alone() {
+    let mut bound = Bound::new(classifier("p", &["0", "1", "2"]), "p[1]");
+    assert_eq!(bound.promote(classifier("prediction", &["0", "1", "2"])), Ok((1, false)));
+    for classes in [&["0", "1", "2", "3"][..], &["0", "1"], &["1", "2", "3"]] {
+        let refusal = bound.promote(classifier("p", classes)).unwrap_err();
+        assert!(refusal.message.contains("may stand for another"), "{refusal}");
+    }
+
+    let mut bound = Bound::new(classifier("p", &["1", "2", "3"]), "p.2");
+    assert!(bound.promote(classifier("p", &["0", "1", "2"])).is_err());
+    assert_eq!(bound.promote(classifier("p", &["2", "3", "4"])), Ok((0, false)));
+}
+
+#[test]
 fn the_standard_name_of_a_sigmoid_has_both_classes() {
     for name in ["prediction", "probabilities"] {
         let mut bound = Bound::new(sigmoid(name, ["ok", "fraud"]), name);
