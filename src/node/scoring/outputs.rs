@@ -13,6 +13,9 @@ const OBJECTIVES: [(&str, OutputRole); 3] = [
     ("xgboost:binary:logitraw", OutputRole::Other),
 ];
 
+/// How far rounding may take a probability, or the sum of all.
+const ROUNDING: f64 = 0.01;
+
 /// The signatures of all outputs. `trial` has what the model gave for one row.
 pub(super) fn describe(
     model: &Model,
@@ -31,7 +34,26 @@ pub(super) fn describe(
             output.role = OutputRole::Other;
         }
     }
+    let has_label = outputs.iter().any(|output| output.role == OutputRole::Label);
+    for (output, tensor) in outputs.iter_mut().zip(trial) {
+        if output.role == OutputRole::Probabilities && are_margins(&tensor.data, has_label) {
+            output.role = OutputRole::Other;
+        }
+    }
     Ok(outputs)
+}
+
+/// Whether the scores of one row cannot be probabilities. Exporters give margins the same name and labels, and compute them with any
+/// operators. If the model predicts one class (`has_label`), the probabilities of all add up to one.
+fn are_margins(scores: &Data, has_label: bool) -> bool {
+    let scores: Vec<f64> = match scores {
+        Data::F32(scores) => scores.iter().copied().map(f64::from).collect(),
+        Data::F64(scores) => scores.clone(),
+        _ => return false,
+    };
+    // NaN proves nothing: the trial row is made up.
+    scores.iter().any(|score| (score - 0.5).abs() > 0.5 + ROUNDING)
+        || (has_label && scores.len() > 1 && (scores.iter().sum::<f64>() - 1.0).abs() > ROUNDING)
 }
 
 /// `named` are the manifest's labels. `of_numbers` is the role of floats that are no probabilities.
@@ -95,4 +117,31 @@ fn kind(port: &Port, trial: &Tensor) -> Result<ElementKind> {
         Data::Bool(_) => ElementKind::Bool,
         Data::Str(_) => ElementKind::Str,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_engine::{Dim, Format, Options, TensorView};
+
+    fn role_of_scores(file: &[u8]) -> OutputRole {
+        let model = Model::load(file, Format::Onnx, &Options::default()).unwrap();
+        let Dim::Fixed(width) = model.inputs()[0].shape[1] else { panic!("the input has no fixed width") };
+        let (shape, zeros) = ([1, width], vec![0.0_f32; width]);
+        let trial = model.run(&[TensorView::F32 { shape: &shape, data: &zeros }]).unwrap();
+        describe(&model, &trial, &[]).unwrap()[1].role
+    }
+
+    #[test]
+    fn margins_are_no_probabilities() {
+        let ridge = include_bytes!("../../../tests/model/fixtures/ridge_classifier/model.onnx");
+        let votes = include_bytes!("../../../tests/model/fixtures/svc_poly/model.onnx");
+        let platt = include_bytes!("../../../tests/model/fixtures/svc_probability/model.onnx");
+        assert_eq!(role_of_scores(ridge), OutputRole::Other);
+        assert_eq!(role_of_scores(votes), OutputRole::Other);
+        assert_eq!(role_of_scores(platt), OutputRole::Probabilities);
+        // Without an intercept, and independent sigmoids.
+        assert!(are_margins(&Data::F32(vec![0.0, 0.0]), true));
+        assert!(!are_margins(&Data::F32(vec![0.9, 0.8]), false));
+    }
 }
