@@ -107,11 +107,13 @@ mod tests {
             known.iter().position(Option::is_some)
         };
         let (five, quoted) = ("[1, 2, 3, 4, 5]", r#"["1", "2", "3", "4", "5"]"#);
-        assert_eq!(place("-1:0:1:2 [0:2]", "[1, 2, 3]"), Some(0));
+        assert_eq!(place("-1:0:1:2 [0:1]", "[1, 2, 3]"), Some(0));
+        // Either place gives the same codes.
+        assert_eq!(place("-1:0:1 [0:1]", "[false, true]"), Some(0));
         // The last category was rare.
         assert_eq!(place("-1:0:1:2:3 [0:1]", five), Some(0));
         // A column of codes, and an ordered category of which training saw all, most or few.
-        for infos in ["-1:0:1:2:3 [0:4]", "-1:0:1:2 [0:3]", "-1:0:1:2 [0:1]"] {
+        for infos in ["-1:0:1:2:3:4 [0:4]", "-1:0:1:2:3 [0:4]", "-1:0:1:2 [0:3]", "-1:0:1:2 [0:1]"] {
             assert_eq!((place(infos, five), place(infos, quoted)), (None, None), "{infos}");
             assert_eq!(place(infos, &format!("null, {five}")), Some(1), "{infos}");
         }

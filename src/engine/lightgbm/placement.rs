@@ -67,6 +67,8 @@ impl Column {
         let all = list.values.len();
         match (self.seen(list.values), chosen.seen(list.values)) {
             (Some(seen), Some(chosen)) if list.has_words => seen == all && chosen < all,
+            // Plain codes beside an ordered category of as many values look like a category beside a count.
+            (Some(seen), Some(chosen)) if seen == chosen && seen > 1 && !list.is_identity => true,
             // LightGBM leaves out rare categories, but hardly the last quarter of all.
             (Some(seen), Some(chosen)) => seen > chosen || 4 * chosen < 3 * all,
             _ => false,
@@ -79,6 +81,8 @@ struct List<'a> {
     values: &'a CategoryValues,
     /// Whether some are no numbers. Then weaker evidence will do: a wrong place is refused by the types of the columns.
     has_words: bool,
+    /// Whether each is its own code, as of a flag. Then either place gives the same codes.
+    is_identity: bool,
 }
 
 impl<'a> List<'a> {
@@ -87,6 +91,7 @@ impl<'a> List<'a> {
         List {
             values,
             has_words: matches!(values, CategoryValues::Texts(texts) if texts.iter().any(is_word)),
+            is_identity: matches!(values, CategoryValues::Integers(all) if all.iter().copied().eq(0..all.len() as i64)),
         }
     }
 }
