@@ -32,6 +32,7 @@ impl Apply {
             "map": binding.map,
             "model": binding.model,
             "model_version": binding.model_version,
+            "outputs": binding.outputs,
             "unscored": unscored,
             "job": job,
         });

@@ -23,6 +23,7 @@ impl List {
                 "model_version": binding.model_version,
                 "mode": binding.mode,
                 "columns": binding.columns,
+                "outputs": binding.outputs,
             }));
             table.row([
                 binding.name,

@@ -124,7 +124,8 @@ fn column(Column { name, kind, nullable, min, max, .. }: &Column) -> Value {
     json!({ "name": name, "type": kind.to_string(), "nullable": nullable, "min": min, "max": max })
 }
 
-fn binding(Binding { file, model_version, .. }: &Binding) -> Value {
+fn binding(Binding { file, model_version, quantities, .. }: &Binding) -> Value {
+    let outputs: Value = quantities.iter().map(|(column, held)| (column.clone(), held.to_string())).collect();
     json!({
         "name": file.name,
         "map": file.map,
@@ -132,5 +133,6 @@ fn binding(Binding { file, model_version, .. }: &Binding) -> Value {
         "model_version": model_version,
         "mode": file.mode,
         "columns": file.outputs.keys().collect::<Vec<_>>(),
+        "outputs": outputs,
     })
 }
