@@ -88,3 +88,31 @@ fn score_columns_keep_their_classes_or_the_alias_stays() {
     }
     assert_eq!(percents(), [40.0, 60.0]);
 }
+
+#[test]
+fn init_in_a_new_folder_fills_the_columns_of_the_champion() {
+    let (folder, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let run = |line: &str| node.run(&line.split(' ').collect::<Vec<_>>()).json();
+    let rows = path("rows.csv");
+    fs::write(&rows, "id,age\n1,30\n2,41\n").unwrap();
+    // The champion has an element for each class, the challenger one for the second.
+    for (version, file, text) in [
+        (1, "champion.txt", lightgbm("multiclass num_class:2", &[0.0, 1.0])),
+        (2, "challenger.json", xgboost("binary:logistic", 0.4)),
+    ] {
+        let (model, out) = (path(file), path(&format!("out{version}")));
+        fs::write(&model, text).unwrap();
+        let written = run(&format!("init {model} --rows {rows} --map people --name risk --out {out}"));
+        for command in written["commands"].as_array().unwrap() {
+            run(command.as_str().unwrap().trim_start_matches("embergrid "));
+        }
+        let listed = run("binding list");
+        let binding = &listed["bindings"][0];
+        assert_eq!(binding["model"], "risk@champion");
+        assert_eq!(binding["model_version"], version);
+        let outputs =
+            serde_json::json!({ "prediction_0": "probabilities.0", "prediction_1": "probabilities.1" });
+        assert_eq!(binding["outputs"], outputs);
+    }
+}

@@ -1,6 +1,7 @@
 //! What there is of a model and its map already: in the folder that `init` writes to, and in the cluster.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -13,9 +14,10 @@ use embergrid_base::{
         CREATED,
         schema_file::{self, MapFile},
     },
-    types::Result,
+    types::{Result, is_same_class},
 };
-use embergrid_core::catalog::{BindingFile, Manifest};
+use embergrid_client::wire::v1::OutputDescription;
+use embergrid_core::catalog::{BindingFile, Manifest, OutputRole, OutputSignature};
 
 /// `init` needs no cluster, and does not wait long for one.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
@@ -27,8 +29,10 @@ pub(super) struct Existing {
     pub(super) version: u32,
     /// The features of that version, in order.
     pub(super) features: Vec<String>,
-    /// The outputs of the cluster's latest version, with their labels.
-    pub(super) outputs: Option<Vec<(String, Vec<String>)>>,
+    /// The outputs of the cluster's version: the one that scores the map, else the latest.
+    pub(super) outputs: Vec<OutputDescription>,
+    /// What each score column holds in the cluster's binding of this model that a new binding replaces.
+    pub(super) held: BTreeMap<String, String>,
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,
     pub(super) map: Option<MapFile>,
@@ -85,10 +89,14 @@ impl Existing {
             Some((client.describe(map).await, client.model(model).await, client.bindings().await))
         };
         let answer = context.block_on(async { Ok(tokio::time::timeout(ASK_WITHIN, asking).await) });
-        let Ok(Ok(Some((map, model, bindings)))) = answer else { return };
-        let following = bindings.into_iter().flatten().filter(|binding| binding.reference == alias);
+        let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
+        let bindings = bindings.unwrap_or_default();
+        let replaced = bindings.iter().find(|it| it.name == map && it.map == map && it.model == model);
+        let serving = replaced.map(|binding| binding.model_version);
+        self.held = replaced.map(|binding| binding.outputs.clone()).unwrap_or_default();
+        let following = bindings.into_iter().filter(|binding| binding.reference == alias);
         self.scored_maps = following.map(|binding| binding.map).collect();
-        if let Ok(map) = map {
+        if let Ok(map) = described {
             let rolling = map.rolling;
             let map = MapFile {
                 key_name: map.key_name,
@@ -102,15 +110,30 @@ impl Existing {
                 (self.map, self.rolling, self.schema) = (Some(map), rolling, None);
             }
         }
-        let Ok(mut model) = model else { return };
-        if let Some(latest) = model.versions.pop() {
-            self.outputs =
-                Some(latest.outputs.into_iter().map(|output| (output.name, output.elements)).collect());
-            if latest.version > self.version {
-                self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
-            }
+        let Ok(mut model) = versions else { return };
+        let serving = model.versions.iter().find(|version| Some(version.version) == serving);
+        self.outputs = serving.or(model.versions.last()).map(|it| it.outputs.clone()).unwrap_or_default();
+        if let Some(latest) = model.versions.pop().filter(|latest| latest.version > self.version) {
+            self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
         }
         self.version = self.version.max(model.next_version.saturating_sub(1));
+    }
+
+    /// Whether `outputs` have what the cluster's version gives, under its standard names and for the same classes. Probabilities will
+    /// do without the predicted class.
+    pub(super) fn is_matched_by(&self, outputs: &[OutputSignature]) -> bool {
+        let has_probabilities = outputs.iter().any(|output| output.role == OutputRole::Probabilities);
+        let is_optional = |old: &OutputDescription| {
+            has_probabilities && old.standard_name() == "label" && self.outputs.len() > 1
+        };
+        let matches = |old: &OutputDescription, new: &OutputSignature| {
+            let labels = if old.classes.is_empty() { &old.elements } else { &old.classes };
+            old.standard_name.as_deref() == new.standard_name(outputs)
+                && (old.standard_name.is_some() || old.name == new.name)
+                && labels.len() == new.labels().count()
+                && labels.iter().all(|label| new.labels().any(|other| is_same_class(label, other)))
+        };
+        self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
     /// Whether the map has the column, be it one that the grid adds for rolling features.

@@ -91,6 +91,7 @@ impl Init {
         table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
         let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;
         let scores = Scores::choose(&table, &signature.outputs)?;
+        let held = scores.held(&existing).filter(|_| existing.binding.is_none());
         let sketch = Sketch {
             map: &self.map,
             model: &name,
@@ -100,17 +101,13 @@ impl Init {
             out: &self.out,
             table: &table,
             features: &features,
-            scores: &scores,
+            scores: held.as_ref().unwrap_or(&scores),
             existing: &existing,
         };
         let mut folder = Folder::new(sketch)?;
-        let outputs: Vec<_> =
-            signature.outputs.into_iter().map(|output| (output.name, output.elements)).collect();
-        let fits_binding = match existing.binding {
-            Some(_) => Trial::new(&folder, &model).is_ok(),
-            None => existing.outputs.as_ref().is_none_or(|before| *before == outputs),
-        };
-        if !fits_binding {
+        let has_outputs = existing.binding.is_some() || existing.is_matched_by(&signature.outputs);
+        if !has_outputs || Trial::new(&folder, &model).is_err() {
+            folder.sketch.scores = &scores;
             folder.pin();
         }
         let outcome = Trial::new(&folder, &model)?.run(&folder, model, &self.expect);

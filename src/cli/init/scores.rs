@@ -1,6 +1,6 @@
 //! Which elements of the model's outputs become score columns.
 
-use super::table::Table;
+use super::{existing::Existing, table::Table};
 use embergrid_base::{
     row::Kind,
     types::{Error, Result, label_words},
@@ -63,6 +63,17 @@ impl Scores {
             shown.collect::<Vec<_>>().join(", ")
         ))
         .hint(format!("a score is one number or label; outputs of more than {MOST} are passed over")))
+    }
+
+    /// The columns of the cluster's binding in place of these; none if there is no such binding.
+    pub(super) fn held(&self, existing: &Existing) -> Option<Scores> {
+        let schema = existing.map.as_ref()?.schema.as_ref()?;
+        let score = |(name, element): (&String, &String)| {
+            let kind = schema.columns().iter().find(|column| column.name == *name)?.kind;
+            Some(Score { name: name.clone(), kind, element: element.clone(), stored: true })
+        };
+        let columns = existing.held.iter().map(score).collect::<Option<Vec<_>>>()?;
+        (!columns.is_empty()).then(|| Scores { columns, labelled: self.labelled.clone() })
     }
 
     fn add(&mut self, table: &Table, output: &OutputSignature, outputs: &[OutputSignature], stored: Stored) {
