@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal
@@ -107,7 +108,7 @@ class AsyncGrid:
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
         scores, present = version.scores(score), await self._describe(name)
-        owner = _owner(present["bindings"] if present else [], version.name, {*scores})
+        owner = _owner(name, present["bindings"] if present else [], version.name, {*scores})
         binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
         wanted = {column: each.selector for column, each in scores.items()}
         # A column keeps its class unless the caller names another.
@@ -175,11 +176,17 @@ class AsyncGrid:
         return f"<embergrid.AsyncGrid {self.address}>"
 
 
-def _owner(bindings: list[_native.BindingInfo], model: str, columns: set[str]) -> _native.BindingInfo | None:
-    """The binding to replace: the one with exactly these columns, or one of the same model that has some of them."""
+def _owner(
+    map_name: str, bindings: list[_native.BindingInfo], model: str, columns: set[str]
+) -> _native.BindingInfo | None:
+    """The binding to replace: the one with exactly these columns, or our own of the same model with some of them."""
+    # Only the hashed names are surely ours: people call their bindings `map-score`, too.
+    own_name = re.compile(re.escape(map_name[: MAX_NAME - 9]) + "-[0-9a-f]{8}")
     for binding in bindings:
         written = {*binding["outputs"]}
-        if written == columns or (binding["model"] == model and written & columns):
+        if written == columns or (
+            binding["model"] == model and written & columns and own_name.fullmatch(binding["name"])
+        ):
             return binding
     return None
 

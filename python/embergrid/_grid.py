@@ -97,7 +97,8 @@ class Grid:
         Raises:
             ExportError: A step has no exact converter, a subclass overrides how it predicts, or the grid's predictions
                 differ. Nothing is deployed.
-            InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it.
+            InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it; or
+                `classes` contradicts the model's own.
 
         Example::
 

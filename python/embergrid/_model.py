@@ -20,7 +20,7 @@ from .errors import DeniedError, InvalidError, NotFoundError
 
 
 class Score(NamedTuple):
-    #: As a binding names it: `output.label`.
+    #: As a binding names it and the grid reports it: `probabilities.fraud`, `prediction`.
     selector: str
     kind: str
     #: The column of `ModelVersion.predict` that it is read from: `output[index]`.
@@ -31,11 +31,8 @@ class Score(NamedTuple):
     @staticmethod
     def of(output: _native.OutputInfo, at: int) -> Score:
         """The score for the label at this position."""
-        name = "probabilities" if output["is_classifier"] else output["name"]
         element = at - (len(output["labels"]) - output["width"])
-        return Score(
-            f"{name}.{output['labels'][at]}", output["kind"], f"{output['name']}[{max(element, 0)}]", element < 0
-        )
+        return Score(output["selectors"][at], output["kind"], f"{output['name']}[{max(element, 0)}]", element < 0)
 
     def read(self, elements: pa.Table) -> pa.ChunkedArray:
         values = elements[self.element]

@@ -43,6 +43,7 @@ class OutputInfo(TypedDict):
     is_classifier: bool
     labels: list[str]
     words: list[str]
+    selectors: list[str]
     width: int
 
 class UpdateReport(TypedDict):

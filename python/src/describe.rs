@@ -108,6 +108,8 @@ struct OutputInfo {
     labels: Vec<String>,
     /// The labels, as they are spelled in the names of columns.
     words: Vec<String>,
+    /// For each label, the text that the grid reports for a column that is bound to it.
+    selectors: Vec<String>,
     /// Elements a row: one fewer than labels if the first class has none.
     width: usize,
 }
@@ -115,12 +117,21 @@ struct OutputInfo {
 impl From<v1::OutputDescription> for OutputInfo {
     fn from(output: v1::OutputDescription) -> Self {
         let (width, is_classifier) = (output.elements.len(), output.standard_name() == "probabilities");
+        let is_position = |(at, label): (usize, &String)| *label == at.to_string();
+        let has_labels = !output.classes.is_empty() || !output.elements.iter().enumerate().all(is_position);
         let labels = if is_classifier { output.classes } else { output.elements };
+        let stem = output.standard_name.unwrap_or_else(|| output.name.clone());
+        let selector = |label: &String| match (has_labels, width) {
+            (true, _) => format!("{stem}.{label}"),
+            (false, 1) => stem.clone(),
+            (false, _) => format!("{stem}[{label}]"),
+        };
         OutputInfo {
             name: output.name,
             kind: output.r#type,
             is_classifier,
             words: label_words(&labels),
+            selectors: labels.iter().map(selector).collect(),
             labels,
             width,
         }

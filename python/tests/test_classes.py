@@ -4,6 +4,7 @@ import lightgbm
 import numpy as np
 import pandas as pd
 import pytest
+import requests
 import xgboost
 from examples import assert_close
 from sklearn.linear_model import LogisticRegression, Ridge
@@ -81,6 +82,40 @@ def test_the_binding_of_another_model_is_not_taken_over(grid, name, promote, bin
     bind(model=f"{name}-other", score="p_a")
     with pytest.raises(embergrid.ConflictError, match="`p_a` is written by"):
         bind(score="p")
+
+
+def test_classes_cannot_contradict_the_model(promote):
+    with pytest.raises(embergrid.InvalidError, match="in this order"):
+        promote(classifier("fraud", "ok"), classes=["ok", "fraud"])
+    promote(classifier("fraud", "ok"), classes=["fraud", "ok"])
+    promote(classifier("f", "o"), classes=["fraud", "ok"])
+
+
+def test_a_binding_from_a_file_is_not_taken_over_for_some_of_its_columns(grid, name, promote, bind):
+    promote(classifier("a", "b", "c"))
+    scores = [{"name": "a", "type": "f64"}]
+    grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "x", "type": "f64"}], scores=scores)
+    binding = {"model": f"{name}@champion", "features": {"x": "-x"}, "outputs": {"a": "probabilities.a"}}
+    requests.put(f"http://{grid.address}/v1/maps/{name}/bindings/{name}-a", json=binding).raise_for_status()
+    with pytest.raises(embergrid.ConflictError, match="`a` is written by"):
+        bind(score={"a": "a", "b": "b"})
+
+
+@pytest.mark.parametrize("target", [X.x, np.c_[X.x, -X.x]], ids=["one target", "two targets"])
+def test_binding_a_regressor_again_changes_nothing(grid, name, promote, bind, monkeypatch, target):
+    document, written = embergrid._toml.document, []
+
+    def recording(**entries):
+        written.append(entries.get("outputs"))
+        return document(**entries)
+
+    promote(Ridge().fit(X, target))
+    monkeypatch.setattr(embergrid._toml, "document", recording)
+    bind()
+    bind()
+    first, second = filter(None, written)
+    reported = requests.get(f"http://{grid.address}/v1/maps/{name}").json()["bindings"][0]["outputs"]
+    assert first == second == reported
 
 
 def test_lightgbm_lists_go_to_the_columns_of_the_frame(grid, name):

@@ -11,6 +11,8 @@ import pandas as pd
 from onnx import numpy_helper
 
 from .. import _toml
+from .._frames import listed
+from ..errors import InvalidError
 from .sample import Golden
 
 #: Stands for a null text in the graphs that are written here.
@@ -68,7 +70,15 @@ class Package:
     foreign_steps: list[str] = field(default_factory=list)
 
     def with_classes(self, classes: Sequence[Any]) -> Package:
-        return replace(self, output=replace(self.output, labels=[str(label) for label in classes]))
+        """Names numbered classes, or renames all. Labels that are partly the model's own contradict it."""
+        known, labels = self.output.labels, [str(label) for label in classes]
+        is_numbered = known == [str(at) for at in range(len(known))]
+        if not is_numbered and labels != known and {*labels} & {*known}:
+            raise InvalidError(
+                f"the model has the classes {listed(known)} in this order, `classes` has {listed(labels)}",
+                "the model names its classes: leave `classes` out",
+            )
+        return replace(self, output=replace(self.output, labels=labels))
 
     def manifest(self, name: str, version: int, atol: float) -> str:
         return _toml.document(
