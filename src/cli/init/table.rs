@@ -85,7 +85,12 @@ impl Table {
     pub(super) fn read(path: &Path, map: &str, key: Option<&str>, given: &Dialect) -> Result<Table> {
         let open = || File::open(path).map_err(|error| unreadable(path, &error));
         let dialect = survey::dialect(open()?, given).map_err(|error| error.within(path.display()))?;
-        Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))
+        let mut table =
+            Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))?;
+        // That `NA` is null among the numbers does not take its key from Namibia.
+        let is_literal = |key: &&Seen| given.nulls.is_empty() && key.words > 0 && key.is_distinct();
+        table.dialect.verbatim.extend(table.key_column.iter().filter(is_literal).map(|key| key.name.clone()));
+        Ok(table)
     }
 
     /// Sets the columns aside that are scores in `schema`: they are no features, and their names are not taken.

@@ -74,6 +74,14 @@ fn the_key_is_a_column_that_tells_rows_apart() {
 }
 
 #[test]
+fn a_word_that_was_found_to_be_null_may_still_be_a_key() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "country,x\nNA,1\nDE,NA\n").unwrap();
+    let table = Table::read(file.path(), "things", Some("country"), &Dialect::default()).unwrap();
+    assert_eq!(table.dialect.options(), " --null NA --verbatim country");
+}
+
+#[test]
 fn columns_that_no_schema_takes_are_left_out() {
     let table = table("id,this,x,x,__y\n1,2,3,4,5\n", None);
     let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();

@@ -1,8 +1,8 @@
 //! Comma-separated rows under a header.
 
-use std::io::Read;
+use std::{collections::BTreeSet, io::Read};
 
-use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, export};
+use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, WORDS, export};
 use embergrid_base::{
     row::{
         Builder, EmptyKeys, Kind, Scalar, Schema, Writer, require_inputs,
@@ -19,6 +19,8 @@ pub(super) struct Lines<R> {
     plan: Plan,
     cells: Cells,
     empty_keys: EmptyKeys,
+    /// The usual words for a missing value that earlier lines had as their key.
+    word_keys: BTreeSet<&'static str>,
 }
 
 /// Which cells of a line become what.
@@ -44,6 +46,7 @@ impl<R: Read> Lines<R> {
             plan,
             cells: shape.dialect.cells()?,
             empty_keys: EmptyKeys::default(),
+            word_keys: BTreeSet::new(),
         })
     }
 
@@ -62,8 +65,26 @@ impl<R: Read> Lines<R> {
         let key = Key::parse(cell.text, self.shape.key_kind, None)?;
         if !self.plan.is_export {
             self.empty_keys.check(&key)?;
+            self.check_null_word(cell)?;
         }
         Ok(key)
+    }
+
+    /// Refuses a key that is a word of `--null`. Other words for a missing value may be a key, but only once: `NA` is Namibia.
+    fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
+        let (text, column) = (cell.text.trim(), &self.shape.key);
+        if cell.is_quoted || self.shape.dialect.verbatim.contains(column) {
+            return Ok(());
+        }
+        let why = if self.cells.is_null(text) {
+            "stands for null"
+        } else if WORDS.into_iter().any(|word| word == text && !self.word_keys.insert(word)) {
+            "usually stands for null, and an earlier row has it, too"
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!("the key is missing: `{text}` {why}"))
+            .hint(format!("give each row its key; if this is one, add `--verbatim {column}`")))
     }
 
     fn line(&mut self, record: &Record) -> Result<Line> {

@@ -177,6 +177,17 @@ fn missing_keys_do_not_overwrite_each_other() {
 }
 
 #[test]
+fn words_for_null_are_no_keys() {
+    let text = "id,amount\n\\N,1\nNA,2\n\\N,3\n\"\\N\",4\n";
+    let mut shape = Shape { key_kind: Some(KeyKind::Str), ..shape() };
+    assert_eq!(outcomes(text, Format::Csv, &shape), "rrlr");
+    shape.dialect.nulls.push("\\N".to_owned());
+    assert_eq!(outcomes(text, Format::Csv, &shape), "lrlr");
+    shape.dialect.verbatim.push("id".to_owned());
+    assert_eq!(outcomes(text, Format::Csv, &shape), "rrrr");
+}
+
+#[test]
 fn a_column_that_a_model_reads_must_be_there() {
     let shape = Shape { model_inputs: vec![1, 2], ..shape() };
     assert_eq!(outcomes("id,amount,note\n1,1,x\n", Format::Csv, &shape), "header");
