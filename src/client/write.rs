@@ -1,6 +1,6 @@
 //! Writes: `put` and its conditional variants, `remove`, `set_ttl`, `execute_on_key`.
 
-use std::{cell::LazyCell, sync::Arc, time::Duration};
+use std::{cell::LazyCell, collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -48,13 +48,17 @@ impl Put {
     }
 }
 
-/// Packs a row of a batch, which must name every column that a model reads.
-fn pack_whole(map: &Description, value: &impl Serialize) -> Result<Bytes> {
+/// Packs a row of a batch, and adds the writable columns that it does not name to `omitted`.
+fn pack_whole(map: &Description, value: &impl Serialize, omitted: &mut BTreeSet<usize>) -> Result<Bytes> {
     let schema = map.require_schema()?;
     let packed = to_row(schema, value)?;
     let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
     let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
-    require_inputs(schema, &map.model_inputs, |at, name| !row.is_null(at) || is_named(name))?;
+    for (at, column) in schema.columns().iter().enumerate() {
+        if !column.is_computed() && row.is_null(at) && !omitted.contains(&at) && !is_named(&column.name) {
+            omitted.insert(at);
+        }
+    }
     Ok(packed.into())
 }
 
@@ -115,7 +119,7 @@ impl Map {
     }
 
     /// Stores rows in one batch; each has its own result. Rows of one partition are admitted in their order, unless one
-    /// has to be sent again.
+    /// has to be sent again. If rows leave out a column, one more request asks which columns the models read now.
     ///
     /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
     /// retries and failovers. If a row times out or finds no room, the later ones of its entity fail too. See [`Put::too_late`].
@@ -129,12 +133,21 @@ impl Map {
         T: Serialize,
     {
         let (description, mut empty_keys) = (self.description(), EmptyKeys::default());
+        let mut omitted = BTreeSet::new();
         let packed = entries.into_iter().map(|(key, value)| {
             let key = key.into_key()?;
             empty_keys.check(&key)?;
-            Ok((key, pack_whole(&description, &value)?))
+            Ok((key, pack_whole(&description, &value, &mut omitted)?))
         });
         let packed: Vec<_> = packed.collect::<Result<_>>()?;
+        if !omitted.is_empty() {
+            // Bindings and aliases may have changed since the description was fetched.
+            let present = self.refresh().await?;
+            let schema = description.require_schema()?;
+            require_inputs(present.require_schema()?, &present.model_inputs, |_, name| {
+                schema.column(name).is_some_and(|at| !omitted.contains(&at))
+            })?;
+        }
         self.put_all_raw(packed).await
     }
 

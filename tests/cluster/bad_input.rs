@@ -119,8 +119,9 @@ async fn a_batch_names_every_column_that_a_model_reads() {
     client.deploy(scoring::model()).await.unwrap();
     let binding =
         scoring::text("cluster/screening.binding.toml").replace("deadline_ms = 50", "deadline_ms = 60000");
-    client.apply_binding(&binding).await.unwrap();
+    // The handle is older than the binding.
     let map = client.map("screening").await.unwrap();
+    client.apply_binding(&binding).await.unwrap();
     let mut rows = scoring::patients()[..2].to_vec();
     let post = async |rows: &[(i64, Value)]| {
         let mut rows = rows.to_vec();
@@ -140,6 +141,10 @@ async fn a_batch_names_every_column_that_a_model_reads() {
     rows[1].1["mean_radius"] = Value::Null;
     assert!(map.put_all(rows.clone()).await.unwrap()[0].is_ok());
     assert_eq!(post(&rows).await.0, 207);
+
+    client.delete_binding("screening-malignant").await.unwrap();
+    rows[1].1.as_object_mut().unwrap().remove("mean_radius");
+    assert!(map.put_all(rows).await.unwrap().iter().all(Result::is_ok));
     node.stop().await;
 }
 
