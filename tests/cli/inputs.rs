@@ -110,3 +110,13 @@ fn init_names_the_few_rows_that_cannot_be_scored() {
     let init = "init DIR/risk.model --map pay --out DIR/out --rows DIR/rows.csv --time-unit s";
     assert!(desk.refusal(init).contains("2 of 3 rows are refused: line 2"));
 }
+
+#[test]
+fn init_names_the_row_with_a_text_among_numbers() {
+    let desk = Desk::new();
+    desk.write("rows.csv", "id,spent_1h,age\n1,1,30\n2,unknown,40\n3,20,50\n");
+    let refused = &desk.onboard("--rows DIR/rows.csv")["refused"];
+    let reason = refused["reasons"][0]["message"].as_str().unwrap();
+    assert!(reason.starts_with("line 3: the column `spent_1h` is f64"), "{refused}");
+    assert_eq!(desk.run("map size pay").json(), json!({ "size": 2 }));
+}

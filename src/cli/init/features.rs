@@ -106,6 +106,8 @@ impl Features {
             // Codes stand for whole numbers.
             Some(false) if matches!(column.kind(), Kind::I64 | Kind::Bool) => column.kind(),
             _ if input.kind == ElementKind::Str => Kind::Str,
+            // The map then refuses the fractions that the input would cut off.
+            _ if input.takes_integers() && column.kind() != Kind::Bool => Kind::I64,
             _ if matches!(input.kind, ElementKind::F32 | ElementKind::F64) || column.kind() == Kind::Str => {
                 column.number_kind()
             }
@@ -209,12 +211,14 @@ impl Input {
         if self.passes_missing { NullPolicy::Nan } else { NullPolicy::Reject }
     }
 
-    /// Refuses fractions that an input of integers would cut off.
+    fn takes_integers(&self) -> bool {
+        matches!(self.kind, ElementKind::I32 | ElementKind::I64)
+    }
+
+    /// Refuses a column of fractions for an input of integers. If it has only a few, the trial names their rows.
     fn check_cells(&self, table: &Table) -> Result<()> {
-        let is_cut = |column: &&Seen| column.has_fractions && self.columns.contains(&column.name);
-        if let (ElementKind::I32 | ElementKind::I64, Some(column)) =
-            (self.kind, table.columns.iter().find(is_cut))
-        {
+        let is_cut = |column: &&Seen| column.is_mostly_fractions() && self.columns.contains(&column.name);
+        if let Some(column) = table.columns.iter().find(is_cut).filter(|_| self.takes_integers()) {
             return Err(Error::invalid(format!(
                 "the column `{}` has fractions, and the input `{}` takes whole numbers",
                 column.name, self.name

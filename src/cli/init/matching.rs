@@ -97,7 +97,7 @@ fn take_named<'t>(
     let Some(found) = find(&port.name, candidates.clone()).or_else(|| find(bare, candidates)) else {
         return Ok(None);
     };
-    if !found.fills(kind) {
+    if !found.mostly_fills(kind) {
         return Err(misfit(&format!("the model takes `{}` as {kind}, which is", port.name), found));
     }
     free.retain(|column| !std::ptr::eq(*column, found));
@@ -115,7 +115,7 @@ pub(super) fn trained_column<'t>(
     let Some(column) = find(name, table.columns.iter().chain(&table.key_column)) else {
         return Err(no_column(&what, name, table));
     };
-    if !are_texts(categories) && !column.fills(kind) {
+    if !are_texts(categories) && !column.mostly_fills(kind) {
         return Err(misfit(&what, column));
     }
     Ok(column)
@@ -138,7 +138,7 @@ fn no_column(what: &str, name: &str, table: &Table) -> Error {
     }
 }
 
-pub(super) fn misfit(what: &str, column: &Seen) -> Error {
+fn misfit(what: &str, column: &Seen) -> Error {
     let cell = column.first_text.as_deref().unwrap_or_default();
     let error = Error::invalid(format!("{what} {} here, not a number: it has `{cell:.40}`", column.kind()));
     error.hint("`--null` names words for missing values, `--decimal` the mark of decimals; of categories this model takes the codes")

@@ -2,7 +2,6 @@
 
 use super::{
     features::Found,
-    matching::misfit,
     table::{Seen, Table},
 };
 use embergrid_base::{
@@ -72,8 +71,5 @@ pub(super) fn choose<'t>(
         .hint("the file needs a column for each feature; `--features A,B,..` names them in order"));
     }
     able.truncate(wanted);
-    match able.iter().find(|column| !are_texts && column.is_mostly_numbers()) {
-        Some(spoilt) => Err(misfit(&format!("the column `{}` is", spoilt.name), spoilt)),
-        None => Ok((able, if all == wanted { Found::ByOrder } else { Found::First })),
-    }
+    Ok((able, if all == wanted { Found::ByOrder } else { Found::First }))
 }

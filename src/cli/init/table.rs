@@ -54,7 +54,8 @@ pub(super) struct Seen {
     /// Cells that count as empty for a word such as `NA`.
     pub(super) words: u64,
     numbers: u64,
-    pub(super) has_fractions: bool,
+    /// Numbers that are not whole.
+    fractions: u64,
     /// The first value that is no number.
     pub(super) first_text: Option<String>,
     /// Hashes of all values, as long as they differ; only where the column may be the key.
@@ -249,7 +250,7 @@ impl Seen {
             max: f64::NEG_INFINITY,
             words: 0,
             numbers: 0,
-            has_fractions: false,
+            fractions: 0,
             first_text: None,
             distinct: may_be_key.then(HashSet::new),
         }
@@ -278,7 +279,7 @@ impl Seen {
         };
         self.numbers += 1;
         self.empty += u64::from(number.is_nan());
-        self.has_fractions |= number.fract().abs() > 0.0;
+        self.fractions += u64::from(number.fract().abs() > 0.0);
         // Codes such as `12E345` read as numbers beyond all floats.
         self.is_identifier |= number.is_infinite() && cell.contains(['e', 'E']);
         (self.min, self.max) = (self.min.min(number), self.max.max(number));
@@ -292,6 +293,11 @@ impl Seen {
     /// Whether a few texts spoil a column of numbers.
     pub(super) fn is_mostly_numbers(&self) -> bool {
         !self.floats && !self.is_identifier && self.numbers * 10 >= self.filled * 9
+    }
+
+    /// Whether more than half of its numbers are not whole.
+    pub(super) fn is_mostly_fractions(&self) -> bool {
+        self.fractions * 2 > self.numbers
     }
 
     /// Whether it begins with a time that stays a text for want of a zone.
@@ -325,6 +331,11 @@ impl Seen {
     /// Whether a model can take the column for elements of that kind: any as text, as numbers those that hold nothing else.
     pub(super) fn fills(&self, element: ElementKind) -> bool {
         element == ElementKind::Str || self.bools || self.floats
+    }
+
+    /// Like [`fills`](Self::fills), but less than half of the cells may be texts: the trial names their rows.
+    pub(super) fn mostly_fills(&self, element: ElementKind) -> bool {
+        self.fills(element) || self.numbers * 2 > self.filled
     }
 
     /// What the schema calls the column if a model reads it as a number.

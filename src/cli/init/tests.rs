@@ -119,6 +119,17 @@ fn features_are_found_by_name_then_by_order() {
     );
 }
 
+#[test]
+fn a_few_odd_cells_do_not_change_the_type_of_a_feature() {
+    let rows = format!("n,x,half\n{}2.5,unknown,1\n", "1,1.5,0.5\n".repeat(9));
+    let table = Table::parse(rows.as_bytes(), "things", None, Dialect::default()).unwrap();
+    let find = |ports: &[Port]| Features::find(&table, ports, Trained::default());
+    let named = find(&[port("n", DType::I64, 1), port("x", DType::F32, 1)]).unwrap();
+    assert_eq!([0, 1].map(|at| named.kind_of(&table.columns[at])), [Kind::I64, Kind::F64]);
+    assert_eq!(find(&[port("features", DType::F32, 2)]).unwrap().columns(), ["n", "x"]);
+    assert!(find(&[port("half", DType::I64, 1)]).unwrap_err().message.contains("has fractions"));
+}
+
 fn output(name: &str, kind: ElementKind, elements: &[&str]) -> OutputSignature {
     let role = match (kind, name) {
         (ElementKind::I64, _) => OutputRole::Label,
