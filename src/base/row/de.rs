@@ -221,6 +221,13 @@ mod tests {
     }
 
     #[test]
+    fn a_timestamp_beyond_the_calendar_is_refused() {
+        let sample = Sample { at: Timestamp(1_700_000_000_123_000), ..sample() };
+        let refusal = to_row(&samples::schema(), &sample).unwrap_err();
+        assert!(refusal.message.contains("looks like microseconds"), "{refusal}");
+    }
+
+    #[test]
     fn scores_are_read_beside_the_columns() {
         #[derive(Debug, PartialEq, Deserialize)]
         struct Scored {

@@ -10,7 +10,7 @@ use super::{
     scope::Source,
     value::{Type, Value},
 };
-use embergrid_base::types::Timestamp;
+use embergrid_base::types::{TimeUnit, Timestamp};
 
 /// What a value is cast to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,10 @@ fn text(value: Value<'_>) -> Result<Cow<'_, str>, Fault> {
 fn timestamp(value: &Value<'_>) -> Result<Timestamp, Fault> {
     match value {
         Value::Timestamp(at) => Ok(*at),
-        Value::Int(millis) => Ok(Timestamp(*millis)),
+        Value::Int(number) => match TimeUnit::likely(*number) {
+            TimeUnit::Milliseconds => Ok(Timestamp(*number)),
+            likely => Err(Fault::Unit(likely)),
+        },
         Value::Str(text) => calendar::parse(text).ok_or(Fault::Cast("an RFC 3339 timestamp")),
         _ => Err(Fault::Cast("a timestamp")),
     }

@@ -10,7 +10,7 @@ use super::{
 };
 use embergrid_base::{
     row::MAX_ROW_BYTES,
-    types::{Error, KeyRef, Timestamp, shown_name},
+    types::{Error, KeyRef, TimeUnit, Timestamp, shown_name},
 };
 
 /// Why an expression has no value.
@@ -20,6 +20,8 @@ pub(super) enum Fault {
     DivisionByZero,
     /// The value is not one of what it is cast to.
     Cast(&'static str),
+    /// A number that is cast to a timestamp is implausible as milliseconds, and likely of this unit.
+    Unit(TimeUnit),
     /// A text or bytes would be longer than a row.
     TooLong,
     /// The row's step budget is exhausted.
@@ -36,6 +38,7 @@ impl Fault {
             Fault::Overflow => "an integer overflows".to_owned(),
             Fault::DivisionByZero => "an integer is divided by zero".to_owned(),
             Fault::Cast(target) => format!("a value is not {target}"),
+            Fault::Unit(likely) => format!("a number looks like {likely} since 1970, not milliseconds"),
             Fault::TooLong => format!("a text is longer than a row may be, {MAX_ROW_BYTES} bytes"),
             Fault::Steps => format!("the work for one row exceeds the limit of {MAX_ROW_STEPS} steps"),
             Fault::Schema => {
@@ -46,6 +49,7 @@ impl Fault {
         match self {
             Fault::DivisionByZero => error.hint("NULLIF(divisor, 0) makes the result null instead"),
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
+            Fault::Unit(_) => error.hint("convert it first, as in CAST(seconds * 1000 AS TIMESTAMP)"),
             Fault::Steps => error.hint("let it go through long texts less often: most steps are taken by LIKE, ILIKE, LOWER, UPPER and CAST"),
             Fault::Overflow | Fault::TooLong | Fault::Schema => error,
         }
@@ -137,7 +141,7 @@ pub(super) fn eval<'v>(node: &'v Node, source: &Source<'v>) -> Result<'v> {
             _ => Ok(Value::Null),
         },
         Node::Cast { of, to, or_null } => match to.cast(eval(of, source)?, source) {
-            Err(Fault::Cast(_) | Fault::Overflow) if *or_null => Ok(Value::Null),
+            Err(Fault::Cast(_) | Fault::Unit(_) | Fault::Overflow) if *or_null => Ok(Value::Null),
             cast => cast,
         },
         Node::Extract { field, zone, of } => Ok(match eval(of, source)? {

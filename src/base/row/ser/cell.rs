@@ -125,7 +125,10 @@ impl<'b, 's> ser::Serializer for Cell<'b, 's> {
         let is_time = name == "embergrid::Timestamp"
             && self.column().is_some_and(|column| column.kind == Kind::Timestamp);
         match is_time.then(|| Leaf::of(value)).transpose()? {
-            Some(Leaf::Integer(millis)) => self.set(Scalar::Timestamp(Timestamp(millis as i64))),
+            Some(Leaf::Integer(millis)) if Timestamp(millis as i64).is_in_range() => {
+                self.set(Scalar::Timestamp(Timestamp(millis as i64)))
+            }
+            // A time out of range goes on as a bare number, which is refused with its likely unit.
             _ => value.serialize(self),
         }
     }

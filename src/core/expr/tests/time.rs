@@ -61,6 +61,13 @@ fn an_epoch_number_of_another_unit_is_not_compared() {
 }
 
 #[test]
+fn an_epoch_number_of_another_unit_is_not_cast() {
+    assert!(value("CAST(1709251198 AS TIMESTAMP)").contains("looks like seconds"));
+    assert_eq!(value("TRY_CAST(1709251198250000 AS TIMESTAMP)"), "null");
+    assert_eq!(value("at - CAST(1709251198 * 1000 AS TIMESTAMP)"), "250");
+}
+
+#[test]
 fn the_last_day_of_the_calendar_has_its_parts() {
     for (part, expected) in [("YEAR", "9999"), ("DOY", "365"), ("ISODOW", "5"), ("HOUR", "23")] {
         assert_eq!(value(&format!("EXTRACT({part} FROM TIMESTAMP '9999-12-31T23:59:59Z')")), expected);
