@@ -170,3 +170,16 @@ async fn http_neither_guesses_a_unit_nor_rounds_nor_merges_keys() {
     assert_eq!(send("PUT", "/rows/a?time_unit=days", "{}").await.0, 400);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_integer_that_a_float_holds_is_predicted_beside_fractions() {
+    let node = node::start().await;
+    node.client().await.deploy(scoring::model()).await.unwrap();
+    let mut rows: Value = scoring::patients().into_iter().take(2).map(|(_, row)| row).collect();
+    rows[0]["mean_radius"] = json!(2.5);
+    rows[1]["mean_radius"] = json!(10_000_000_000_000_000_i64);
+    let path = "/v1/models/breast-cancer@champion/predict";
+    let (status, answer) = json_of(&node.address, "POST", path, &rows.to_string()).await;
+    assert_eq!(status, 200, "{answer}");
+    node.stop().await;
+}

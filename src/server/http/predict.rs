@@ -29,8 +29,6 @@ use embergrid_node::runtime::ReceiveShare;
 
 /// The most rows that are offered to one run.
 const RUN_ROWS: usize = 4_096;
-/// A feature with integers beyond this gets a column of integers: one of floats would refuse them.
-const MAX_EXACT: u64 = 1 << f64::MANTISSA_DIGITS;
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
     let grid = &call.service.grid;
@@ -92,10 +90,16 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
     for (at, text) in texts.iter().enumerate() {
         let read = for_each_member(text, |name, value| {
             if let Some(Feature { wanted, found, last_row }) = features.get_mut(name) {
-                let is_large =
-                    value.get().parse().is_ok_and(|integer: i64| integer.unsigned_abs() > MAX_EXACT);
-                *found =
-                    if is_large { Some(Kind::I64) } else { found.or_else(|| kind_of(value.get(), *wanted)) };
+                // A column of floats refuses an integer that it would round.
+                let is_inexact = value
+                    .get()
+                    .parse()
+                    .is_ok_and(|integer: i64| integer as f64 as i128 != i128::from(integer));
+                *found = if is_inexact {
+                    Some(Kind::I64)
+                } else {
+                    found.or_else(|| kind_of(value.get(), *wanted))
+                };
                 *last_row = Some(at);
             }
         });
