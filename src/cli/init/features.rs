@@ -5,7 +5,7 @@ use super::{
     table::{Seen, Table},
 };
 use embergrid_base::{
-    row::Kind,
+    row::{Kind, Schema},
     types::{Categories, CategoryValues, Error, Result},
 };
 use embergrid_core::catalog::{ElementKind, InputFile, Manifest, NullPolicy};
@@ -90,10 +90,19 @@ impl Features {
                 None => {}
             }
         }
-        inputs.iter().try_for_each(|input| input.check_cells(table))?;
+        inputs.iter().try_for_each(|input| input.refuse_fractions(table, Seen::is_mostly_fractions))?;
         let key = table.key.name();
         let reads_key = inputs.iter().any(|input| input.columns.iter().any(|column| column == key));
         Ok(Features { inputs, key: reads_key.then(|| key.to_owned()) })
+    }
+
+    /// Refuses even one fraction for an input of integers if the map has the column as floats already: it would be cut off.
+    pub(super) fn check_existing(&self, table: &Table, schema: &Schema) -> Result<()> {
+        let is_cut = |seen: &Seen| {
+            seen.fractions > 0
+                && schema.named(&seen.name).is_some_and(|column| matches!(column.kind, Kind::F32 | Kind::F64))
+        };
+        self.inputs.iter().try_for_each(|input| input.refuse_fractions(table, is_cut))
     }
 
     /// What the schema says of a column: what the model reads it as, whatever the sample happens to hold.
@@ -215,9 +224,9 @@ impl Input {
         matches!(self.kind, ElementKind::I32 | ElementKind::I64)
     }
 
-    /// Refuses a column of fractions for an input of integers. If it has only a few, the trial names their rows.
-    fn check_cells(&self, table: &Table) -> Result<()> {
-        let is_cut = |column: &&Seen| column.is_mostly_fractions() && self.columns.contains(&column.name);
+    /// Refuses the columns that `has_fractions` picks, if this input takes integers.
+    fn refuse_fractions(&self, table: &Table, has_fractions: impl Fn(&Seen) -> bool) -> Result<()> {
+        let is_cut = |column: &&Seen| has_fractions(column) && self.columns.contains(&column.name);
         if let Some(column) = table.columns.iter().find(is_cut).filter(|_| self.takes_integers()) {
             return Err(Error::invalid(format!(
                 "the column `{}` has fractions, and the input `{}` takes whole numbers",

@@ -88,6 +88,9 @@ impl Init {
             table.set_scores_aside(schema);
         }
         let features = self.features(&table, &model, &existing)?;
+        if let Some(schema) = existing.map.as_ref().and_then(|map| map.schema.as_ref()) {
+            features.check_existing(&table, schema)?;
+        }
         table.dialect.verbatim.extend(features.verbatim(&model.summary().categories, &table.dialect.nulls));
         let signature = Signature::of(&model, Some(&features.manifest(&name, format)))?;
         let scores = Scores::choose(&table, &signature.outputs)?;

@@ -55,7 +55,7 @@ pub(super) struct Seen {
     pub(super) words: u64,
     numbers: u64,
     /// Numbers that are not whole.
-    fractions: u64,
+    pub(super) fractions: u64,
     /// The first value that is no number.
     pub(super) first_text: Option<String>,
     /// Hashes of all values, as long as they differ; only where the column may be the key.

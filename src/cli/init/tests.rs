@@ -2,8 +2,8 @@ use std::path::Path;
 
 use super::{features::Found, scores::Score, table::Key, *};
 use embergrid_base::{
-    row::{Kind, schema_file},
-    types::KeyKind,
+    row::{Column, Kind, Schema, schema_file},
+    types::{KeyKind, SchemaId},
 };
 use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputRole, OutputSignature};
 use embergrid_engine::{DType, Dim, Port};
@@ -126,6 +126,8 @@ fn a_few_odd_cells_do_not_change_the_type_of_a_feature() {
     let find = |ports: &[Port]| Features::find(&table, ports, Trained::default());
     let named = find(&[port("n", DType::I64, 1), port("x", DType::F32, 1)]).unwrap();
     assert_eq!([0, 1].map(|at| named.kind_of(&table.columns[at])), [Kind::I64, Kind::F64]);
+    let floats = Schema::new(SchemaId(1), vec![Column::new("n", Kind::F64)]).unwrap();
+    assert!(named.check_existing(&table, &floats).is_err());
     assert_eq!(find(&[port("features", DType::F32, 2)]).unwrap().columns(), ["n", "x"]);
     assert!(find(&[port("half", DType::I64, 1)]).unwrap_err().message.contains("has fractions"));
 }
