@@ -100,7 +100,7 @@ impl Trial {
 
 fn try_row(plan: &Plan, record: &Record, steps: &StepBudget) -> Result<()> {
     let (key, row) = (Key::from_packed(record.key())?, RowRef::trusted(&plan.schema, record.value())?);
-    match plan.event(&Source::row(row, key.payload(), steps), Timestamp(0)) {
+    match plan.event(&Source::row(row, key.payload(), steps), Timestamp(0), false) {
         Ok(_) => Ok(()),
         Err(error) => Err(Error::invalid(format!(
             "nothing was changed, as a stored row fails: {}",

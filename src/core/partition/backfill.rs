@@ -141,7 +141,7 @@ impl Replay {
         let source = Source::row(row, key.payload(), steps);
         let in_row = |error: Error| error.within(format_args!("row {key}"));
         let time = plan.event_time(plan.stated_time(row), self.now).map_err(in_row)?;
-        let event = plan.event(&source, time).map_err(in_row)?;
+        let event = plan.event(&source, time, false).map_err(in_row)?;
         let after = History(&self.history).fold(&plan.layout, Event(&event));
         let before = std::mem::replace(&mut self.history, after);
         if columns.iter().all(|column| !row.is_null(*column)) {

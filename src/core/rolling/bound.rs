@@ -15,7 +15,7 @@ use super::{
     timeline::Timeline,
 };
 
-/// The longest history that a definition may allow, in bytes.
+/// The longest history that a definition may allow, in bytes. A fallback may take as much again.
 pub const MAX_HISTORY_BYTES: usize = 2 << 20;
 
 /// The values that sampling leaves of a set of half a million. It grows with the logarithm of their number.
@@ -34,7 +34,8 @@ impl Plan {
         .hint("have fewer features, above all `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
     }
 
-    /// An upper bound, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for their hashes.
+    /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for
+    /// their hashes. A history with a fallback has its series twice, until an event confirms the time of the outlier.
     pub(super) fn max_history_bytes(&self) -> usize {
         let series = self.layout.series.iter().zip(&self.series);
         series.map(|(series, plan)| max_bytes(series, plan, self.layout.lateness_ms)).sum()

@@ -2,11 +2,15 @@
 //!
 //! ```text
 //! time (8)          milliseconds since the Unix epoch
+//! replaced (1)      1 if the row stated a time in the future, and this is the present instead; else 0
 //! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample
 //! ```
 
 /// The longest sample, in bytes.
 pub(super) const MAX_SAMPLE_BYTES: usize = u8::MAX as usize - 1;
+
+/// The offset of the byte `replaced`.
+const REPLACED: usize = size_of::<i64>();
 
 /// A packed event.
 #[derive(Clone, Copy, Debug)]
@@ -17,9 +21,13 @@ impl<'a> Event<'a> {
         self.0.first_chunk().map_or(0, |time| i64::from_le_bytes(*time))
     }
 
+    pub(super) fn is_replaced(self) -> bool {
+        self.0.get(REPLACED) == Some(&1)
+    }
+
     /// The sample of each series, without end: a series that was added after the event skips it.
     pub(super) fn samples(self) -> impl Iterator<Item = Option<&'a [u8]>> {
-        let mut rest = self.0.get(size_of::<i64>()..).unwrap_or_default();
+        let mut rest = self.0.get(REPLACED + 1..).unwrap_or_default();
         std::iter::repeat_with(move || {
             let length = rest.split_off_first()?.checked_sub(1)?;
             rest.split_off(..usize::from(length))

@@ -3,12 +3,13 @@
 //! ```text
 //! newest (8)        the latest event time, in milliseconds since the Unix epoch
 //! lateness (5)      the lateness that the series are packed for, in milliseconds
-//! fallback          its length (LEB128); unless that is 0, a byte 1 and a history that has no fallback itself
+//! fallback          its length (LEB128); unless that is 0, the outlier's `replaced` byte and a history without a fallback
 //! for each series   its length (LEB128) and its bytes
 //! ```
 //!
-//! An entity's first event, or one that is far ahead of all others, may be an *outlier*: its date may be wrong. Until a later
-//! event confirms that time, the history keeps a *fallback*, which has all events but that one (protocol rule 31).
+//! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the present may be an
+//! *outlier*: its date may be wrong. Until a later event confirms that time, the history keeps a *fallback*, which has all
+//! events but that one (protocol rule 31).
 //!
 //! A history has its own lateness because the map's can change. It has dropped what only a later event would read, so its
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
@@ -25,6 +26,11 @@ use super::{
 const OUTLIER_MS: i64 = 30 * 86_400_000;
 const LATENESS_BYTES: usize = 5;
 const HEADER_BYTES: usize = size_of::<i64>() + LATENESS_BYTES;
+
+/// How far an event must be ahead of another to be an outlier for it. A time that was replaced says nothing about the others.
+fn outlier_ms(is_replaced: bool) -> i64 {
+    if is_replaced { 0 } else { OUTLIER_MS }
+}
 
 /// A packed history. No bytes are the history of an entity without events.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,7 +52,12 @@ impl<'a> History<'a> {
         let fallback = History(self.sections().0.get(1..)?);
         let behind_ms = self.newest()?.saturating_sub(time);
         let is_nearer = fallback.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
-        (behind_ms > OUTLIER_MS || is_nearer).then_some(fallback)
+        (behind_ms > outlier_ms(self.is_outlier_replaced()) || is_nearer).then_some(fallback)
+    }
+
+    /// Whether the time of the event that the fallback lacks was replaced.
+    fn is_outlier_replaced(self) -> bool {
+        self.sections().0.first() == Some(&1)
     }
 
     /// The section of the fallback, and those of the series.
@@ -89,20 +100,24 @@ impl<'a> History<'a> {
 
     /// The history with one more event. The same events in the same order give the same bytes on every machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
-        let time = event.time();
+        let (time, is_replaced) = (event.time(), event.is_replaced());
         let fallback = match (self.newest(), self.fallback_for(time)) {
-            (None, _) => Some(Vec::new()),
-            (_, Some(fallback)) => Some(fallback.with_event(layout, event, None)),
-            (Some(newest), None) => (time - newest > OUTLIER_MS).then(|| self.without_fallback()),
+            (None, _) => Some((is_replaced, Vec::new())),
+            (_, Some(fallback)) => {
+                Some((self.is_outlier_replaced(), fallback.with_event(layout, event, None)))
+            }
+            (Some(newest), None) => {
+                (time - newest > outlier_ms(is_replaced)).then(|| (is_replaced, self.without_fallback()))
+            }
         };
-        self.with_event(layout, event, fallback.as_deref())
+        self.with_event(layout, event, fallback)
     }
 
     fn without_fallback(self) -> Vec<u8> {
         [self.0.get(..HEADER_BYTES).unwrap_or_default(), &[0], self.sections().1].concat()
     }
 
-    fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<&[u8]>) -> Vec<u8> {
+    fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<(bool, Vec<u8>)>) -> Vec<u8> {
         let time = event.time();
         let samples = event.samples().map(|value| Some(Sample { time, value: value? }));
         let newest = self.newest().map_or(time, |newest| newest.max(time));
@@ -135,7 +150,7 @@ impl<'a> History<'a> {
 fn pack<'a>(
     newest: i64,
     lateness_ms: i64,
-    fallback: Option<&[u8]>,
+    fallback: Option<(bool, Vec<u8>)>,
     series: impl Iterator<Item = (Timeline<'a>, Option<Sample<'a>>)>,
     capacity: usize,
 ) -> Vec<u8> {
@@ -143,8 +158,8 @@ fn pack<'a>(
     out.extend_from_slice(&newest.to_le_bytes());
     out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
     push_section(&mut out, |out| {
-        if let Some(fallback) = fallback {
-            out.push(1);
+        if let Some((is_replaced, fallback)) = &fallback {
+            out.push(u8::from(*is_replaced));
             out.extend_from_slice(fallback);
         }
     });

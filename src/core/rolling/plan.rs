@@ -129,13 +129,15 @@ impl Plan {
         history.newest().map_or(now, |newest| now.max(Timestamp(newest)))
     }
 
-    /// Packs the [`Event`](super::Event) of a row, at its [event time](Plan::event_time).
+    /// Packs the [`Event`](super::Event) of a row, at its [event time](Plan::event_time). `is_replaced` says that
+    /// this is not the time that the writer stated.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row, or a value for `first` or `last` is too long.
-    pub fn event(&self, row: &Source<'_>, time: Timestamp) -> Result<Vec<u8>> {
-        let mut event = Vec::with_capacity(8 + 10 * self.series.len());
+    pub fn event(&self, row: &Source<'_>, time: Timestamp, is_replaced: bool) -> Result<Vec<u8>> {
+        let mut event = Vec::with_capacity(9 + 10 * self.series.len());
         event.extend_from_slice(&time.0.to_le_bytes());
+        event.push(u8::from(is_replaced));
         for series in &self.series {
             series.sample(row, &mut event).map_err(|error| {
                 let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());

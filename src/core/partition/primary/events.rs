@@ -50,7 +50,7 @@ impl<'a, 'b> Events<'a, 'b> {
         match replaced.filter(|_| !Mutant::CountsOverwrites.is_on()) {
             Some(old) => self.inherit(write, old),
             None if self.plan.is_retired() => Ok(write),
-            None => self.admit(request, write, effects),
+            None => self.admit(request, write, false, effects),
         }
     }
 
@@ -72,7 +72,14 @@ impl<'a, 'b> Events<'a, 'b> {
         Ok(Write { value: with_scores(&plan.schema, &write.value, &features)?.into(), ..write })
     }
 
-    fn admit(&mut self, request: &Request, write: Write, effects: &mut Vec<Effect>) -> Result<Write> {
+    /// `is_replaced` says that the row's time was in the future, and is the present by now.
+    fn admit(
+        &mut self,
+        request: &Request,
+        write: Write,
+        is_replaced: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Write> {
         let (plan, map, now) = (self.plan, request.map, self.log.partition_time());
         let (entity, definition) = (entity_of(&request.key)?, self.log.definition(map)?);
         let is_dry_run = request.op.is_read();
@@ -92,11 +99,11 @@ impl<'a, 'b> Events<'a, 'b> {
         if time != stated {
             let value =
                 with_scores(&plan.schema, &write.value, &[(plan.time, Scalar::Timestamp(time))])?.into();
-            return self.admit(request, Write { value, ..write }, effects);
+            return self.admit(request, Write { value, ..write }, true, effects);
         }
         let steps = StepBudget::for_row();
         let source = Source::row(row, request.key.payload(), &steps);
-        let event = Record::new(&Parts::of(entity.packed(), &plan.event(&source, time)?));
+        let event = Record::new(&Parts::of(entity.packed(), &plan.event(&source, time, is_replaced)?));
         let ready = if Mutant::ReadsBeforeBackfill.is_on() { usize::MAX } else { definition.ready };
         let value =
             with_scores(&plan.schema, &write.value, &plan.features(history, ready, time, Some(&source)))?

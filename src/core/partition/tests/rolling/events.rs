@@ -119,6 +119,23 @@ fn one_event_that_is_far_ahead_makes_no_other_too_late() {
 }
 
 #[test]
+fn neither_does_an_event_that_takes_the_present_time_in_a_recent_history() {
+    let mut map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
+    map.pay("a1", -7 * DAY_MS);
+    assert_eq!(map.pay("a2", 999 * DAY_MS), ["future", "a2 n=0"]);
+    assert_eq!(map.pay("a3", -7 * DAY_MS + 9_000), ["a3 n=1"]);
+    assert_eq!(map.pay("a4", -7 * DAY_MS), ["too_late", "a4 n=null"], "the others still do");
+    assert_eq!(map.pay("a5", -DAY_MS), ["a5 n=0"]);
+    assert_eq!(map.pay("a6", -5_000), ["a6 n=0"]);
+    // An event reaches its time, counts it and confirms it.
+    assert_eq!(map.pay("a7", 0), ["a7 n=2"]);
+    assert_eq!(map.pay("a8", -4_000), ["too_late", "a8 n=null"]);
+
+    assert_eq!(map.pay("b1", 999 * DAY_MS), ["future", "b1 n=0"]);
+    assert_eq!(map.pay("b2", -DAY_MS), ["b2 n=0"], "nor as the first event");
+}
+
+#[test]
 fn neither_does_a_first_event_that_is_far_ahead_or_far_behind() {
     let mut map = Payments::new();
     for (card, wild_ms) in [('a', 0), ('b', 60 * LAST_YEAR)] {

@@ -54,6 +54,8 @@ struct Card {
     is_unknown: [bool; STAGES.len()],
     /// All that backfills have replayed. A corrected row may be newer than any event.
     replayed: Vec<Payment>,
+    /// The events from the future, with the times that they have taken.
+    replaced: Vec<Payment>,
     kept_until: i64,
 }
 
@@ -62,12 +64,23 @@ impl Card {
     fn allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
         let is_null = *values == nulls(stage);
         if is_too_late(&self.counted[0], payment) {
-            return is_null;
+            // Nulls remain right: a backfill drops the fallback, before or after the payment was admitted.
+            return is_null || self.fallback_allows(stage, payment, values);
         }
         // It may have been admitted before the backfill's entry, or after it.
         is_null && is_too_late(&self.replayed, payment)
             || self.is_unknown[stage]
             || agree(values, &expected(stage, &self.counted[stage], payment))
+    }
+
+    /// Whether only one event, whose time was replaced, makes a payment too late, and these are its values without that one.
+    fn fallback_allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
+        let is_ahead = |other: &Payment| other.time - payment.time > LATENESS_MS;
+        let ahead: Vec<Payment> = self.counted[0].iter().copied().filter(is_ahead).collect();
+        let others: Vec<Payment> =
+            self.counted[stage].iter().copied().filter(|other| !is_ahead(other)).collect();
+        matches!(ahead.as_slice(), [outlier] if self.replaced.contains(outlier))
+            && (self.is_unknown[stage] || agree(values, &expected(stage, &others, payment)))
     }
 }
 
@@ -141,6 +154,7 @@ impl Ledger {
         self.seen.payments += 1;
         self.seen.too_late += u64::from(is_too_late(&card.counted[0], &payment));
         card.counted[..self.defined].iter_mut().for_each(|counted| counted.push(payment));
+        card.replaced.extend((payment != stated).then_some(payment));
         self.store(entry, payment.card, card, Some(payment));
         Ok(())
     }
