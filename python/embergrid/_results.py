@@ -33,12 +33,14 @@ class Put:
         scores: By score column, the value.
         model_versions: By score column, the version of the model that computed it.
         unscored: By score column, why it is null.
+        too_late: Whether the row came too late to get rolling features.
     """
 
     version: int
     scores: dict[str, Any]
     model_versions: dict[str, int]
     unscored: dict[str, str]
+    too_late: bool
 
 
 @dataclass(slots=True)

@@ -199,7 +199,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     Ok(table)
 }
 
-/// In Python `(version, scores, model_versions, unscored)`.
+/// In Python `(version, scores, model_versions, unscored, too_late)`.
 struct PyPut(Put);
 
 impl<'py> IntoPyObject<'py> for PyPut {
@@ -212,7 +212,7 @@ impl<'py> IntoPyObject<'py> for PyPut {
         let reasons = origin.reasons();
         let nulls = reasons.keys().map(|column| (*column, Scalar::Null));
         let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values).chain(nulls))?;
-        (self.0.version.0, scores, origin.model_versions(), reasons).into_bound_py_any(py)
+        (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late).into_bound_py_any(py)
     }
 }
 

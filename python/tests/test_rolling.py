@@ -89,6 +89,12 @@ def test_a_frame_is_stored_by_time_and_answered_in_its_own_order(logins):
     assert logins.get(203, affinity="eve")["n"] is None
 
 
+def test_a_put_says_that_its_row_is_too_late(grid, name):
+    logins = create(grid, name)
+    assert logins.put(1, {"who": "ada", "time": NOW}).too_late is False
+    assert logins.put(2, {"who": "ada", "time": NOW - pd.Timedelta(days=2)}).too_late is True
+
+
 def test_entities_are_forgotten_by_name_or_when_they_are_idle(grid, name):
     logins = create(grid, name)
     for key, (who, hours) in enumerate([("ann", 0), ("bob", 0), ("eve", 2)]):

@@ -66,6 +66,9 @@ impl Put {
             "version": put.version.0,
             "scores": shape::scores(&put.scores),
         });
+        if put.too_late {
+            object["too_late"] = true.into();
+        }
         shape::add_list(&mut object, "unscored", json!(put.unscored));
         shape::add_old(&mut object, put.old.as_ref(), is_plain)?;
         let scores = put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(told);
