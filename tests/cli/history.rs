@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::process::{Ended, Node, embergrid};
+use crate::process::{Ended, Node, embergrid, eventually};
 
 const SCHEMA: &str = r#"
 format = 1
@@ -82,8 +82,11 @@ fn neither_a_shuffled_file_nor_a_killed_node_changes_the_export() {
     );
 
     fastrand::Rng::with_seed(40).shuffle(&mut lines);
-    let mut load = cluster[0].spawn(&["map", "load", "shuffled", &files.csv(&lines)]);
-    while cluster[0].run(&["map", "size", "shuffled"]).json()["size"] == 0 {}
+    let file = files.csv(&lines);
+    // The load begins on the other nodes, and cannot end before the partitions of this one have failed over.
+    cluster[2].running.signal("STOP");
+    let mut load = cluster[0].spawn(&["map", "load", "shuffled", &file]);
+    eventually(|| cluster[0].metric("embergrid_map_rows{map=\"shuffled\"}").is_some_and(|rows| rows > 0));
     drop(cluster.pop());
     let loaded = load.line();
     assert_eq!((load.wait(), &loaded["acknowledged"], &loaded["late"]), (Some(0), &json!(ROWS), &json!(0)));
@@ -107,6 +110,18 @@ fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
     assert!(refusal["message"].as_str().unwrap().ends_with("2, the first in line 3"), "{refusal}");
     let older = files.csv(&[line(7, "a", 20)]);
     assert_eq!(node.run(&["map", "load", "m", &older, "--allow-late"]).json()["late"], 1);
+
+    let put = |card| {
+        node.run(&[
+            "map",
+            "put",
+            "m",
+            "8",
+            &json!({ "card": card, "time": START_MS, "amount": 1.0 }).to_string(),
+        ])
+        .json()
+    };
+    assert_eq!((&put("a")["too_late"], &put("c")["too_late"]), (&json!(true), &Value::Null));
 }
 
 #[test]

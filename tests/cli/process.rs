@@ -1,8 +1,11 @@
 //! Running the binary.
 
 use std::{
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Read, Write},
+    net::TcpStream,
     process::{Child, ChildStdout, Command, Output, Stdio},
+    thread::sleep,
+    time::Duration,
 };
 
 use serde_json::Value;
@@ -60,6 +63,17 @@ pub(crate) fn embergrid(arguments: &[&str]) -> Command {
 /// Runs a command to its end.
 pub(crate) fn run(arguments: &[&str]) -> Ended {
     embergrid(arguments).stdin(Stdio::null()).output().unwrap().into()
+}
+
+/// Waits for a condition, for a minute or more.
+pub(crate) fn eventually(is_so: impl Fn() -> bool) {
+    assert!(
+        (0..600).any(|_| is_so() || {
+            sleep(Duration::from_millis(100));
+            false
+        }),
+        "it does not come to that"
+    );
 }
 
 /// A process that goes on until it is told to end. Killed when dropped.
@@ -183,6 +197,14 @@ impl Node {
     /// The same, going on in the background.
     pub(crate) fn spawn(&self, arguments: &[&str]) -> Running {
         Running::start(&[&["--json", "--addr", &self.address], arguments].concat())
+    }
+
+    /// The value of one series of its metrics, for which it asks no other node.
+    pub(crate) fn metric(&self, series: &str) -> Option<u64> {
+        let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
+        stream.read_to_string(&mut answer).unwrap();
+        answer.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
     }
 }
 

@@ -1,10 +1,10 @@
 //! One node and its data folder: kills, damage, backups.
 
-use std::{fs, path::PathBuf, thread::sleep, time::Duration};
+use std::{fs, path::PathBuf};
 
 use serde_json::Value;
 
-use crate::process::{Node, run};
+use crate::process::{Node, eventually, run};
 
 struct Folder(tempfile::TempDir);
 
@@ -46,16 +46,6 @@ fn size(node: &Node) -> Value {
 
 fn partitions(node: &Node, health: &str) -> Value {
     node.run(&["cluster", "status"]).json()["partitions"][health].clone()
-}
-
-fn eventually(is_so: impl Fn() -> bool) {
-    assert!(
-        (0..600).any(|_| is_so() || {
-            sleep(Duration::from_millis(100));
-            false
-        }),
-        "it does not come to that"
-    );
 }
 
 fn reset_lost(node: &Node) {
