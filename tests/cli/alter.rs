@@ -41,6 +41,7 @@ fn the_answer_says_what_was_altered_and_what_holds() {
     ];
     let changes = answer["changes"].as_array().unwrap();
     assert_eq!(changes.len(), expected.len(), "{answer}");
+    assert!(changes[2].as_str().unwrap().contains("an entity that is forgotten already"), "{answer}");
     assert!(
         changes.iter().zip(expected).all(|(change, part)| change.as_str().unwrap().contains(part)),
         "{answer}"

@@ -46,7 +46,8 @@ fn lateness(old: &Rolling, new: &Rolling) -> Option<String> {
     let effect = match new.lateness_ms > old.lateness_ms {
         true => {
             "stored rows keep their features, and an event time that is too late for its entity now stays so: \
-             existing windows have dropped what it would read"
+             existing windows have dropped what it would read. The exception is an entity that is forgotten already: \
+             its late events get features that lack its forgotten events"
         }
         false => "it holds for every entity from now on; stored rows keep their features",
     };

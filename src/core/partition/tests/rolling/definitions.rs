@@ -139,3 +139,14 @@ fn a_raised_lateness_keeps_existing_histories_longer() {
     map.pass_until(200_000);
     assert_eq!(map.pay("a2", 1_000), ["a2 n=1"]);
 }
+
+/// The exception that the reply and rule 34 state.
+#[test]
+fn an_entity_that_was_forgotten_begins_anew_with_a_raised_lateness() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pass_until(200_000);
+    map.apply(payments(&rolling(&[COUNT]).replace("'2s'", "'300s'")));
+    map.pay("a2", 200_000);
+    assert_eq!(map.pay("a3", 1_000), ["late", "a3 n=0"]);
+}
