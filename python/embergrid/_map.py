@@ -104,8 +104,8 @@ class Map:
         """Sets the frame's columns in the stored rows with its keys, nulls included. No row is created.
 
         A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A frame may
-        lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. The
-        arguments are those of `put_all`.
+        lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. Where
+        the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
 
         Returns:
             The number of applied updates, and the keys that no row or several rows have. These also give a warning.

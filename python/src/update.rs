@@ -8,7 +8,7 @@ use crate::{
     columns::{InputColumn, Packer},
 };
 
-/// Rows that are packed before the connections work again, and before a flush may be due.
+/// Rows that are packed before the connections work again, and before updates are sent.
 const BATCH_ROWS: usize = 2048;
 
 /// What became of a frame. Rows are named by their positions.
@@ -42,22 +42,21 @@ pub(crate) async fn update_all(
     let patcher = Patcher::new(map.description().require_schema()?.clone())?;
     let assigned = Vec::from_iter(columns.iter().filter_map(|(name, _)| patcher.schema().column(name)));
     let packer = Packer::new(patcher.schema(), columns)?.with_time_unit(time_unit);
-    let (mut updater, mut held, mut report) = (Updater::new(map)?, Vec::new(), UpdateReport::default());
+    let (mut updater, mut report) = (Updater::<usize>::new(map)?, UpdateReport::default());
     for first in (0..keys.rows).step_by(BATCH_ROWS) {
         let end = keys.rows.min(first + BATCH_ROWS);
         for row in first..end {
             match keys.get(row).and_then(|key| patcher.patch(key, &assigned, packer.pack(row)?.into())) {
-                Ok((key, patch)) => {
-                    updater.push(key, patch);
-                    held.push(row);
-                }
+                Ok((key, patch)) => updater.push(row, key, patch),
                 Err(error) => report.note(row, Err(error)),
             }
         }
         tokio::task::yield_now().await;
-        if updater.is_due() || end == keys.rows {
-            let results = updater.flush().await?;
-            held.drain(..).zip(results).for_each(|(row, (_, result))| report.note(row, result));
+        if end == keys.rows {
+            updater.close();
+        }
+        while let Some(answers) = updater.next_batch().await? {
+            answers.into_iter().for_each(|answer| report.note(answer.tag, answer.result));
         }
     }
     Ok(report)

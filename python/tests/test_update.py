@@ -79,3 +79,18 @@ def test_http_answers_each_update_at_its_index(payments, address, name):
     ]
     assert column(payments, "label") == [True, None, None, None, None, None]
     assert column(payments, "amount") == [2, 1, 1, 1, 1, 1]
+
+
+def test_ids_find_their_rows_where_the_affinity_is_no_column(grid, address, name):
+    notes = grid.create_map(name, key={"name": "id", "type": "i64"}, columns=[{"name": "x", "type": "i64"}])
+    notes.put_all(pd.DataFrame({"id": [0, 1, 1, 2], "card": list("aaba"), "x": 0}), affinity="card")
+    notes.put(2, {"x": 0})
+    with pytest.warns(UserWarning, match="1 of 4 keys have"):
+        updated = notes.update_all(pd.DataFrame({"id": [0, 1, 2, 9], "x": 1}))
+    assert updated == embergrid.Updated(2, absent=[9], ambiguous=[1])
+    assert [notes.get(0, affinity="a")["x"], notes.get(2)["x"], notes.get(2, affinity="a")["x"]] == [1, 1, 0]
+
+    updates = [{"id": key, "x": 2} for key in [0, 1, 2, 9]]
+    answer = requests.post(f"http://{address}/v1/maps/{name}/update", json=updates)
+    assert [row.get("class") for row in answer.json()["rows"]] == [None, "conflict", None, "not_found"]
+    assert [notes.get(0, affinity="a")["x"], notes.get(2)["x"], notes.get(2, affinity="a")["x"]] == [2, 2, 0]

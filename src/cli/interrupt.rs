@@ -24,6 +24,11 @@ impl Interrupt {
         Ok(Interrupt(interrupt))
     }
 
+    /// Whether the user has asked.
+    pub(super) fn is_asked(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Returns once the user asks.
     pub(super) async fn wait(&mut self) {
         // The sender lives as long as the runtime.

@@ -52,6 +52,6 @@ pub use row::{Lineage, Row};
 pub use score::{Binding, Cause, Score, Unscored};
 pub use subscription::{Event, EventKind, Subscribe, Subscription};
 pub use tls::Tls;
-pub use update::{Updated, Updater};
+pub use update::{UpdateAnswer, Updated, Updater};
 pub use write::Put;
 pub use writer::RetryingWriter;

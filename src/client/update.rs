@@ -1,12 +1,12 @@
 //! Partial updates in bulk: some columns of existing rows, by key.
 
-use std::{mem, sync::Arc};
+use std::collections::VecDeque;
 
 use serde::Serialize;
 
 use super::{IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, Found, KeyLookup, Patch, Patcher, Schema, lacks_affinity},
+    row::{self, Found, KeyLookup, Patch, Patcher},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -30,10 +30,11 @@ impl Map {
     /// Sets some columns of existing rows: those that each value has fields for, nulls included. Each row has its own result.
     ///
     /// No row is created. A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A key
-    /// takes its affinity from the value; if any has none, the map's keys are scanned once. It takes the grants `read` and `write`.
+    /// takes its affinity from the value; those without one are [looked up](Updater). It takes the grants `read` and `write`.
     ///
     /// # Errors
-    /// `invalid`, before anything is changed, if a value does not fit the map's columns.
+    /// `invalid`, before anything is changed, if a value does not fit the map's columns. If a scan fails, the updates that
+    /// needed none may have been applied.
     pub async fn update_all<K: IntoKey, T: Serialize>(
         &self,
         entries: impl IntoIterator<Item = (K, T)>,
@@ -43,9 +44,15 @@ impl Map {
         for (index, (key, value)) in entries.into_iter().enumerate() {
             let patch = key.into_key().and_then(|key| patch(&patcher, key, &value));
             let (key, patch) = patch.map_err(|error| error.within(format_args!("entry {index}")))?;
-            updater.push(key, patch);
+            updater.push(index, key, patch);
         }
-        Ok(updater.flush().await?.into_iter().map(|(_, result)| result).collect())
+        updater.close();
+        let mut results: Vec<(usize, Result<Updated>)> = Vec::new();
+        while let Some(answers) = updater.next_batch().await? {
+            results.extend(answers.into_iter().map(|answer| (answer.tag, answer.result)));
+        }
+        results.sort_by_key(|(index, _)| *index);
+        Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 }
 
@@ -57,75 +64,156 @@ fn patch(patcher: &Patcher, key: Key, value: &impl Serialize) -> Result<(Key, Pa
     patcher.patch(key, &Vec::from_iter(names.filter_map(|name| patcher.schema().column(name))), values)
 }
 
-/// Applies a stream of [patches](Patcher) to one map, in their order and with retries.
-///
-/// Push some, [flush](Updater::flush) if that [is due](Updater::is_due), and flush at the end. Once the cluster could take
-/// no row of a batch, all later updates fail with its error, unsent: each batch would wait for its whole timeout.
+/// The answer to an update that was [pushed](Updater::push).
 #[derive(Debug)]
-pub struct Updater {
+pub struct UpdateAnswer<T> {
+    /// The caller's name for the update.
+    pub tag: T,
+    /// Its key, as it was pushed.
+    pub key: Key,
+    /// What became of it.
+    pub result: Result<Updated>,
+}
+
+#[derive(Debug)]
+struct Update<T> {
+    tag: T,
+    key: Key,
+    patch: Patch,
+}
+
+/// Applies a stream of [patches](Patcher) to one map, with retries. Those of one row take effect in their order.
+///
+/// Push some, and call [`next_batch`](Updater::next_batch) until it gives none; at the end, [close](Updater::close) it and do
+/// so again. Once the cluster could take no row of a batch, all later updates fail with its error, unsent: each batch would
+/// wait for its whole timeout.
+///
+/// Keys without an affinity are held for one scan of the map's keys, at the end or once they take
+/// [too much memory](Updater::MAX_HELD_BYTES). Where the affinity is no column, such a key may be complete: it is tried first,
+/// and held only if it is absent.
+#[derive(Debug)]
+pub struct Updater<T> {
     map: Map,
-    schema: Arc<Schema>,
+    has_affinity_column: bool,
     writer: RetryingWriter,
-    held: Vec<(Key, Patch)>,
-    bytes: usize,
-    needs_scan: bool,
+    pushed: VecDeque<Update<T>>,
+    /// The updates that wait for a scan, or for their turn after it.
+    held: VecDeque<Update<T>>,
+    held_bytes: usize,
+    /// Whether some are held untried. Later ones might be for the same rows, and must not overtake them.
+    holds_all: bool,
+    /// The result of the scan, until all that is held has been sent.
+    lookup: Option<KeyLookup>,
+    is_closed: bool,
     outage: Option<Error>,
 }
 
-impl Updater {
+impl<T> Updater<T> {
     /// About how much memory updates take while they wait for a scan, at most.
     pub const MAX_HELD_BYTES: usize = 1 << 30;
 
     /// Fails for a plain map.
     pub fn new(map: Map) -> Result<Self> {
-        let schema = map.description().require_schema()?.clone();
-        let writer = RetryingWriter::new(map.clone(), BATCH_ROWS);
-        Ok(Updater { map, schema, writer, held: Vec::new(), bytes: 0, needs_scan: false, outage: None })
+        let has_affinity_column = map.description().require_schema()?.affinity().is_some();
+        Ok(Updater {
+            writer: RetryingWriter::new(map.clone(), BATCH_ROWS),
+            map,
+            has_affinity_column,
+            pushed: VecDeque::new(),
+            held: VecDeque::new(),
+            held_bytes: 0,
+            holds_all: false,
+            lookup: None,
+            is_closed: false,
+            outage: None,
+        })
     }
 
-    /// Holds an update until the next flush.
-    pub fn push(&mut self, key: Key, patch: Patch) {
-        self.needs_scan |= lacks_affinity(&self.schema, &key);
-        self.bytes += ENTRY_BYTES + 3 * key.packed().len() + patch.size();
-        self.held.push((key, patch));
+    /// Queues an update. Answers may come in another order, so each carries its tag.
+    pub fn push(&mut self, tag: T, key: Key, patch: Patch) {
+        self.pushed.push_back(Update { tag, key, patch });
     }
 
-    /// Whether nothing is gained by waiting for more. Updates wait if one of them takes a scan, which then serves all.
-    pub fn is_due(&self) -> bool {
-        !self.needs_scan || self.bytes >= Self::MAX_HELD_BYTES
+    /// Says that no more updates come, so that those which are held wait no longer.
+    pub fn close(&mut self) {
+        self.is_closed = true;
     }
 
-    /// Applies the updates that it holds. Returns their keys and results, in their order.
+    /// Sends one batch at most, and returns the answers that are final; none once it needs more updates, or is done.
     ///
     /// # Errors
-    /// If the scan fails, none of them was applied.
-    pub async fn flush(&mut self) -> Result<Vec<(Key, Result<Updated>)>> {
-        let held = mem::take(&mut self.held);
-        (self.bytes, self.needs_scan) = (0, false);
-        let mut lookup = KeyLookup::new(&self.schema, held.iter().map(|(key, _)| key));
-        if let Some(lookup) = &mut lookup {
-            self.map.scan_keys(|key| lookup.offer(key)).await?;
+    /// If the scan fails, none of the updates that are held was applied.
+    pub async fn next_batch(&mut self) -> Result<Option<Vec<UpdateAnswer<T>>>> {
+        let is_due = self.held_bytes >= Self::MAX_HELD_BYTES || (self.is_closed && self.pushed.is_empty());
+        if is_due && !self.held.is_empty() {
+            self.send_held().await.map(Some)
+        } else if self.pushed.is_empty() {
+            Ok(None)
+        } else {
+            self.send_pushed().await.map(Some)
         }
-        let (mut results, mut rest) = (Vec::with_capacity(held.len()), held.into_iter());
-        while rest.len() > 0 {
-            // The updates to send, and the places of their results.
-            let (mut batch, mut places) = (Vec::new(), Vec::new());
-            for (key, patch) in rest.by_ref().take(BATCH_ROWS) {
-                let found =
-                    lookup.as_ref().map_or_else(|| Found::One(key.clone()), |lookup| lookup.find(&key));
-                let unless_applied =
-                    if found == Found::Ambiguous { Updated::Ambiguous } else { Updated::Absent };
-                if let Found::One(complete) = found {
-                    batch.push((complete, patch));
-                    places.push(results.len());
-                }
-                results.push((key, Ok(unless_applied)));
-            }
-            for (place, answer) in places.into_iter().zip(self.send(&batch).await?) {
-                results[place].1 = answer.map(updated);
+    }
+
+    /// Sends or holds the next batch of new updates.
+    async fn send_pushed(&mut self) -> Result<Vec<UpdateAnswer<T>>> {
+        let batch = take_batch(&mut self.pushed);
+        if self.must_hold(&batch) {
+            self.holds_all = true;
+            batch.into_iter().for_each(|update| self.hold(update));
+            return Ok(Vec::new());
+        }
+        let patches = Vec::from_iter(batch.iter().map(|update| (update.key.clone(), update.patch.clone())));
+        let (puts, mut answers) = (self.send(&patches).await?, Vec::new());
+        for (update, put) in batch.into_iter().zip(puts) {
+            match put.map(updated) {
+                Ok(Updated::Absent) if update.key.affinity().is_none() => self.hold(update),
+                result => answers.push(UpdateAnswer { tag: update.tag, key: update.key, result }),
             }
         }
-        Ok(results)
+        Ok(answers)
+    }
+
+    /// Whether a batch waits for the scan untried. A key with an affinity must not overtake one without, which may mean its row.
+    fn must_hold(&self, batch: &[Update<T>]) -> bool {
+        let without = batch.iter().filter(|update| update.key.affinity().is_none()).count();
+        let may_overtake = without < batch.len() && (without > 0 || !self.held.is_empty());
+        self.holds_all || may_overtake || (self.has_affinity_column && without > 0)
+    }
+
+    fn hold(&mut self, update: Update<T>) {
+        self.held_bytes += ENTRY_BYTES + 3 * update.key.packed().len() + update.patch.size();
+        self.held.push_back(update);
+    }
+
+    /// Sends the next batch of held updates. The first one takes the scan.
+    async fn send_held(&mut self) -> Result<Vec<UpdateAnswer<T>>> {
+        if self.lookup.is_none() {
+            let mut lookup = KeyLookup::new(self.held.iter().map(|update| &update.key));
+            if let Some(lookup) = &mut lookup {
+                self.map.scan_keys(|key| lookup.offer(key)).await?;
+            }
+            self.lookup = lookup;
+        }
+        // The updates to send, and the places of their answers.
+        let (mut patches, mut places) = (Vec::new(), Vec::<usize>::new());
+        let mut answers: Vec<UpdateAnswer<T>> = Vec::new();
+        for Update { tag, key, patch } in take_batch(&mut self.held) {
+            let found =
+                self.lookup.as_ref().map_or_else(|| Found::One(key.clone()), |lookup| lookup.find(&key));
+            let unless_applied = if found == Found::Ambiguous { Updated::Ambiguous } else { Updated::Absent };
+            if let Found::One(complete) = found {
+                patches.push((complete, patch));
+                places.push(answers.len());
+            }
+            answers.push(UpdateAnswer { tag, key, result: Ok(unless_applied) });
+        }
+        if self.held.is_empty() {
+            (self.lookup, self.held_bytes, self.holds_all) = (None, 0, false);
+        }
+        for (place, put) in places.into_iter().zip(self.send(&patches).await?) {
+            answers[place].result = put.map(updated);
+        }
+        Ok(answers)
     }
 
     async fn send(&mut self, batch: &[(Key, Patch)]) -> Result<Vec<Result<Put>>> {
@@ -138,6 +226,11 @@ impl Updater {
         }
         Ok(answers)
     }
+}
+
+fn take_batch<T>(queue: &mut VecDeque<T>) -> Vec<T> {
+    let rows = queue.len().min(BATCH_ROWS);
+    queue.drain(..rows).collect()
 }
 
 fn updated(put: Put) -> Updated {

@@ -64,7 +64,7 @@ fn labels_without_the_card_change_one_row_each_or_are_reported() {
     let labels: String = (0..2_502).rev().map(|id| format!("{id},l{id}\n")).collect();
     let ended = payments.update("labels.csv", &format!("id,label\n1,old\n{labels}"), &[]);
     let expected = json!({
-        "read": 2_503, "updated": 2_500, "absent": 2, "ambiguous": 1, "skipped": 0,
+        "read": 2_503, "updated": 2_500, "absent": 2, "ambiguous": 1, "skipped": 0, "failed": 0, "unsent": 0,
         "absent_keys": [2_501, 2_500], "ambiguous_keys": [7],
     });
     assert_eq!(ended.json(), expected);
@@ -99,4 +99,49 @@ fn a_line_sets_what_it_names_and_a_broken_file_sets_nothing() {
     assert_eq!(changed(payments.rows("amount <> 1")), [json!([3.0, "x"])]);
     payments.update("c.csv", "id,card,label\n7,other,\n", &[]).json();
     assert_eq!(changed(payments.rows("amount <> 1")), [json!([3.0, null])]);
+}
+
+/// Without an affinity column: the ids 0 to 2,999 with the affinity `a`, the id 1 also with `b`, and the id 2 also with none.
+fn notes() -> Payments {
+    let notes = Payments { node: Node::start(&[]), folder: tempfile::tempdir().unwrap() };
+    let schema = r#"
+        format = 1
+        map = "payments"
+        key = { name = "id", type = "i64" }
+        columns = [{ name = "x", type = "str", nullable = true }, { name = "y", type = "str", nullable = true }]
+    "#;
+    notes.node.run(&["map", "create", "payments", "--schema", &notes.file("s.toml", schema)]).json();
+    let rows: String = (0..3_000).map(|id| format!("{id},a,,\n")).collect();
+    let rows = format!("id,__affinity,x,y\n{rows}1,b,,\n2,,,\n");
+    notes.node.run(&["map", "load", "payments", &notes.file("rows.csv", &rows)]).json();
+    notes
+}
+
+#[test]
+fn ids_find_their_rows_where_the_affinity_is_no_column() {
+    let notes = notes();
+    let report = notes.update("a.csv", "id,x\n0,new\n1,new\n2,new\n3000,new\n", &[]).json();
+    assert_eq!([&report["absent_keys"], &report["ambiguous_keys"]], [&json!([3_000]), &json!([1])]);
+    let mut changed = notes.rows("x = 'new'");
+    changed.sort_by_key(|row| row["id"].as_i64());
+    let keys = Vec::from_iter(changed.iter().map(|row| json!([row["id"], row["__affinity"]])));
+    assert_eq!(keys, [json!([0, "a"]), json!([2, null])]);
+
+    notes.update("b.csv", "id,__affinity,x\n5,,first\n5,a,last\n", &[]).json();
+    assert_eq!(notes.rows("id = 5")[0]["x"], "last");
+}
+
+#[test]
+fn a_refusal_after_the_scan_stops_the_updates_and_the_totals_add_up() {
+    let notes = notes();
+    // A row has room for one such text, which only its node can know.
+    let long = "x".repeat(600_000);
+    notes.update("a.csv", &format!("id,x\n3,{long}\n4,{long}\n"), &[]).json();
+    let rest: String = (5..3_000).map(|id| format!("{id},new\n")).collect();
+    let ended = notes.update("b.csv", &format!("id,y\n3,{long}\n4,{long}\n{rest}"), &[]);
+    assert!(ended.stderr.contains("failed line 3"), "{}", ended.stderr);
+    let report: Value = serde_json::from_str(&ended.stdout).unwrap();
+    let totals = ["read", "updated", "failed", "unsent"].map(|name| report[name].as_u64().unwrap());
+    assert_eq!(totals, [2_997, 2_046, 2, 949]);
+    assert_eq!(notes.rows("y = 'new'").len(), 2_046);
 }

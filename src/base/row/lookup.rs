@@ -2,13 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Schema;
 use crate::types::{Key, Result};
-
-/// Whether the schema has an affinity column, and the key no value of it.
-pub fn lacks_affinity(schema: &Schema, key: &Key) -> bool {
-    schema.affinity().is_some() && key.affinity().is_none()
-}
 
 /// The rows that a key may mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,16 +20,19 @@ pub enum Found {
 pub struct KeyLookup(BTreeMap<Key, Found>);
 
 impl KeyLookup {
-    /// Looks for those of the keys that [lack their affinity](lacks_affinity); none if all are complete.
-    pub fn new<'a>(schema: &Schema, keys: impl Iterator<Item = &'a Key>) -> Option<Self> {
-        let wanted = keys.filter(|key| lacks_affinity(schema, key)).map(|key| (key.clone(), Found::Absent));
+    /// Looks for those of the keys that have no affinity; none if all have one.
+    pub fn new<'a>(keys: impl Iterator<Item = &'a Key>) -> Option<Self> {
+        let wanted = keys.filter(|key| key.affinity().is_none()).map(|key| (key.clone(), Found::Absent));
         Some(KeyLookup(wanted.collect())).filter(|lookup| !lookup.0.is_empty())
     }
 
-    /// Takes the key of a stored row.
+    /// Takes the key of a stored row. One without an affinity is the wanted key itself, whatever other rows have its id.
     pub fn offer(&mut self, stored: Key) -> Result<()> {
-        if let Some(found) = self.0.get_mut(&Key::new(stored.payload(), None)?) {
-            *found = if *found == Found::Absent { Found::One(stored) } else { Found::Ambiguous };
+        let Some(found) = self.0.get_mut(&Key::new(stored.payload(), None)?) else { return Ok(()) };
+        if *found == Found::Absent || stored.affinity().is_none() {
+            *found = Found::One(stored);
+        } else if !matches!(&*found, Found::One(key) if key.affinity().is_none()) {
+            *found = Found::Ambiguous;
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ pub use json::{features_to_json, from_json, scalar_to_json, special as special_f
 pub use json_reader::read_json;
 pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
-pub use lookup::{Found, KeyLookup, lacks_affinity};
+pub use lookup::{Found, KeyLookup};
 pub use packed::RowRef;
 pub use patch::{Patch, Patcher};
 pub use scalar::{Scalar, VectorRef};

@@ -20,7 +20,7 @@ use embergrid_base::{
     row::Writer,
     types::{self, Error, Key},
 };
-use embergrid_client::{Description, Patcher, Updated, Updater};
+use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
 
 /// The most keys of each kind in the JSON answer. All are named on stderr.
 const LISTED_KEYS: usize = 1_000;
@@ -29,10 +29,11 @@ const LISTED_KEYS: usize = 1_000;
 ///
 /// A line sets the columns that the header or its JSON object names; an empty cell sets null. Other columns, rolling features and
 /// the row's expiry stay. Of equal keys the last wins. Keys that no row has are reported, and are no failure. A file is checked
-/// whole before its first row is sent; stdin stops at the broken line.
+/// whole before its first row is sent; stdin stops at the broken line. A refused update stops the command after its batch.
 ///
 /// The file may lack the map's affinity column. Its lines are then held in memory while the map's keys are scanned: once, and
-/// again for each further GiB. A key that several rows have is reported, and changes none.
+/// again for each further GiB. A key that several rows have is reported, and changes none. Where the affinity is no column, only
+/// the keys that are absent as they stand are looked up so.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map update payments labels.csv")]
 pub(super) struct Update {
@@ -57,7 +58,7 @@ pub(super) struct Update {
     skip_errors: bool,
 }
 
-/// How far the updates came.
+/// How far the updates came. The other numbers add up to `read`.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     read: u64,
@@ -65,6 +66,10 @@ struct Report {
     absent: u64,
     ambiguous: u64,
     skipped: u64,
+    /// The lines whose errors stopped the command.
+    failed: u64,
+    /// The updates that had no answer yet when it stopped.
+    unsent: u64,
     absent_keys: Vec<Value>,
     ambiguous_keys: Vec<Value>,
 }
@@ -76,7 +81,11 @@ impl fmt::Display for Report {
         write!(
             f,
             "{read} rows read, {updated} updated, {absent} absent, {ambiguous} ambiguous, {skipped} skipped"
-        )
+        )?;
+        if self.failed + self.unsent > 0 {
+            write!(f, ", {} failed, {} not sent", count(self.failed), count(self.unsent))?;
+        }
+        Ok(())
     }
 }
 
@@ -89,10 +98,10 @@ impl Update {
             true => None,
             false => Some(self.check(Batches::read(self.open(&description)?, interrupt.clone())).await?),
         };
-        let batches = Batches::read(self.open(&description)?, interrupt);
+        let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
             updater: Updater::new(map)?,
-            held: Vec::new(),
+            interrupt,
             skip_errors: self.skip_errors,
             output: context.output,
             progress: context.output.progress(total, "rows"),
@@ -149,9 +158,9 @@ impl Update {
 
 /// Updates under way.
 struct Sending {
-    updater: Updater,
-    /// The lines of the updates that it holds.
-    held: Vec<u64>,
+    /// Its tags are the numbers of lines.
+    updater: Updater<u64>,
+    interrupt: Interrupt,
     skip_errors: bool,
     output: Output,
     progress: ProgressBar,
@@ -163,14 +172,13 @@ impl Sending {
         loop {
             let batch = batches.next().await?;
             if batch.is_empty() {
-                return self.flush().await;
+                self.updater.close();
+                return self.send().await;
             }
             for line in batch {
                 self.take(line).await?;
             }
-            if self.updater.is_due() {
-                self.flush().await?;
-            }
+            self.send().await?;
         }
     }
 
@@ -178,28 +186,56 @@ impl Sending {
         self.report.read += 1;
         match line {
             Ok(PatchLine { number, key, patch }) => {
-                self.updater.push(key, patch);
-                self.held.push(number);
-                Ok(())
+                self.updater.push(number, key, patch);
+                self.report.unsent += 1;
             }
-            Err(Fault::Line(error)) if self.skip_errors => self.skip(error),
-            // What came before the broken line is applied.
-            Err(fault) => self.flush().await.and(Err(Error::from(fault).into())),
+            Err(fault) => {
+                let fatal = match fault {
+                    Fault::Line(error) => self.skip(error),
+                    Fault::File(error) => Some(error),
+                };
+                if let Some(error) = fatal {
+                    // What came before the broken line is applied.
+                    self.updater.close();
+                    self.send().await?;
+                    return Err(error.into());
+                }
+            }
         }
+        Ok(())
     }
 
-    /// Applies the updates that are held, and reports on them.
-    async fn flush(&mut self) -> Result {
-        let (numbers, mut refusals) = (std::mem::take(&mut self.held), Vec::new());
-        for (number, (key, result)) in numbers.into_iter().zip(self.updater.flush().await?) {
-            match result {
-                Ok(updated) => self.count(number, &key, updated),
-                Err(error) => refusals.push(error.within(format_args!("line {number}"))),
+    /// Applies the updates that need not wait, batch by batch, until one fails or the user asks to stop.
+    async fn send(&mut self) -> Result {
+        while let Some(answers) = self.updater.next_batch().await? {
+            self.record(answers)?;
+            if self.interrupt.is_asked() && self.report.unsent > 0 {
+                return Err(Error::unavailable("stopped before all updates were sent")
+                    .hint("what was acknowledged is stored; run the command again to write the rest")
+                    .into());
             }
         }
-        self.progress.set_position(self.report.read);
-        // Every answer is counted before the first refusal stops the command.
-        refusals.into_iter().try_for_each(|refusal| self.skip(refusal))
+        Ok(())
+    }
+
+    /// Counts every answer of a batch. Its first failure is the result, and the others are named on stderr.
+    fn record(&mut self, answers: Vec<UpdateAnswer<u64>>) -> Result {
+        let mut failures: Vec<Error> = Vec::new();
+        for UpdateAnswer { tag: number, key, result } in answers {
+            self.report.unsent -= 1;
+            match result {
+                Ok(updated) => self.count(number, &key, updated),
+                Err(error) => {
+                    let error = error.within(format_args!("line {number}"));
+                    failures.extend(self.skip(error));
+                }
+            }
+        }
+        self.progress.set_position(self.report.read - self.report.unsent);
+        for error in failures.iter().skip(1) {
+            self.progress.suspend(|| self.output.note(format_args!("failed {}", error.message)));
+        }
+        failures.into_iter().next().map_or(Ok(()), |error| Err(error.into()))
     }
 
     fn count(&mut self, number: u64, key: &Key, updated: Updated) {
@@ -218,13 +254,14 @@ impl Sending {
         self.progress.suspend(|| self.output.note(format_args!("line {number}: {what} the key {key}")));
     }
 
-    /// Counts a line that is left out, or stops at it. A transient error is no fault of its line.
-    fn skip(&mut self, error: Error) -> Result {
+    /// Counts a line that is left out, or gives its error back to stop at it. A transient error is no fault of its line.
+    fn skip(&mut self, error: Error) -> Option<Error> {
         if !self.skip_errors || error.is_transient() {
-            return Err(error.into());
+            self.report.failed += 1;
+            return Some(error);
         }
         self.report.skipped += 1;
         self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
-        Ok(())
+        None
     }
 }

@@ -32,6 +32,8 @@ use embergrid_node::runtime::ReceiveShare;
 
 /// A batch with more malformed rows is refused whole: to explain a refusal costs more than to store a row.
 const MAX_MALFORMED: usize = 1_000;
+/// The most keys that are copied at a time to see whether they have rows.
+const PROBED_KEYS: usize = 1_024;
 
 pub(super) async fn put(call: Call) -> Result<Response> {
     let (options, unit) = (put_options(&call)?, call.parse("time_unit")?);
@@ -211,10 +213,35 @@ impl Batch {
     /// Completes the keys that lack their affinity, with one scan for all.
     async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.decoded.operations.iter().map(|(key, _)| key);
-        let Some(mut found) = KeyLookup::new(schema_to_update(&self.map)?, keys) else { return Ok(()) };
+        let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
+        if schema_to_update(&self.map)?.affinity().is_none() && self.are_keys_complete().await {
+            return Ok(());
+        }
         lookup::scan(&self.call.service, &self.map, &mut found).await?;
         self.decoded.map_keys(|key| lookup::complete(&found, &self.map, key));
         Ok(())
+    }
+
+    /// Whether each key without an affinity is known to have a row as it is. It reads before anything is written, so that
+    /// the updates of a row keep their order.
+    async fn are_keys_complete(&mut self) -> bool {
+        for operations in self.decoded.operations.chunks(PROBED_KEYS) {
+            let mut reads = Vec::new();
+            for (key, _) in operations {
+                if key.affinity().is_none() {
+                    reads.push((key.clone(), Verb::Get(v1::GetOp::default())));
+                }
+            }
+            let mut answered = 0;
+            while answered < reads.len() {
+                let results = self.bulk.execute_window(&reads[answered..]).await;
+                answered += results.len();
+                if !results.iter().all(|result| matches!(result, Ok(Done::Read(Some(_))))) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// Executes the puts of a map with rolling features in the order of their events, and counts those that are too late.
