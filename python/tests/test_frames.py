@@ -89,7 +89,8 @@ def test_values_and_nulls_of_every_type(bind):
     given = pd.DataFrame({"id": ["007", "7"], **SMALL, **{name: pair[0] for name, pair in columns.items()}})
     rows = bind(given, timezone="UTC")
     rows.put_all(given)
-    stored = {row.pop("id"): row for row in rows.query()}
+    origins = ("__model.", "__unscored.")
+    stored = {row["id"]: {c: row[c] for c in row if c != "id" and not c.startswith(origins)} for row in rows.query()}
     for name, (_, value) in columns.items():
         assert (stored["007"][name], stored["7"][name]) == (value, None)
     for _, record in given.iterrows():
