@@ -43,10 +43,11 @@ impl Binding {
     }
 
     /// Whether another definition computes the same features for the same model, in whichever version, and stores the same
-    /// quantities.
+    /// quantities. It may add expressions for features that no version has read: no stored score depends on them.
     pub(super) fn has_meaning_of(&self, file: &BindingFile, quantities: &BTreeMap<String, Quantity>) -> bool {
+        let is_unchanged = |name: &String| self.file.features.get(name) == file.features.get(name);
         self.file.model.name == file.model.name
-            && self.file.features == file.features
+            && self.file.features.keys().chain(self.read_by.keys()).all(is_unchanged)
             && self.quantities == *quantities
     }
 

@@ -135,3 +135,21 @@ fn one_of_several_outputs_is_known_by_its_own_name_alone() {
     bound.bind("cancer@champion", "demand").unwrap();
     assert!(bound.promote(regressor("price", &["0"])).is_err());
 }
+
+#[test]
+fn an_expression_for_a_feature_that_no_version_has_read_keeps_the_id() {
+    let keeps_id = |features: &[(&str, &str)]| {
+        let mut catalog = toured();
+        let before = catalog.binding("screen").unwrap().id;
+        let mut wider = version(2);
+        wider.inputs[0].features.push("area".into());
+        wider.inputs[0].width = 2;
+        catalog.apply(&Command::AddModel { version: wider, alias: None }).unwrap();
+        let mut file = binding("screen", "malignant", "cancer@2");
+        file.features = features.iter().map(|&(name, text)| (name.to_owned(), text.to_owned())).collect();
+        catalog.apply(&Command::ApplyBinding(file)).unwrap();
+        catalog.binding("screen").unwrap().id == before
+    };
+    assert!(keeps_id(&[("area", "radius * radius")]));
+    assert!(!keeps_id(&[("area", "radius * radius"), ("radius", "radius / 2")]));
+}
