@@ -75,13 +75,12 @@ pub(super) fn lines(stored: &Value, unscored: &[Unscored]) -> String {
     }
     for from in stored["lineage"].as_array().into_iter().flatten().filter(|from| from["model_version"] != 0) {
         let part = |name: &str| from[name].to_string().trim_matches('"').to_owned();
-        lines.push(format!(
-            "scored by {} with {} version {}, of row version {}",
-            part("binding"),
-            part("model"),
-            part("model_version"),
-            part("row_version")
-        ));
+        let origin = match part("model").as_str() {
+            "" => "a former binding,".to_owned(),
+            model => format!("{} with {model}", part("binding")),
+        };
+        let (version, row_version) = (part("model_version"), part("row_version"));
+        lines.push(format!("scored by {origin} version {version}, of row version {row_version}"));
     }
     lines.extend(unscored.iter().map(no_score));
     lines.join("\n")

@@ -36,9 +36,14 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The model and its version, as `name@1`; none if the model has refused the row.
+    /// The model and its version, as `name@1`; none if the model has refused the row. The model's name is not known
+    /// once the binding is deleted or replaced, which gives `a former binding, version 1`.
     pub fn model(&self) -> Option<String> {
-        (self.model_version > 0).then(|| format!("{}@{}", self.binding.model, self.model_version))
+        match (self.binding.model.as_str(), self.model_version) {
+            (_, 0) => None,
+            ("", version) => Some(format!("a former binding, version {version}")),
+            (model, version) => Some(format!("{model}@{version}")),
+        }
     }
 }
 
@@ -70,5 +75,21 @@ impl Row {
     /// Reads the columns into a struct, by name. Fails for a plain map.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T> {
         row::from_row(self.columns()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_score_of_a_former_binding_has_its_version_and_a_refusal_has_none() {
+        let model = |name: &str, model_version| {
+            let binding = Arc::new(Binding { model: name.to_owned(), ..Binding::deleted(3, "payments") });
+            Lineage { binding, model_version, row_version: RowVersion(1) }.model()
+        };
+        assert_eq!(model("fraud", 2).as_deref(), Some("fraud@2"));
+        assert_eq!(model("", 2).as_deref(), Some("a former binding, version 2"));
+        assert_eq!(model("fraud", 0), None);
     }
 }
