@@ -13,12 +13,14 @@ use embergrid_base::{
     row::{Scalar, Schema, scalar_to_json},
     types::{Error, Key, Result},
 };
-use embergrid_client::{Description, Row};
+use embergrid_client::{Description, Lineage, Row};
 
 pub(super) const AFFINITY: &str = "__affinity";
 pub(in crate::cli) const VERSION: &str = "__version";
 /// Before the name of a binding.
 const MODEL: &str = "__model.";
+/// Before the name of a binding, in the result of a Python query.
+const UNSCORED: &str = "__unscored.";
 /// Before an affinity that is not written as text.
 const BASE64: &str = "base64:";
 
@@ -78,15 +80,15 @@ impl ExportLayout {
         values.push(row.version.0.into());
         for name in &self.bindings {
             let lineage = row.lineage.iter().find(|from| from.binding.name == *name);
-            values.push(lineage.map(|from| format!("{}@{}", from.binding.model, from.model_version)).into());
+            values.push(lineage.and_then(Lineage::model).into());
         }
         Ok(values)
     }
 }
 
-/// Whether this column of an export describes the row, and is none of the map's.
+/// Whether this column of an export or a query describes the row, and is none of the map's.
 pub(super) fn is_metadata(name: &str) -> bool {
-    name == VERSION || name.starts_with(MODEL)
+    name == VERSION || name.starts_with(MODEL) || name.starts_with(UNSCORED)
 }
 
 fn affinity_text(affinity: &[u8]) -> String {

@@ -75,15 +75,15 @@ impl Shape {
         Builder::of(&self.schema, self.writer).with_time_unit(self.dialect.time_unit)
     }
 
-    /// Whether a column of the file is passed over: it is ignored, has no name (pandas' index), or is what the grid has
-    /// computed for an exported row.
+    /// Whether a column of the file is passed over: it is ignored, has no name (pandas' index), describes the row, or is
+    /// what the grid has computed for an exported row.
     fn skips(&self, name: &str, is_export: bool) -> bool {
         // The command line has split a name at its commas.
         let parts = name.split(',');
         name.is_empty()
             || self.ignored.iter().any(|ignored| ignored == name)
             || self.ignored.windows(parts.clone().count()).any(|ignored| parts.clone().eq(ignored))
-            || (is_export && export::is_metadata(name))
+            || export::is_metadata(name)
             || (is_export
                 && self.writer == Writer::Client
                 && self.schema.named(name).is_some_and(Column::is_computed))

@@ -163,6 +163,14 @@ fn a_quote_that_may_have_swallowed_rows_is_a_fault_of_the_file() {
 }
 
 #[test]
+fn the_origin_of_scores_is_passed_over_in_any_file() {
+    let text = "id,amount,__model.risk,__unscored.risk\n1,2,risk@1,\n2,3,,late\n";
+    assert_eq!(outcomes(text, Format::Csv, &shape()), "rr");
+    let text = r#"{"id": 1, "amount": 2, "__model.risk": null, "__unscored.risk": "late"}"#;
+    assert_eq!(outcomes(text, Format::Jsonl, &shape()), "r");
+}
+
+#[test]
 fn missing_keys_do_not_overwrite_each_other() {
     let shape = Shape { key_kind: Some(KeyKind::Str), ..shape() };
     assert_eq!(outcomes("id,amount\n,1\n  ,2\n\"\",3\n\"\",4\n", Format::Csv, &shape), "llrl");
