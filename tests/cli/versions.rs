@@ -32,8 +32,15 @@ fn versions_follow_each_other_and_are_removed() {
         for command in written["commands"].as_array().unwrap() {
             run(command.as_str().unwrap().trim_start_matches("embergrid ")).json();
         }
-        let row = run("map export people --where prediction>0.5").json();
-        assert_eq!(row["__model.people"], format!("risk@{version}"));
+        let scored_by = || run("map export people --where prediction>0.5").json()["__model.people"].clone();
+        assert_eq!(written["rescore"].is_null(), version == 1);
+        if let Some(rescore) = written["rescore"].as_str() {
+            if version == 2 {
+                assert_eq!(scored_by(), "risk@1", "the commands keep what was served");
+            }
+            run(rescore.trim_start_matches("embergrid ")).json();
+        }
+        assert_eq!(scored_by(), format!("risk@{version}"));
     }
 
     // A write that changes no input keeps the score, but not one of a bench.

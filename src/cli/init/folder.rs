@@ -122,13 +122,15 @@ impl<'a> Folder<'a> {
             load += " --skip-errors";
         }
         commands.push(load + &self.rows().1.options());
-        // The load keeps the scores of rows that the map has already.
-        if self.sketch.existing.version > 0
-            && let Ok(binding) = BindingFile::parse("the binding", &self.binding.text)
-        {
-            commands.push(format!("embergrid job score {map} --binding {}", binding.name));
-        }
         commands
+    }
+
+    /// The command that replaces the scores of earlier versions, if there are such versions. It is not among the
+    /// [`commands`](Self::commands), because it overwrites what was served.
+    pub(super) fn rescore_command(&self) -> Option<String> {
+        let binding = BindingFile::parse("the binding", &self.binding.text).ok()?;
+        (self.sketch.existing.version > 0)
+            .then(|| format!("embergrid job score {} --binding {}", self.sketch.map, binding.name))
     }
 }
 

@@ -171,12 +171,10 @@ fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
         let _ = writeln!(text, "wrote {}", path.display());
     }
     let _ = write!(text, "\nNext, with a node running (`embergrid node`):\n  {}", commands.join("\n  "));
-    if folder.sketch.existing.version > 0 {
-        text += "\nWithout the last command, stored rows keep the scores of the earlier version.";
-    }
     let object = json!({
         "files": written,
         "commands": commands,
+        "rescore": folder.rescore_command(),
         "version": folder.sketch.version(),
         "comparison": outcome.report,
         "refused": { "rows": outcome.refused.rows, "reasons": outcome.refused.reasons },
@@ -201,6 +199,9 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
             "{} does not fit this version: carry your edits over to the new binding, which follows no alias.",
             before.path.display()
         ));
+    }
+    if let Some(command) = folder.rescore_command() {
+        notes.push(format!("Stored rows may keep their earlier scores. To overwrite them all: `{command}`."));
     }
     for scored in &existing.scored_maps {
         if scored != map {
