@@ -53,7 +53,9 @@ impl Selection {
                 let view = rows::view(&self.map, record)?;
                 (rows::wire_key(&Key::from_packed(record.key())?), Some(keyed_row::Row::View(view)))
             }
-            RowForm::Packed => (rows::packed_key(record), Some(keyed_row::Row::Stored(stored(&self.map, record)))),
+            RowForm::Packed => {
+                (rows::packed_key(record), Some(keyed_row::Row::Stored(stored(&self.map, record))))
+            }
             RowForm::Keys => (rows::packed_key(record), None),
         };
         Ok(Some(v1::KeyedRow { key: Some(key), row }))
