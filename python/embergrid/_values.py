@@ -50,7 +50,7 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
 
 
 def _singles(given: Any, vector: Any) -> Any:
-    """`vector`, the array of the elements `given`, as 32-bit floats. Refuses to round a large integer or to overflow."""
+    """`vector`, the array of the elements `given`, as 32-bit floats. Refuses overflow and rounded large integers."""
     with np.errstate(over="ignore"):
         singles = vector.astype("<f4")
     for at in np.flatnonzero(np.abs(singles) >= EXACT_INTEGER):
