@@ -1,5 +1,7 @@
 """The frame of a partial update, and the report of what became of it."""
 
+from __future__ import annotations
+
 import warnings
 from typing import Any
 

@@ -1,7 +1,7 @@
 //! The schedule of a bulk write: which rows are sent together, and which are sent again.
 //!
 //! Rows with equal keys are never in flight together. The events of one entity are: each names the one before it, and the
-//! primary refuses one that has overtaken it (protocol rule 57). Such a row is sent again.
+//! primary refuses one that has overtaken it (protocol rule 58). Such a row is sent again.
 
 use std::{
     collections::{HashMap, HashSet},

@@ -1,4 +1,4 @@
-//! Precedence constraints between writes (protocol rule 57).
+//! Precedence constraints between writes (protocol rule 58).
 
 use std::num::NonZeroU64;
 

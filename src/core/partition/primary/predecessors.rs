@@ -1,4 +1,4 @@
-//! Precedence between the writes of a client (protocol rule 57).
+//! Precedence between the writes of a client (protocol rule 58).
 
 use std::{collections::BTreeSet, num::NonZeroU64};
 

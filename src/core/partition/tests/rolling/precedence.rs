@@ -1,4 +1,4 @@
-//! Rule 57: a write does not overtake the one that it names.
+//! Rule 58: a write does not overtake the one that it names.
 
 use std::num::NonZeroU64;
 
