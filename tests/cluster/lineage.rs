@@ -58,7 +58,9 @@ async fn every_node_tells_where_a_score_comes_from_or_why_it_is_null() {
 
     row["mean_radius"] = json!(0.0);
     let path = "/v1/maps/screening/rows/1";
-    for node in &cluster.nodes {
+    for (texture, node) in (1..).zip(&cluster.nodes) {
+        // The same inputs would keep the refusal, once it is stored.
+        row["mean_texture"] = json!(texture);
         let (_, put) = json_of(&node.address, "POST", path, &row.to_string()).await;
         assert_eq!(put["unscored"][0]["cause"], "pending");
     }

@@ -29,12 +29,16 @@ pub(super) fn plan(binding: &Binding, inputs: &[InputPlan], schema: &Schema) -> 
 }
 
 impl Compiled {
-    /// Whether two rows are identical in every column that one of these versions of the model reads. Both must be read through
-    /// the schema that the binding was compiled for.
-    pub fn reads_same(&self, model_versions: &[u32], a: RowRef<'_>, b: RowRef<'_>) -> bool {
-        let is_read =
-            |read: &&ColumnRead| model_versions.iter().any(|version| read.versions.contains(version));
-        self.reads.iter().filter(is_read).all(|read| is_identical(a.value(read.column), b.value(read.column)))
+    /// Whether two rows are identical in every column that counts, which is decided by the model versions that read it. Both
+    /// rows must be read through the schema that the binding was compiled for.
+    pub fn reads_same(
+        &self,
+        counts: impl Fn(&RangeInclusive<u32>) -> bool,
+        a: RowRef<'_>,
+        b: RowRef<'_>,
+    ) -> bool {
+        let mut reads = self.reads.iter().filter(|read| counts(&read.versions));
+        reads.all(|read| is_identical(a.value(read.column), b.value(read.column)))
     }
 }
 

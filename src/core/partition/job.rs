@@ -111,7 +111,7 @@ impl ScoredRow {
         }
         let schema = map.map.schema().filter(|_| stored.row_version() != self.before.row_version())?;
         let [read, written] = [&self.before, stored].map(|row| RowRef::trusted(schema, row.value()).ok());
-        if !binding.reads_same(&[binding.model.version], read?, written?) {
+        if !binding.reads_same(|versions| versions.contains(&binding.model.version), read?, written?) {
             return None;
         }
         ScoredRow::new(stored.clone(), map, binding, job, &self.scores).ok().map(|row| row.after)

@@ -1,5 +1,7 @@
 //! A score stays for as long as the values that it was computed from (protocol rule 57).
 
+use std::ops::RangeInclusive;
+
 use smallvec::SmallVec;
 
 use super::MapView;
@@ -22,7 +24,7 @@ pub(super) struct KeptScores<'a> {
 }
 
 impl<'a> KeptScores<'a> {
-    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is no score: the model is asked again.
+    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score.
     pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8]) -> Self {
         let mut kept = KeptScores::default();
         let Some(schema) = map.map.schema() else { return kept };
@@ -30,15 +32,20 @@ impl<'a> KeptScores<'a> {
         else {
             return kept;
         };
-        for from in old.lineage().filter(|from| !from.is_refused() && !Mutant::RescoresEveryWrite.is_on()) {
+        for from in old.lineage().filter(|_| !Mutant::RescoresEveryWrite.is_on()) {
             let Some(binding) = map.binding(from.binding) else { continue };
-            if binding.reads_same(&[binding.model.version, from.model_version], before, after)
-                || Mutant::KeepsStaleScores.is_on()
-            {
+            // A refusal does not say which version has refused.
+            let is_reader = |versions: &RangeInclusive<u32>| {
+                from.is_refused()
+                    || versions.contains(&binding.model.version)
+                    || versions.contains(&from.model_version)
+            };
+            if binding.reads_same(is_reader, before, after) || Mutant::KeepsStaleScores.is_on() {
                 kept.values.extend(
                     binding.outputs.iter().map(|output| (output.column, before.value(output.column))),
                 );
-                kept.lineage.push(Lineage { kept_from: from.kept_from.or(Some(old.row_version())), ..from });
+                let kept_from = from.kept_from.or(Some(old.row_version())).filter(|_| !from.is_refused());
+                kept.lineage.push(Lineage { kept_from, ..from });
             }
         }
         kept
@@ -57,7 +64,7 @@ pub(super) fn with_features(map: &MapView, old: &Record, filled: &[u8]) -> Resul
     let voided = |from: Lineage<'_>| {
         let binding = map.binding(from.binding)?;
         let version = if from.is_refused() { binding.model.version } else { from.model_version };
-        (!binding.reads_same(&[version], before, after)).then_some(&**binding)
+        (!binding.reads_same(|versions| versions.contains(&version), before, after)).then_some(&**binding)
     };
     let voided: SmallVec<[&Compiled; 2]> = old.lineage().filter_map(voided).collect();
     let outputs = voided.iter().flat_map(|binding| &binding.outputs);

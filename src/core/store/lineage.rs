@@ -39,8 +39,8 @@ pub struct Lineage<'a> {
 }
 
 impl<'a> Lineage<'a> {
-    /// In place of a model version: the model cannot take the row, which is stored without the score. Only a write or a job
-    /// tries it again (protocol rule 23).
+    /// In place of a model version: the model cannot take the row, which is stored without the score. Only a job, or a write that
+    /// changes an input, tries it again (protocol rule 23).
     pub const REFUSED: u32 = 0;
 
     /// Of a score that a write has requested.

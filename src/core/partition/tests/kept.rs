@@ -92,13 +92,15 @@ fn an_owed_score_comes_and_a_write_that_waits_keeps_it() {
 }
 
 #[test]
-fn a_refusal_has_its_reason_and_only_a_write_tries_again() {
+fn a_refusal_has_its_reason_and_only_another_input_tries_again() {
     let mut bench = Bench::bound("mode = 'async'");
     bench.request(card(1, "a", 1.0));
     bench.failed(1, Error::invalid("index 9 is out of range"));
     assert_causes(&bench, &[Cause::Refused("index 9 is out of range")]);
     assert_eq!(bench.tick(100_000_000), NOTHING);
-    assert_eq!(bench.request(card(2, "a", 1.0))[2], "score 2 risk@1 a");
+    bench.request(card(2, "a", 1.0));
+    assert_causes(&bench, &[Cause::Refused("index 9 is out of range")]);
+    assert_eq!(bench.request(card(3, "a", 2.0))[2], "score 2 risk@1 a");
     assert_causes(&bench, &[Cause::Pending]);
 }
 

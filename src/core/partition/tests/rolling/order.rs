@@ -52,11 +52,10 @@ fn the_deadline_of_its_client_neither_refuses_an_event_nor_lets_it_overtake() {
 fn a_row_that_the_model_cannot_take_is_stored_and_not_tried_again() {
     let mut map = queued();
     assert_eq!(map.score(1, Err(Error::invalid("null"))), ["a1 n=0 by 0", "a2 n=1 by 1"]);
-    map.pay("a1", 0);
-    assert_eq!(map.score(3, Err(Error::invalid("null"))), ["a1 n=0 by 0"], "nor is its label refused");
+    assert_eq!(map.pay("a1", 0), ["a1 n=0 by 0"], "its label keeps the refusal");
     map.pay("a3", 0);
-    assert_eq!(map.score(4, Err(Error::overloaded("full"))), ["a3 n=2 unscored", "score 5: a3 n=2"]);
-    map.score(5, Err(Error::invalid("null")));
+    assert_eq!(map.score(3, Err(Error::overloaded("full"))), ["a3 n=2 unscored", "score 4: a3 n=2"]);
+    map.score(4, Err(Error::invalid("null")));
     assert_eq!(map.row("a3"), "a3 n=2 by 0");
     assert_eq!(map.pass_until(60_000), NOTHING);
 }
