@@ -55,11 +55,13 @@ fn redefined(known: &Feature) -> Error {
         .hint("stored rows may hold its values: give the new definition a new name")
 }
 
-/// The columns of a file, with those that the grid has filled for features which the file lacks.
-pub(super) fn with_retired_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
-    let retired =
-        present.columns().iter().filter(|column| column.is_rolling && asked.column(&column.name).is_none());
-    let mut columns: Vec<_> = asked.columns().iter().chain(retired).cloned().collect();
+/// The columns of a file, with the features and scores that the grid has filled and the file lacks.
+pub(super) fn with_computed_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
+    let omitted = present
+        .columns()
+        .iter()
+        .filter(|column| column.is_computed() && asked.column(&column.name).is_none());
+    let mut columns: Vec<_> = asked.columns().iter().chain(omitted).cloned().collect();
     columns.sort_by_key(|column| (column.is_score, column.is_rolling));
     Schema::new(asked.id(), columns)
 }

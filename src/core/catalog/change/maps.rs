@@ -93,7 +93,7 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     let id = SchemaId(catalog.next.schema);
     let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
         .map_err(|error| error.within(&place))?;
-    let asked = &features::with_retired_columns(asked, present)?;
+    let asked = &features::with_computed_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
         let count = |rolling: &Option<Rolling>| rolling.as_ref().map(|rolling| rolling.features.len());

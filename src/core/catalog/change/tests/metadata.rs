@@ -183,6 +183,14 @@ fn a_map_is_created_once_and_takes_nullable_columns() {
 }
 
 #[test]
+fn a_definition_may_leave_out_scores() {
+    let mut catalog = after(&[found(), Command::CreateMap(screening())]);
+    let data = columns().into_iter().filter(|column| !column.is_score).collect();
+    let response = catalog.apply(&Command::CreateMap(schema_of(data)));
+    assert!(matches!(response, Ok(Response::Map { outcome: MapOutcome::Unchanged, .. })), "{response:?}");
+}
+
+#[test]
 fn another_definition_of_a_map_is_a_conflict_that_names_the_column() {
     let mut catalog = after(&[found(), Command::CreateMap(screening())]);
     let mut changed = |edit: &dyn Fn(&mut Vec<Column>)| {
@@ -194,7 +202,7 @@ fn another_definition_of_a_map_is_a_conflict_that_names_the_column() {
     assert_eq!(changed(&|columns| columns[0].kind = Kind::F32), "the column `radius` is f64, not f32");
     assert_eq!(changed(&|columns| columns[0].nullable = true), "the column `radius` is not nullable");
     assert_eq!(changed(&|columns| columns[0].max = Some(9.5)), "the column `radius` has min 0 and max none");
-    assert_eq!(changed(&|columns| columns[2].name = "x".into()), "the column `benign` is missing");
+    assert_eq!(changed(&|columns| columns[0].name = "x".into()), "the column `radius` is missing");
     assert_eq!(
         changed(&|columns| {
             columns.remove(1);
