@@ -125,7 +125,9 @@ proptest! {
         let (mut entity, mut newest) = (Entity::new(&AGGREGATES, &[1, longest]), None);
         for (step, x) in events {
             let (time, x) = (newest.unwrap_or(0) + step * HOUR / 4, x.map(|x| 1e8 + f64::from(x)));
-            let (read, has_features) = (entity.read(time, x), newest.is_none_or(|newest| newest - time <= HOUR));
+            // An outlier does not make an event late.
+            let ahead = History(&entity.history).at(time).newest();
+            let (read, has_features) = (entity.read(time, x), ahead.is_none_or(|ahead| ahead - time <= HOUR));
             for (aggregate, hours) in AGGREGATES.iter().flat_map(|aggregate| [(aggregate, 1), (aggregate, longest)]) {
                 let expected = entity.expected(aggregate, time - hours * HOUR, time, x).filter(|_| has_features);
                 prop_assert!(is_close(read(aggregate, hours), expected), "{aggregate} over {hours}h: {expected:?}");

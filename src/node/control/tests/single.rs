@@ -130,9 +130,9 @@ fn a_data_folder_that_cannot_be_used_is_named() {
         error.message.starts_with(&format!("the data folder `{}` cannot be used", file.display())),
         "{error}"
     );
-    std::fs::write(folder.path().join("node.toml"), "format = 1\nnode = \"zz\"\n").unwrap();
+    std::fs::write(folder.path().join("node.toml"), "format = 1\nnode = \"zz\"\nsum = \"0\"\n").unwrap();
     let error = life(folder.path(), async |_| ()).unwrap_err();
-    assert!(error.message.ends_with("node.toml: `zz` is not a node's id"), "{error}");
+    assert!(error.message.ends_with("node.toml: the sum is not that of the node"), "{error}");
 }
 
 #[tokio::test]
