@@ -1,11 +1,11 @@
 //! `map update`: some columns of existing rows, from a file.
 
-use std::fs;
+use std::{fs, io::Write, process::Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::process::{Ended, Node};
+use crate::process::{Ended, Node, embergrid};
 
 const SCHEMA: &str = r#"
 format = 1
@@ -144,4 +144,19 @@ fn a_refusal_after_the_scan_stops_the_updates_and_the_totals_add_up() {
     let totals = ["read", "updated", "failed", "unsent"].map(|name| report[name].as_u64().unwrap());
     assert_eq!(totals, [2_997, 2_046, 2, 949]);
     assert_eq!(notes.rows("y = 'new'").len(), 2_046);
+}
+
+#[test]
+fn a_pipe_with_a_path_is_read_once() {
+    let payments = Payments::new(1);
+    let piped = |verb: &str, text: &str, flags: &[&str]| {
+        let mut command = embergrid(&["--json", "--addr", &payments.node.address, "map", verb, "payments"]);
+        command.arg("/dev/stdin").args(flags).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+        Ended::from(child.wait_with_output().unwrap()).json()
+    };
+    let row = r#"{"id": 9, "card": "c", "time": "2024-01-01T00:00:00Z", "amount": 1}"#;
+    assert_eq!(piped("load", row, &["--format", "jsonl"])["acknowledged"], 1);
+    assert_eq!(piped("update", "id,label\n9,x\n", &[])["updated"], 1);
 }

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
 use super::survey;
-use crate::cli::rows::{Cells, Dialect, Records, VERSION, civil, unreadable};
+use crate::cli::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
 use embergrid_base::{
     row::{Column, Kind, Schema, schema_file::check_column},
     types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
@@ -84,6 +84,10 @@ impl Key {
 impl Table {
     /// Reads the file. The key is `key` if given, else the column whose name says so.
     pub(super) fn read(path: &Path, map: &str, key: Option<&str>, given: &Dialect) -> Result<Table> {
+        if is_stream(path) {
+            return Err(Error::invalid(format!("{}: it can be read only once", path.display()))
+                .hint("`init` reads the rows several times: save them in a file"));
+        }
         let open = || File::open(path).map_err(|error| unreadable(path, &error));
         let dialect = survey::dialect(open()?, given).map_err(|error| error.within(path.display()))?;
         let mut table =

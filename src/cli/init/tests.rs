@@ -327,3 +327,10 @@ fn bundled_models_bind_without_an_edit() {
         Trial::new(&Folder::new(sketch).unwrap(), &loaded).unwrap();
     }
 }
+
+#[test]
+fn rows_that_can_be_read_only_once_are_refused() {
+    let path = std::path::PathBuf::from("/dev/null");
+    let refusal = Table::read(&path, "things", None, &Dialect::default()).unwrap_err();
+    assert!(refusal.message.contains("only once"), "{refusal}");
+}

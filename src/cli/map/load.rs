@@ -42,7 +42,7 @@ const BATCH: usize = 2048;
 pub(super) struct Load {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdin.
+    /// The file, or `-` for stdin. A pipe is treated as stdin is.
     #[arg(value_name = "FILE|-")]
     file: PathBuf,
     /// The column that is the key [default: the one that the map's schema names].
@@ -89,7 +89,7 @@ impl Loaded {
             "rows that were too late to get rolling features, and are stored with nulls for them: {}, the first in line {line}",
             count(self.late)
         ))
-        .hint("load older rows before newer ones, into a new map; files are sorted, stdin is not. `--allow-late` accepts such rows"))
+        .hint("load older rows before newer ones, into a new map; files are sorted, stdin and pipes are not. `--allow-late` accepts such rows"))
     }
 }
 
@@ -125,11 +125,12 @@ impl Load {
             writer: Writer::Client,
             dialect: self.dialect.clone(),
         };
-        let is_stdin = self.file.as_os_str() == "-";
-        let (lines, total) = if is_stdin {
-            (rows::read(io::stdin(), self.format.unwrap_or(Format::Csv), &shape)?, None)
+        let format = Format::choose(self.format, &self.file)?;
+        let (lines, total) = if rows::is_stdin(&self.file) {
+            (rows::read(io::stdin(), format, &shape)?, None)
+        } else if rows::is_stream(&self.file) {
+            (rows::read_path(&self.file, format, &shape)?, None)
         } else {
-            let format = self.format.map_or_else(|| Format::of(&self.file), Ok)?;
             let lines = rows::read_path(&self.file, format, &shape)?;
             let mut order = description.event_order.clone().map(OrderCheck::new);
             let total = self.check(Batches::read(lines, interrupt.clone()), &mut order).await?;

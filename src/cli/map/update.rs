@@ -14,7 +14,10 @@ use crate::cli::{
     figures::count,
     interrupt::Interrupt,
     output::Output,
-    rows::{Dialect, Fault, Format, ParsedPatch, PatchLine, Patches, Shape, read_patches, unreadable},
+    rows::{
+        Dialect, Fault, Format, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches,
+        unreadable,
+    },
 };
 use embergrid_base::{
     row::Writer,
@@ -39,7 +42,7 @@ const LISTED_KEYS: usize = 1_000;
 pub(super) struct Update {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdin.
+    /// The file, or `-` for stdin. A pipe is treated as stdin is.
     #[arg(value_name = "FILE|-")]
     file: PathBuf,
     /// The column that is the key [default: the one that the map's schema names].
@@ -94,7 +97,7 @@ impl Update {
         let interrupt = Interrupt::listen()?;
         let map = context.map(&self.map).await?;
         let description = map.description();
-        let total = match self.is_stdin() {
+        let total = match is_stream(&self.file) {
             true => None,
             false => Some(self.check(Batches::read(self.open(&description)?, interrupt.clone())).await?),
         };
@@ -113,10 +116,6 @@ impl Update {
         ended
     }
 
-    fn is_stdin(&self) -> bool {
-        self.file.as_os_str() == "-"
-    }
-
     fn open(&self, map: &Description) -> types::Result<Patches> {
         let patcher = Patcher::new(map.require_schema()?.clone())?;
         let shape = Shape {
@@ -128,10 +127,10 @@ impl Update {
             writer: Writer::Client,
             dialect: self.dialect.clone(),
         };
-        if self.is_stdin() {
-            return read_patches(io::stdin(), self.format.unwrap_or(Format::Csv), &shape, patcher);
+        let format = Format::choose(self.format, &self.file)?;
+        if is_stdin(&self.file) {
+            return read_patches(io::stdin(), format, &shape, patcher);
         }
-        let format = self.format.map_or_else(|| Format::of(&self.file), Ok)?;
         let file = File::open(&self.file).map_err(|error| unreadable(&self.file, &error))?;
         read_patches(file, format, &shape, patcher).map_err(|error| error.within(self.file.display()))
     }

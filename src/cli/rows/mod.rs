@@ -11,7 +11,7 @@ mod records;
 mod sort;
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Read},
     path::Path,
     sync::Arc,
@@ -48,6 +48,26 @@ impl Format {
                 .hint("add `--format csv` or `--format jsonl`")),
         }
     }
+
+    /// The `given` format, else what the name says. A [stream](is_stream) whose name says none is CSV.
+    pub(super) fn choose(given: Option<Self>, path: &Path) -> Result<Self> {
+        match given.map_or_else(|| Format::of(path), Ok) {
+            Err(_) if is_stream(path) => Ok(Format::Csv),
+            chosen => chosen,
+        }
+    }
+}
+
+/// Whether the path is `-`, which stands for stdin.
+pub(super) fn is_stdin(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Whether the path can be read only once: stdin, a pipe or a device.
+pub(super) fn is_stream(path: &Path) -> bool {
+    // On macOS, opening a descriptor's path again does not rewind even a regular file.
+    let is_descriptor = path.starts_with("/dev/stdin") || path.starts_with("/dev/fd");
+    is_stdin(path) || is_descriptor || fs::metadata(path).is_ok_and(|file| !file.is_file() && !file.is_dir())
 }
 
 /// What the columns of a file mean.
