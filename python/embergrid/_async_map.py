@@ -68,8 +68,11 @@ class AsyncMap:
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        columns, refusals, late, nulls = await self._session.run(native.put_all(*encoded, time_unit, lineage))
+        columns, refusals, late, existed, nulls = await self._session.run(native.put_all(*encoded, time_unit, lineage))
         scores = rows.like(to_table(columns))
+        if existed:
+            what = f"{existed:,} rows existed: they keep the features of their first write"
+            warnings.warn(f"{what}; a new map gives them new ones", stacklevel=2)
         if nulls and not lineage:
             count, first, reason = nulls
             what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"

@@ -68,6 +68,7 @@ class Map:
         """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
 
         A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
+        Rows that it has already keep the features of their first write, and a warning counts them.
 
         Args:
             frame: A frame of pandas or polars, an Arrow table, or a list of dicts (answered as pandas). The key is the

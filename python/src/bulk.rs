@@ -74,14 +74,14 @@ pub(crate) type Refusal = (usize, &'static str, String);
 type NullScores = (usize, usize, String);
 
 /// Stores a frame. Returns the score columns, `with_lineage` followed by their origin; the refusals; the positions of the rows
-/// that were too late for features; and the null scores.
+/// that were too late for features; the number of rows that kept the features of an earlier write; and the null scores.
 pub(crate) async fn put_all(
     map: Map,
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
     time_unit: Option<TimeUnit>,
     with_lineage: bool,
-) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>, Option<NullScores>)> {
+) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>, usize, Option<NullScores>)> {
     let schema = map.description().require_schema()?.clone();
     keys.check_empty()?;
     let packer = Packer::new(&schema, columns)?.with_time_unit(time_unit);
@@ -108,7 +108,8 @@ pub(crate) async fn put_all(
             map.description().bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)),
         );
     }
-    Ok((table, refusals.collect(), late.collect(), null_scores(&puts)))
+    let existed = puts.iter().flatten().filter(|put| put.old.is_some()).count();
+    Ok((table, refusals.collect(), late.collect(), existed, null_scores(&puts)))
 }
 
 fn null_scores(puts: &[Result<Put>]) -> Option<NullScores> {
@@ -134,7 +135,7 @@ async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize
 
 /// Stores the rows at these positions; the results come in the same order.
 async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
-    let mut writer = RetryingWriter::new(map, BATCH_ROWS);
+    let mut writer = RetryingWriter::new(map, BATCH_ROWS).reporting_overwrites();
     let mut puts = Vec::with_capacity(keys.rows);
     let mut batch = Batch::pack(order, keys, packer).await;
     while puts.len() < keys.rows {

@@ -132,3 +132,11 @@ def test_python_and_http_say_when_they_alter_a_map(grid, address, name):
     assert answer["changes"] == ["`ttl` is 1d, was none: stored rows get it only when they are put again"]
     texts = [{"name": f"first_{at}", "agg": "first", "of": "who", "over": "1d"} for at in range(2)]
     assert "`keep`" in requests.put(url, json=schema | {"rolling": rolling | {"keep": 100_000, "features": texts}}).text
+
+
+def test_put_all_warns_of_rows_that_keep_their_features(grid, name):
+    logins = create(grid, name)
+    rows = [{"id": at, "who": "ada", "time": NOW} for at in range(3)]
+    logins.put_all(rows[:2])
+    with pytest.warns(UserWarning, match="2 rows existed"):
+        logins.put_all(rows)

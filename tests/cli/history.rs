@@ -135,3 +135,15 @@ fn a_correction_wins_and_a_wild_date_does_not_blind_the_next_file() {
     assert_eq!(rows.iter().map(|row| row["n"].as_i64()).collect::<Vec<_>>(), [0, 1, 2, 0].map(Some));
     assert!(rows[1]["time"].as_str().unwrap().starts_with("2024-03-01T04"), "{rows:?}");
 }
+
+#[test]
+fn rows_that_existed_are_counted_and_keep_their_features() {
+    let (files, node) = (Files::new(), Node::start(&[]));
+    files.create(&node, "m");
+    let load = |lines: &[String]| node.run(&["map", "load", "m", &files.csv(lines)]).json();
+    assert_eq!(load(&[line(1, "a", 1), line(2, "a", 2)])["existed"], 0);
+    let again = load(&[line(2, "a", 0), line(3, "a", 3)]);
+    assert_eq!(again["existed"], 1);
+    assert!(again["existed_note"].as_str().unwrap().contains("first write"), "{again}");
+    assert_eq!(export(&node, "m")[1]["n"], 1);
+}

@@ -30,6 +30,9 @@ use embergrid_client::{Description, RetryingWriter};
 /// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
 const BATCH: usize = 2048;
 
+/// What holds for rows that a map with rolling features had already.
+const EXISTED: &str = "they keep the features of their first write; a new map gives them new ones";
+
 /// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
 ///
 /// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
@@ -79,6 +82,9 @@ struct Loaded {
     late: u64,
     #[serde(skip)]
     first_late_line: Option<u64>,
+    /// Rows of a map with rolling features that were there already, and what that means for them.
+    existed: u64,
+    existed_note: Option<&'static str>,
     seconds: f64,
 }
 
@@ -102,6 +108,9 @@ impl fmt::Display for Loaded {
             write!(f, "{} too late for features, ", count(self.late))?;
         }
         write!(f, "in {}", duration(self.seconds))?;
+        if let Some(note) = self.existed_note {
+            write!(f, "\n{} rows existed: {note}", count(self.existed))?;
+        }
         match &self.unscored_reason {
             Some(reason) => {
                 write!(f, "\n{} rows have a null score, the first at {reason}", count(self.unscored))
@@ -141,7 +150,7 @@ impl Load {
             (lines, Some(total))
         };
         let mut sending = Sending {
-            map: RetryingWriter::new(map, BATCH),
+            map: RetryingWriter::new(map, BATCH).reporting_overwrites(),
             skip_errors: self.skip_errors,
             output: context.output,
             progress: context.output.progress(total, "rows"),
@@ -275,6 +284,10 @@ impl Sending {
                         self.loaded
                             .unscored_reason
                             .get_or_insert_with(|| format!("line {number}: {}", unscored.reason));
+                    }
+                    if put.old.is_some() {
+                        self.loaded.existed += 1;
+                        self.loaded.existed_note = Some(EXISTED);
                     }
                     if put.too_late {
                         self.loaded.late += 1;
