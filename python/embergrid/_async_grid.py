@@ -89,6 +89,9 @@ class AsyncGrid:
                 )
             rows.names = list(version.features)
         scores = version.scores(score)
+        if not isinstance(score, Mapping):
+            bindings = await self._session.run((await self._session.client()).bindings())
+            scores = {column: version.held(column, bindings) or each for column, each in scores.items()}
         elements = await version.predict(self._session, rows, timezone)
         return rows.like(pa.table({name: each.read(elements) for name, each in scores.items()}))
 

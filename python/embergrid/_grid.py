@@ -129,7 +129,10 @@ class Grid:
     def predict(
         self, model: str, frame: Any, *, score: str | Mapping[str, Any] | None = None, timezone: Zone = None
     ) -> Any:
-        """Scores rows as `put_all` would, and stores nothing.
+        """Scores rows with a model, and stores nothing.
+
+        Columns are named as by `score_on_write`. Where a binding of this model that the caller may see writes a column
+        of that name, it has the class that `put_all` gives there, unless `score` names another.
 
         Args:
             model: `name@alias`, `name@2`, or `name` for the highest version.
@@ -141,7 +144,8 @@ class Grid:
             The same kind of frame, in the same order and with the same index: one column for each score.
 
         Raises:
-            InvalidError: A feature is missing, or a row cannot be scored. The message has its position.
+            InvalidError: A feature is missing, or a row cannot be scored. The message has its position. Or the version
+                lacks the class that a bound column holds, or columns of that name hold different classes.
 
         Example::
 

@@ -84,6 +84,22 @@ class ModelVersion:
         is_binary = len(outputs) == 1 and outputs[0]["is_classifier"] and len(named) == 2
         return {stem: [*named.values()][-1]} if is_binary or len(named) == 1 else named
 
+    def held(self, column: str, bindings: list[_native.BindingInfo]) -> Score | None:
+        """What this model's bindings write into a column of that name. Those that use this version come first."""
+        writers = [each for each in bindings if each["model"] == self.name and column in each["outputs"]]
+        writers = [each for each in writers if each["model_version"] == self.version] or writers
+        selectors = sorted({each["outputs"][column] for each in writers})
+        if not selectors:
+            return None
+        hint = f'name the class, as in `score={{"{column}": ...}}`'
+        if len({_canonical(selector) for selector in selectors}) > 1:
+            raise InvalidError(f"the columns `{column}` of several maps hold {listed(selectors)}", hint)
+        given = [Score.of(output, at) for output in self.outputs for at in range(len(output["labels"]))]
+        same = [each for each in given if _canonical(each.selector) == _canonical(selectors[0])]
+        if not same:
+            raise InvalidError(f"the column `{column}` holds `{selectors[0]}`, which `{self.pinned}` lacks", hint)
+        return next((each for each in same if each.selector == selectors[0]), same[0])
+
     async def predict(self, session: Session, frame: Frame, zone: Zone) -> pa.Table:
         """All elements of all outputs, in columns called `output[index]`."""
         client = await session.client()
@@ -122,6 +138,13 @@ class ModelVersion:
             return kind
         # Whole numbers in a sample do not promise whole numbers for ever.
         return "f64" if takes in ("f32", "f64") and kind in ("i64", "f32") else kind
+
+
+def _canonical(selector: str) -> str:
+    """One spelling for the classes that the grid takes as the same: `True`, `1.0` and `1`."""
+    output, dot, label = selector.partition(".")
+    label = {"False": "0", "false": "0", "True": "1", "true": "1"}.get(label, label)
+    return output + dot + re.sub(r"^(-?\d+)\.0$", r"\1", label)
 
 
 def _identifier(text: str) -> str:

@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 
 use crate::{
     columns::{InputColumn, OutputColumn, Packer},
-    describe::ModelInfo,
+    describe::{BindingInfo, ModelInfo},
     map::Map,
     runtime::{Call, ForkSafe},
 };
@@ -92,6 +92,11 @@ impl Client {
     fn apply_binding(&self, definition: String) -> Call {
         let client = self.0.clone();
         Call::new(async move { client.apply_binding(&definition).await.map(|(_, unscored)| unscored) })
+    }
+
+    fn bindings(&self) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { Ok(Vec::from_iter(client.bindings().await?.iter().map(BindingInfo::new))) })
     }
 
     fn model(&self, name: String) -> Call {

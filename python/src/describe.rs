@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use embergrid_base::types::label_words;
-use embergrid_client::{Description, KeyKind, Kind, Result, wire::v1};
+use embergrid_client::{Binding, Description, KeyKind, Kind, Result, wire::v1};
 use pyo3::prelude::*;
 
 #[derive(IntoPyObject)]
@@ -22,11 +22,23 @@ pub(crate) struct MapInfo {
 }
 
 #[derive(IntoPyObject)]
-struct BindingInfo {
+pub(crate) struct BindingInfo {
     name: String,
     model: String,
+    model_version: u32,
     /// What each score column holds.
     outputs: BTreeMap<String, String>,
+}
+
+impl BindingInfo {
+    pub(crate) fn new(binding: &Binding) -> Self {
+        BindingInfo {
+            name: binding.name.clone(),
+            model: binding.model.clone(),
+            model_version: binding.model_version,
+            outputs: binding.outputs.clone(),
+        }
+    }
 }
 
 #[derive(IntoPyObject)]
@@ -53,11 +65,7 @@ impl MapInfo {
             is_score: column.is_score,
             is_rolling: column.is_rolling,
         });
-        let bindings = map.bindings.iter().map(|binding| BindingInfo {
-            name: binding.name.clone(),
-            model: binding.model.clone(),
-            outputs: binding.outputs.clone(),
-        });
+        let bindings = map.bindings.iter().map(|binding| BindingInfo::new(binding));
         Ok(MapInfo {
             key: map.key_name.clone(),
             key_type: key_kind(map).to_string(),

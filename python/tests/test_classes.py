@@ -125,3 +125,14 @@ def test_lightgbm_lists_go_to_the_columns_of_the_frame(grid, name):
     model = lightgbm.LGBMRegressor(**TREES).fit(frame, frame.weekday + months.codes, categorical_feature=["weekday"])
     grid.deploy(name, model, sample=frame[:5])
     assert_close(grid.predict(name, frame), model.predict(frame))
+
+
+def test_predict_gives_the_class_that_the_bound_column_holds(grid, name, promote, bind):
+    promote(classifier("clean", "fraud"))
+    bind()
+    promote(second := classifier("fraud", "ok"))
+    assert_close(grid.predict(f"{name}@champion", X)[name], probability(second, "fraud"))
+    assert_close(grid.predict(name, X, score={name: "ok"})[name], probability(second, "ok"))
+    grid.deploy(name, classifier("a", "b"), sample=X[::30])
+    with pytest.raises(embergrid.InvalidError, match="probabilities.fraud"):
+        grid.predict(name, X)
