@@ -94,7 +94,8 @@ class AsyncMap:
         zone = timezone or self._timezone
         keys, columns = await self._session.compute(lambda: self._encode(rows, info, zone, affinity))
         if rows.rows and all(name == info["affinity"] for name, _ in columns):
-            raise InvalidError("the frame has no column to set", "give at least one column beside the key")
+            part = f", of which the affinity `{info['affinity']}` is a part" if columns else ""
+            raise InvalidError("the frame has no column to set", f"give at least one column beside the key{part}")
         report = await self._session.run(native.update_all(keys, columns, time_unit))
         return _updates.conclude(rows, info["key"], report)
 

@@ -106,9 +106,10 @@ class UpdateAllError(Error):
 
     def __init__(self, failed: Any, errors: dict[int, Error], result: Any) -> None:
         position, first = next(iter(errors.items()))
+        applied = f"{result.updated:,} of the others are applied" if result.updated else "none is applied"
         super().__init__(
             f"{len(errors):,} updates were refused, the first at position {position:,}: {first}",
-            "the others are applied; see `.failed`, `.errors` and `.result`",
+            f"{applied}; see `.failed`, `.errors` and `.result`",
         )
         self.failed = failed
         self.errors = errors

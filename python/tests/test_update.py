@@ -50,6 +50,8 @@ def test_what_does_not_fit_changes_nothing(payments, address, name):
     with pytest.raises(embergrid.UpdateAllError) as refused:
         asyncio.run(update([{"id": 3, "card": "b", "amount": amount} for amount in [5.0, -1.0, None]]))
     assert (list(refused.value.errors), refused.value.result.updated) == ([1, 2], 1)
+    with pytest.raises(embergrid.UpdateAllError, match="none is applied"):
+        payments.update_all([{"id": 3, "card": "b", "amount": -1.0}])
     for rows, message in [
         ([{"id": 0, "amount": 2.0, "label": True}, {"id": 1, "amount": 2.0}], "position 1 lacks `label`"),
         ([{"id": 0, "card": "a"}], "no column to set"),

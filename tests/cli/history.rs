@@ -147,3 +147,11 @@ fn rows_that_existed_are_counted_and_keep_their_features() {
     assert!(again["existed_note"].as_str().unwrap().contains("first write"), "{again}");
     assert_eq!(export(&node, "m")[1]["n"], 1);
 }
+
+#[test]
+fn features_are_read_at_the_midnight_of_a_date() {
+    let (files, node) = (Files::new(), Node::start(&[]));
+    files.create(&node, "m");
+    node.run(&["map", "load", "m", &files.csv(&[line(1, "a", -1), line(2, "a", 1)])]).json();
+    assert_eq!(node.run(&["map", "features", "m", "a", "--at", "2024-03-02"]).json()["features"]["n"], 1);
+}

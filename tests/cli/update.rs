@@ -160,3 +160,9 @@ fn a_pipe_with_a_path_is_read_once() {
     assert_eq!(piped("load", row, &["--format", "jsonl"])["acknowledged"], 1);
     assert_eq!(piped("update", "id,label\n9,x\n", &[])["updated"], 1);
 }
+
+#[test]
+fn the_refusal_of_key_columns_alone_names_the_affinity() {
+    let refusal = Payments::new(1).update("a.csv", "id,card\n0,c0\n", &[]).refusal(1);
+    assert!(refusal["hint"].as_str().unwrap().contains("`card` is the affinity"), "{refusal}");
+}

@@ -117,7 +117,8 @@ impl Update {
     }
 
     fn open(&self, map: &Description) -> types::Result<Patches> {
-        let patcher = Patcher::new(map.require_schema()?.clone())?;
+        let schema = map.require_schema()?;
+        let (patcher, affinity) = (Patcher::new(schema.clone())?, schema.affinity());
         let shape = Shape {
             schema: patcher.schema().clone(),
             key: key_column(self.key.as_ref(), map)?,
@@ -129,10 +130,11 @@ impl Update {
         };
         let format = Format::choose(self.format, &self.file)?;
         if is_stdin(&self.file) {
-            return read_patches(io::stdin(), format, &shape, patcher);
+            return read_patches(io::stdin(), format, &shape, patcher, affinity);
         }
         let file = File::open(&self.file).map_err(|error| unreadable(&self.file, &error))?;
-        read_patches(file, format, &shape, patcher).map_err(|error| error.within(self.file.display()))
+        read_patches(file, format, &shape, patcher, affinity)
+            .map_err(|error| error.within(self.file.display()))
     }
 
     /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of updates.
