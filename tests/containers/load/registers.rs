@@ -147,6 +147,7 @@ impl Histories {
         self.requests += 1;
         let id = RequestId { session: SessionId(1), number: self.requests };
         let request = Request {
+            precedence: Default::default(),
             origin: Origin::default(),
             id: Some(id),
             acknowledged_below: 0,
@@ -183,6 +184,7 @@ fn removed(old: Option<Row>) -> Outcome {
 
 fn written(put: &Put) -> Outcome {
     Outcome {
+        too_late: false,
         applied: put.applied,
         version: Some(put.version).filter(|version| version.0 > 0),
         old: put.old.as_ref().map(|old| record(old.version)),
