@@ -108,7 +108,7 @@ pub struct Unscored {
 pub enum Cause {
     /// They will come: the binding is `async`, or they were late.
     Pending,
-    /// The model cannot take the row. A write of the row or a job tries again.
+    /// The model cannot take the row. A job, or a write that changes an input, tries again.
     Refused,
     /// The row was written before the binding was applied.
     BeforeBinding,
