@@ -4,8 +4,8 @@
 //! from it is credited. At the end of a tick they evict in turn, until every balance is positive. So a write is paid for by any
 //! cache in any partition of its worker, and is refused only while there is a debt.
 //!
-//! While a node stays full, every worker also evicts a little in the background. That makes room for the writes of other
-//! workers, and for jobs, which do not begin on a full node.
+//! While a node stays full, every worker also evicts a little in the background. That makes up for fragmentation, and
+//! makes room for the writes of other workers and for jobs, which do not begin on a full node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,8 @@ use embergrid_base::types::{NodeId, Now, Seq};
 
 /// Rows that are evicted in one tick, about, so that a tick stays short.
 const EVICTED_PER_TICK: usize = 16_384;
+/// About what a row takes beside its bytes: its slot in the table, and the allocator's rounding.
+const ROW_OVERHEAD: i64 = 32;
 /// The pause between two background evictions.
 const BACKGROUND_PAUSE_US: u64 = 1_000_000;
 /// Each frees this part of the bytes of the worker's rows.
@@ -70,12 +72,12 @@ impl Balances {
         self.bytes.iter().map(move |(node, bytes)| (*node, policy(*bytes)))
     }
 
-    /// Debits an entry that a unit has committed, by half more than it adds: new rows do not fit exactly into the memory of
-    /// evicted ones, and a node that is over its limit has to get below it.
+    /// Debits an entry that a unit has committed, by what it adds and no more. The system gets freed memory back only after
+    /// seconds, so the node may seem full for that long, and a surcharge would let fast writes drain the caches meanwhile.
     pub(super) fn debit(&mut self, unit: usize, core: &Core, entry: &Entry) {
         let added = entry.added_bytes() as i64;
         if added > 0 && core.is_serving() {
-            self.add(core.configuration(), -(added + added / 2));
+            self.add(core.configuration(), -(added + ROW_OVERHEAD));
             self.debited_from.entry(unit).or_insert(entry.position.seq);
         }
     }
@@ -130,7 +132,8 @@ impl Worker {
         let spares_from = self.balances.debited_from.get(&unit).copied().unwrap_or(uncommitted);
         let evicted = core.evict(now, Eviction { bytes, spares_from }, &mut self.from_core);
         if evicted.rows > 0 {
-            self.balances.add(core.configuration(), evicted.bytes as i64);
+            self.balances
+                .add(core.configuration(), evicted.bytes as i64 + evicted.rows as i64 * ROW_OVERHEAD);
             self.touch(unit);
             self.perform(unit, effects);
         }

@@ -51,9 +51,9 @@ fn a_cache_makes_room_for_another_map_until_it_is_empty() {
     let mut node = FullNode::new(0..1_000);
     let before = node.worker.row_bytes();
     let stored = (0..1_000).take_while(|key| node.put(PLAIN, *key, 300).is_empty()).count() as u64;
-    assert!((200..300).contains(&stored), "{stored}");
+    assert!((380..480).contains(&stored), "{stored}");
     assert_eq!((node.read(node.cache, 0..1_000), node.read(PLAIN, 0..stored)), (0, stored as usize));
-    assert!(node.worker.row_bytes() <= before);
+    assert!(node.worker.row_bytes() <= before + before / 4, "fewer rows have less overhead");
     for map in [PLAIN, node.cache] {
         assert_eq!(node.put(map, 5_000, 1)[0].class, Class::Overloaded);
     }
@@ -67,13 +67,16 @@ fn a_row_that_is_larger_than_the_cache_of_its_partition_is_stored_and_stays() {
     for key in 1_000..1_100 {
         assert_eq!(node.put(node.cache, key, 10_000), []);
         assert_eq!(node.read(node.cache, key..key + 1), 1, "row {key}");
-        // Nobody measures the memory, which the evictions have freed.
-        if node.worker.row_bytes() < before / 2 {
-            return assert!(key > 1_005, "{key}");
-        }
-        assert!(node.worker.row_bytes() <= before);
+        let bytes = node.worker.row_bytes();
+        assert!((before * 3 / 4..before * 3 / 2).contains(&bytes), "{bytes} of {before}, after row {key}");
     }
-    panic!("the rows take {} of {before} bytes", node.worker.row_bytes());
+}
+
+#[test]
+fn a_cache_keeps_its_size_however_long_the_node_seems_full() {
+    let mut node = FullNode::new(1_000..2_000);
+    (2_000..6_000).for_each(|key| assert_eq!(node.put(node.cache, key, 100), []));
+    assert!((950..=1_000).contains(&node.read(node.cache, 1_000..6_000)));
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn what_is_read_stays_in_a_cache() {
 #[test]
 fn a_debt_that_is_too_large_for_one_tick_is_paid_in_the_next() {
     let mut node = FullNode::new(0..25_000);
-    assert_eq!(node.put(PLAIN, 0, 1_500_000), []);
+    assert_eq!(node.put(PLAIN, 0, 3_000_000), []);
     assert_eq!(node.worker.next_deadline(), 0);
     tick(&mut node.worker, Input::Tick);
     assert_eq!(node.put(PLAIN, 1, 100), []);
