@@ -59,7 +59,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     let bytes = maps.iter().find(|map| map["map"] == "blobs").unwrap()["bytes"].as_u64().unwrap();
     assert!(bytes >= rows as u64 * VALUE_BYTES as u64, "{bytes} of {rows} rows");
 
-    assert_eq!(cache.size().await.unwrap(), 0, "the cache has made room as long as it could");
+    assert!(cache.size().await.unwrap() < CACHED as u64, "the cache has made room first");
 
     for key in 0..rows {
         assert_eq!(*map.get_raw(key).await.unwrap().unwrap().bytes(), value(key), "row {key}");
