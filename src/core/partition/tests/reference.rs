@@ -204,7 +204,10 @@ impl Reference {
                 assert_eq!(Some(row.amount), RowRef::new(&schema, value).unwrap().f64(0));
                 assert_eq!(row.version, self.entries);
                 assert_eq!(row.expires_at.is_some(), ttl.is_some());
-                let score = (!row.unscored).then(|| right(row.amount));
+                let was_refused =
+                    self.rows.get(&key).is_some_and(|old| old.refused && old.amount == row.amount);
+                assert_eq!(row.refused, was_refused, "a refusal stays for as long as its input");
+                let score = (!row.unscored && !row.refused).then(|| right(row.amount));
                 assert_eq!(row.score, score, "row and score commit together");
             }
             (Change::Remove { .. }, Some(Op::Remove { .. })) => {}
