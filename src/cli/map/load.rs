@@ -142,7 +142,9 @@ impl Load {
         } else {
             let lines = rows::read_path(&self.file, format, &shape)?;
             let mut order = description.event_order.clone().map(OrderCheck::new);
-            let total = self.check(Batches::read(lines, interrupt.clone()), &mut order).await?;
+            let inspect = |line: &Line| order.iter_mut().for_each(|order| order.push(line));
+            let total =
+                Batches::read(lines, interrupt.clone()).check(&self.file, self.skip_errors, inspect).await?;
             let mut lines = rows::read_path(&self.file, format, &shape)?;
             if let Some(order) = order {
                 lines = order.sort(lines);
@@ -163,28 +165,6 @@ impl Load {
         ended?;
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
-
-    /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of rows.
-    async fn check(&self, mut batches: Batches, order: &mut Option<OrderCheck>) -> Result<u64> {
-        let mut total = 0;
-        loop {
-            let batch = batches.next().await?;
-            if batch.is_empty() {
-                return Ok(total);
-            }
-            for line in batch {
-                match line {
-                    Ok(line) => {
-                        total += 1;
-                        order.iter_mut().for_each(|order| order.push(&line));
-                    }
-                    Err(Fault::Line(_)) if self.skip_errors => {}
-                    Err(Fault::Line(error)) => return Err(broken(error, &self.file).into()),
-                    Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
-                }
-            }
-        }
-    }
 }
 
 /// The column of a file that is the key: the one that was `given`, else the one that the map names.
@@ -196,7 +176,7 @@ pub(super) fn key_column(given: Option<&String>, map: &Description) -> types::Re
 }
 
 /// The refusal of a file with a broken line.
-pub(super) fn broken(error: Error, file: &Path) -> Error {
+fn broken(error: Error, file: &Path) -> Error {
     let error = error.within(file.display());
     match error.hint {
         Some(_) => error,
@@ -209,6 +189,36 @@ pub(super) fn broken(error: Error, file: &Path) -> Error {
 pub(super) struct Batches<T = Parsed> {
     lines: mpsc::Receiver<T>,
     interrupt: Interrupt,
+}
+
+impl<L: Send + 'static> Batches<std::result::Result<L, Fault>> {
+    /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of good lines, each of
+    /// which `inspect` has seen.
+    pub(super) async fn check(
+        mut self,
+        file: &Path,
+        skip_errors: bool,
+        mut inspect: impl FnMut(&L),
+    ) -> Result<u64> {
+        let mut total = 0;
+        loop {
+            let batch = self.next().await?;
+            if batch.is_empty() {
+                return Ok(total);
+            }
+            for line in batch {
+                match line {
+                    Ok(line) => {
+                        total += 1;
+                        inspect(&line);
+                    }
+                    Err(Fault::Line(_)) if skip_errors => {}
+                    Err(Fault::Line(error)) => return Err(broken(error, file).into()),
+                    Err(Fault::File(error)) => return Err(error.within(file.display()).into()),
+                }
+            }
+        }
+    }
 }
 
 impl<T: Send + 'static> Batches<T> {

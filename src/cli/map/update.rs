@@ -7,7 +7,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::load::{Batches, broken, key_column};
+use super::load::{Batches, key_column};
 use crate::cli::{
     context::Context,
     failure::Result,
@@ -99,7 +99,10 @@ impl Update {
         let description = map.description();
         let total = match is_stream(&self.file) {
             true => None,
-            false => Some(self.check(Batches::read(self.open(&description)?, interrupt.clone())).await?),
+            false => {
+                let lines = Batches::read(self.open(&description)?, interrupt.clone());
+                Some(lines.check(&self.file, self.skip_errors, |_| ()).await?)
+            }
         };
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
@@ -135,25 +138,6 @@ impl Update {
         let file = File::open(&self.file).map_err(|error| unreadable(&self.file, &error))?;
         read_patches(file, format, &shape, patcher, affinity)
             .map_err(|error| error.within(self.file.display()))
-    }
-
-    /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of updates.
-    async fn check(&self, mut batches: Batches<ParsedPatch>) -> Result<u64> {
-        let mut total = 0;
-        loop {
-            let batch = batches.next().await?;
-            if batch.is_empty() {
-                return Ok(total);
-            }
-            for line in batch {
-                match line {
-                    Ok(_) => total += 1,
-                    Err(Fault::Line(_)) if self.skip_errors => {}
-                    Err(Fault::Line(error)) => return Err(broken(error, &self.file).into()),
-                    Err(Fault::File(error)) => return Err(error.within(self.file.display()).into()),
-                }
-            }
-        }
     }
 }
 
