@@ -26,7 +26,7 @@ pub(crate) struct BindingInfo {
     name: String,
     model: String,
     model_version: u32,
-    /// What each score column holds.
+    /// The model output of each score column.
     outputs: BTreeMap<String, String>,
 }
 

@@ -11,7 +11,7 @@ use crate::{
 /// Rows that are packed before the connections work again, and before updates are sent.
 const BATCH_ROWS: usize = 2048;
 
-/// What became of a frame. Rows are named by their positions.
+/// The report of a frame of updates. Rows are named by their positions.
 #[derive(Default, IntoPyObject)]
 pub(crate) struct UpdateReport {
     updated: usize,

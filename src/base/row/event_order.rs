@@ -12,7 +12,7 @@ pub struct EventOrder {
     time: usize,
 }
 
-/// What a row is sorted by.
+/// The sort key of a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SortKey {
     /// The event time.

@@ -1,4 +1,4 @@
-//! What serde_json cannot tell from the text of JSON: the bare words of Python's writer, and integers beyond 64 bits.
+//! A JSON tokenizer for what serde_json cannot tell: the bare words of Python's writer, and integers beyond 64 bits.
 
 use std::{cell::OnceCell, collections::HashMap};
 

@@ -27,7 +27,7 @@ pub struct Rolling {
     pub time: String,
     /// How much older than its entity's newest event an event may be and still get features, in milliseconds.
     pub lateness_ms: i64,
-    /// How many of an entity's newest events are kept one by one. Windows over them are exact.
+    /// The number of an entity's newest events that are kept one by one. Windows over them are exact.
     pub keep: u32,
     /// The treatment of events from the future.
     pub future: FutureEvents,

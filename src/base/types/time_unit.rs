@@ -57,7 +57,7 @@ impl TimeUnit {
         TimeUnit::Microseconds.timestamp(micros as i64).filter(|_| !micros.is_nan())
     }
 
-    /// How options spell it.
+    /// The symbol of the unit, as options spell it.
     pub fn symbol(self) -> &'static str {
         match self {
             TimeUnit::Seconds => "s",

@@ -31,7 +31,7 @@ pub(super) struct Existing {
     pub(super) features: Vec<String>,
     /// The outputs of the cluster's version: the one that scores the map, else the latest.
     pub(super) outputs: Vec<OutputDescription>,
-    /// What each score column holds in the cluster's binding of this model that a new binding replaces.
+    /// The model output of each score column in the cluster's binding of this model that a new binding replaces.
     pub(super) held: BTreeMap<String, String>,
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,

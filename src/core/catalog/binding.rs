@@ -22,7 +22,7 @@ pub struct Binding {
     pub map: MapId,
     /// The model version that the reference in the file resolves to now.
     pub model_version: u32,
-    /// What each score column holds. It stays the same when the version changes.
+    /// The quantity of each score column. It stays the same when the version changes.
     pub quantities: BTreeMap<String, Quantity>,
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
     /// version that computed them, and depend on what that version has read.
