@@ -31,7 +31,6 @@ const PIECE_BYTES: usize = 60 << 10;
 
 /// The summary of a backup: what it lacks.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct BackupSummary {
     /// The partitions that were left out.
     pub skipped_partitions: Vec<u16>,
@@ -221,10 +220,7 @@ async fn verify(folder: &Path) -> Result<Vec<String>> {
     {
         return refuse(name, "is missing from `checksums`");
     }
-    // Earlier builds have written no list.
-    let is_foreign =
-        |name: &String| !listed.is_empty() && name != METADATA && listed.get(name) != found.get(name);
-    match found.keys().find(|name| is_foreign(name)) {
+    match found.keys().find(|name| *name != METADATA && listed.get(*name) != found.get(*name)) {
         Some(name) => refuse(name, "does not belong to this backup"),
         None => Ok(found.into_keys().collect()),
     }

@@ -32,7 +32,6 @@ pub enum RestoreStep {
         /// Its metadata.
         metadata: Box<Metadata>,
         /// For each map whose features await a backfill, the number of series that do not.
-        #[serde(default)]
         ready_series: BTreeMap<MapId, usize>,
     },
     /// All rows are there.

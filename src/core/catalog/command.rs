@@ -26,10 +26,8 @@ pub enum Command {
         node: Node,
         /// Compare-and-set on the incarnation, which makes a retried proposal idempotent. 0: the node is not
         /// a member yet. None: unconditional.
-        #[serde(default)]
         after: Option<Incarnation>,
         /// What it has found on its disk; none if it kept no rows.
-        #[serde(default)]
         found: Option<Inventory>,
     },
     /// A node has failed: it leaves all partitions that have another in-sync replica.

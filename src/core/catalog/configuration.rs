@@ -28,25 +28,19 @@ pub struct Configuration {
     /// them (rule 4).
     pub eligible: Vec<Replica>,
     /// The backup that the primary is to hand its role to, as soon as it can.
-    #[serde(default)]
     pub successor: Option<JoinId>,
     /// Whether the primary has got its role by a hand-over. Then its predecessor had released its lease, so
     /// the primary need not wait for the end of the leases that it had granted. This does not change during
     /// the primary's tenure.
-    #[serde(default)]
     pub handed_over: bool,
     /// Counts the tenures of primaries within the generation. If it is equal in two configurations, the same
     /// primary went on all the time, whatever configurations there were in between.
-    #[serde(default)]
     pub tenure: u64,
     /// Nodes that keep an older copy.
-    #[serde(default)]
     pub former: Vec<FormerHolder>,
     /// No replica is in sync, and the best copy of the former holders will begin the next generation.
-    #[serde(default)]
     pub is_recovering: bool,
     /// How the generation began.
-    #[serde(default)]
     pub start: GenerationStart,
 }
 

@@ -51,7 +51,6 @@ pub struct Inventory {
     /// The integrity of all others. A replica that is complete and has left no trace is empty.
     pub others: Integrity,
     /// The latest catalog version in their logs.
-    #[serde(default)]
     pub catalog: CatalogVersion,
 }
 
@@ -60,8 +59,7 @@ pub struct Inventory {
 pub struct FoundReplica {
     /// The generation of its rows; none if they cannot be read.
     pub generation: Option<Generation>,
-    /// The end of its log. Earlier builds have not recorded it.
-    #[serde(default)]
+    /// The end of its log; none if its rows cannot be read.
     pub end: Option<Position>,
     /// Whether something may be missing.
     pub integrity: Integrity,

@@ -16,33 +16,20 @@ pub struct Founding {
     /// The cluster's random id, which is not zero.
     pub cluster: u64,
     /// A random key that its nodes share.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<ClusterKey>,
     /// The number of partitions, which never changes.
     pub partition_count: u16,
     /// Backups of each partition, which never changes.
-    #[serde(default = "default_backup_count")]
     pub backup_count: u8,
     /// The smallest in-sync set that may commit, with the primary. It never changes.
-    #[serde(default = "default_min_in_sync")]
     pub min_in_sync: u8,
     /// The node that proposes it.
     pub node: Node,
     /// The other first members. The command counts as the first start of each node. A node that has restarted
     /// since it was asked must register another start.
-    #[serde(default)]
     pub others: Vec<Node>,
     /// The digest of the first administrator's access token; without one, clients need no token.
-    #[serde(default)]
     pub administrator: Option<Digest>,
-}
-
-pub(super) fn default_backup_count() -> u8 {
-    DEFAULT_BACKUP_COUNT
-}
-
-pub(super) fn default_min_in_sync() -> u8 {
-    DEFAULT_MIN_IN_SYNC
 }
 
 impl Founding {

@@ -22,7 +22,6 @@ pub struct Job {
     #[serde(flatten)]
     pub task: JobTask,
     /// When it was started: the value of `now()` in its condition.
-    #[serde(default)]
     pub started_at: Timestamp,
     /// Its state.
     pub state: JobState,

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
+use embergrid_base::types::{Error, Result};
 
 /// A random key that all nodes of a cluster share, made when the cluster is founded. Nodes sign with it what clients bring
 /// back. No client gets to see it.
@@ -17,21 +18,13 @@ impl ClusterKey {
     pub fn new(random: [u8; 32]) -> Self {
         ClusterKey(random)
     }
-
-    /// A key for one purpose. It tells nothing of those for others.
-    fn derive(&self, purpose: &'static str) -> [u8; 32] {
-        blake3::derive_key(purpose, &self.0)
-    }
 }
 
 impl Catalog {
-    /// A key of this cluster for one purpose, the same on all its nodes. `secret` is what nodes know each other by: it counts only in a
-    /// cluster that release 0.1 founded, which has no key.
-    pub fn derive_key(&self, purpose: &'static str, secret: &[u8]) -> [u8; 32] {
-        match &self.key {
-            Some(key) => key.derive(purpose),
-            None => blake3::derive_key(purpose, &[&self.cluster.to_le_bytes(), secret].concat()),
-        }
+    /// A key of this cluster for one purpose, the same on all its nodes. It tells nothing of those for others.
+    pub fn derive_key(&self, purpose: &'static str) -> Result<[u8; 32]> {
+        let key = self.key.as_ref().ok_or_else(|| Error::internal("the catalog lacks the cluster's key"))?;
+        Ok(blake3::derive_key(purpose, &key.0))
     }
 }
 

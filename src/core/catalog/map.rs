@@ -27,13 +27,10 @@ pub struct Map {
     /// The type of its values.
     pub kind: MapKind,
     /// What becomes of a write that there is no room for.
-    #[serde(default)]
     pub when_full: WhenFull,
     /// Its rolling features.
-    #[serde(default)]
     pub rolling: Option<Rolling>,
     /// When its rows expire.
-    #[serde(default)]
     pub expiry: Expiry,
 }
 

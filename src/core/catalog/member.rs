@@ -17,16 +17,12 @@ pub struct Node {
     /// Its address for other nodes.
     pub peer_address: String,
     /// Its zone: a group of nodes that may fail together.
-    #[serde(default)]
     pub zone: Option<String>,
     /// What its acknowledgements mean.
-    #[serde(default)]
     pub durability: Durability,
     /// The latest format that its release knows.
-    #[serde(default)]
     pub format: Format,
-    /// A random id of this start, which its data folder keeps: a folder without it is an older copy. 0 if it is not known.
-    #[serde(default)]
+    /// A random id of this start, which its data folder keeps: a folder without it is an older copy.
     pub start_id: u64,
 }
 
@@ -38,14 +34,11 @@ pub struct Member {
     /// The number of that start, from 1.
     pub incarnation: Incarnation,
     /// Whether it is up.
-    #[serde(default)]
     pub state: MemberState,
     /// Whether it will be stopped: it hands over its primaries, and gets no new replicas. Those that it has move to other
     /// nodes, unless the cluster waits for its [`Restart`](super::Restart).
-    #[serde(default)]
     pub draining: bool,
     /// Whether its disk is full or hangs: it has left every partition that has another in-sync replica.
-    #[serde(default)]
     pub has_disk_fault: bool,
 }
 

@@ -17,7 +17,6 @@ pub struct FormerHolder {
     /// What it has, once no replica is in sync any more.
     pub offer: Option<Offer>,
     /// While there is one, the node gets no replica of the partition, which would overwrite its copy.
-    #[serde(default)]
     pub divergence: Option<Divergence>,
 }
 

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
     ModelVersion, Response, Restart, Target, User,
-    founding::{default_backup_count, default_min_in_sync},
     name::{missing, unknown},
 };
 use embergrid_base::types::{
@@ -24,48 +23,35 @@ pub struct Catalog {
     /// Increases by one with every change of maps, models, bindings and users.
     pub version: CatalogVersion,
     /// Increases by one with every change of members, configurations and the supervisor's term.
-    #[serde(default)]
     pub placement: PlacementVersion,
     /// Increases by one with every change of jobs.
-    #[serde(default)]
     pub jobs_version: JobsVersion,
     /// The cluster's random id; zero before the cluster is founded.
     pub cluster: u64,
-    /// The key that its nodes share; none in a cluster that release 0.1 founded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The key that its nodes share; none before the cluster is founded.
     pub key: Option<ClusterKey>,
     /// The number of partitions. Fixed when the cluster is founded, zero before.
     pub partition_count: u16,
     /// Backups of each partition. Fixed when the cluster is founded, zero before.
-    #[serde(default = "default_backup_count")]
     pub backup_count: u8,
     /// The smallest in-sync set that may commit, with the primary. Fixed when the cluster is founded, zero
     /// before.
-    #[serde(default = "default_min_in_sync")]
     pub min_in_sync: u8,
     /// The supervisor's term. Every new control leader increases it.
-    #[serde(default)]
     pub term: SupervisorTerm,
     /// The format in force.
-    #[serde(default)]
     pub format: Format,
     /// The id of the backup that is being restored.
-    #[serde(default)]
     pub restoring: Option<u64>,
     /// For each map of that backup whose features await a backfill, the number of series that do not.
-    #[serde(default)]
     pub restored_series: BTreeMap<MapId, usize>,
     /// The next map id when a restore was aborted. No client has opened a map with a lower one.
-    #[serde(default)]
     pub(super) aborted_below: Option<MapId>,
     /// The cluster was forced from one node's log, and that node has not started since.
-    #[serde(default)]
     pub(super) is_forced: bool,
     /// The version at which partition time was last reset.
-    #[serde(default)]
     pub time_reset: CatalogVersion,
     /// The planned restart that the cluster waits for.
-    #[serde(default)]
     pub restart: Option<Restart>,
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
@@ -74,12 +60,9 @@ pub struct Catalog {
     pub(super) map_ids: BTreeMap<String, MapId>,
     pub(super) models: BTreeMap<String, Arc<Model>>,
     pub(super) bindings: BTreeMap<String, Arc<Binding>>,
-    #[serde(default)]
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
-    #[serde(default)]
     pub(super) users: BTreeMap<String, Arc<User>>,
     /// The one in force, and the announced one.
-    #[serde(default)]
     pub(super) authorities: Vec<Arc<Authority>>,
     pub(super) next: Next,
 }
@@ -92,17 +75,12 @@ pub(super) struct Next {
     pub(super) binding: u32,
     pub(super) join: u64,
     pub(super) session: u64,
-    #[serde(default = "first_job")]
     pub(super) job: u32,
-}
-
-fn first_job() -> u32 {
-    1
 }
 
 impl Default for Next {
     fn default() -> Self {
-        Next { map: 1, schema: 1, binding: 1, join: 1, session: 1, job: first_job() }
+        Next { map: 1, schema: 1, binding: 1, join: 1, session: 1, job: 1 }
     }
 }
 

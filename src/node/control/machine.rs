@@ -21,7 +21,6 @@ pub(super) struct State {
     pub(super) applied: Option<LogId>,
     pub(super) membership: StoredMembership,
     pub(super) catalog: Catalog,
-    #[serde(default)]
     pub(super) responses: ResponseCache,
 }
 

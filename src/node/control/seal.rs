@@ -1,6 +1,5 @@
 //! A sum on everything that is kept on disk: a bit that has flipped is noticed wherever it is read.
 
-use serde::de::IgnoredAny;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const SUM_BYTES: usize = 8;
@@ -16,15 +15,9 @@ pub(super) fn sealed(place: &[u8], bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The bytes without their sum; none if it is not theirs.
-///
-/// Release 0.1 wrote JSON without one, and what does not begin with a sum is read as that.
 pub(super) fn unsealed<'a>(place: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
-    if let Some((first, bytes)) = stored.split_first_chunk()
-        && *first == sum(place, bytes)
-    {
-        return Some(bytes);
-    }
-    serde_json::from_slice::<IgnoredAny>(stored).is_ok().then_some(stored)
+    let (first, bytes) = stored.split_first_chunk::<SUM_BYTES>()?;
+    (*first == sum(place, bytes)).then_some(bytes)
 }
 
 #[cfg(test)]
@@ -45,10 +38,9 @@ mod tests {
     }
 
     #[test]
-    fn what_release_0_1_wrote_is_read() {
-        for stored in [&b"null"[..], br#"{"vote":{"term":3}}"#, b"[1,2]"] {
-            assert_eq!(unsealed(b"vote", stored), Some(stored));
+    fn bytes_without_a_sum_are_damaged() {
+        for stored in [&b""[..], b"null", br#"{"vote":{"term":3}}"#] {
+            assert_eq!(unsealed(b"vote", stored), None);
         }
-        assert_eq!(unsealed(b"vote", b""), None);
     }
 }

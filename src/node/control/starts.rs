@@ -35,9 +35,9 @@ impl Starts {
         Starts { recorded: self.id(), pending: None }.save(disk)
     }
 
-    /// Whether the folder knows of the start with this id. Earlier releases have recorded 0.
+    /// Whether the folder knows of the start with this id.
     pub(super) fn knows(self, id: u64) -> bool {
-        [0, self.recorded, self.id()].contains(&id)
+        [self.recorded, self.id()].contains(&id)
     }
 
     fn save(self, disk: &Disk) -> Result<(), Fault> {

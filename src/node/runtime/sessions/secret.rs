@@ -12,9 +12,9 @@ const PURPOSE: &str = "embergrid 2026 session secret";
 pub(in crate::runtime) struct SecretKey([u8; 32]);
 
 impl SecretKey {
-    /// The key of a cluster, where `shared` is the secret between its nodes.
-    pub(in crate::runtime) fn of(catalog: &Catalog, shared: &[u8]) -> Self {
-        SecretKey(catalog.derive_key(PURPOSE, shared))
+    /// The key of a cluster.
+    pub(in crate::runtime) fn of(catalog: &Catalog) -> Result<Self> {
+        catalog.derive_key(PURPOSE).map(SecretKey)
     }
 
     /// The secret of a session.
@@ -46,20 +46,17 @@ mod tests {
     use super::*;
     use embergrid_core::catalog::ClusterKey;
 
-    fn founded(cluster: u64, key: Option<u8>) -> Catalog {
+    fn key(byte: u8) -> SecretKey {
         let mut catalog = Catalog::default();
-        catalog.cluster = cluster;
-        catalog.key = key.map(|byte| ClusterKey::new([byte; 32]));
-        catalog
+        catalog.key = Some(ClusterKey::new([byte; 32]));
+        SecretKey::of(&catalog).unwrap()
     }
 
     #[test]
     fn a_secret_is_good_for_one_session_of_one_cluster_at_every_node() {
-        let (one, same) =
-            (SecretKey::of(&founded(7, Some(1)), b"old"), SecretKey::of(&founded(7, Some(1)), b"new"));
+        let (one, same, other) = (key(1), key(1), key(2));
         let secret = one.secret(SessionId(5));
-        assert_eq!(same.check(SessionId(5), &secret), Ok(()), "nodes may change the secret that they share");
-        let other = SecretKey::of(&founded(7, Some(2)), b"old");
+        assert_eq!(same.check(SessionId(5), &secret), Ok(()));
         for refused in [
             one.check(SessionId(6), &secret),
             one.check(SessionId(5), &secret[..31]),
@@ -71,9 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_a_key_of_its_own_uses_the_secret_between_its_nodes() {
-        let of = |shared| SecretKey::of(&founded(7, None), shared).secret(SessionId(5));
-        assert_eq!(of(b"a"), of(b"a"));
-        assert_ne!(of(b"a"), of(b"b"));
+    fn a_catalog_without_a_key_signs_nothing() {
+        assert!(SecretKey::of(&Catalog::default()).is_err());
     }
 }

@@ -10,6 +10,5 @@ mod properties;
 mod quantities;
 mod regroup;
 mod restore;
-mod stored;
 mod upgrades;
 mod users;
