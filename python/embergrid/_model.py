@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from . import _native
 from ._columns import Column, to_table
 from ._frames import Frame, listed
+from ._labels import canonical_label
 from ._session import Session
 from ._values import Zone
 from .errors import DeniedError, InvalidError, NotFoundError
@@ -141,10 +142,9 @@ class ModelVersion:
 
 
 def _canonical(selector: str) -> str:
-    """One spelling for the classes that the grid takes as the same: `True`, `1.0` and `1`."""
+    """The selector with the canonical spelling of its label."""
     output, dot, label = selector.partition(".")
-    label = {"False": "0", "false": "0", "True": "1", "true": "1"}.get(label, label)
-    return output + dot + re.sub(r"^(-?\d+)\.0$", r"\1", label)
+    return output + dot + canonical_label(label)
 
 
 def _identifier(text: str) -> str:

@@ -87,6 +87,8 @@ def test_the_binding_of_another_model_is_not_taken_over(grid, name, promote, bin
 def test_classes_cannot_contradict_the_model(promote):
     with pytest.raises(embergrid.InvalidError, match="in this order"):
         promote(classifier("fraud", "ok"), classes=["ok", "fraud"])
+    with pytest.raises(embergrid.InvalidError, match="in this order"):
+        promote(classifier(1, 2), classes=[2.0, 1.0])
     promote(classifier("fraud", "ok"), classes=["fraud", "ok"])
     promote(classifier("f", "o"), classes=["fraud", "ok"])
 

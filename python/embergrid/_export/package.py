@@ -12,6 +12,7 @@ from onnx import numpy_helper
 
 from .. import _toml
 from .._frames import listed
+from .._labels import canonical_label
 from ..errors import InvalidError
 from .sample import Golden
 
@@ -73,7 +74,8 @@ class Package:
         """Names numbered classes, or renames all. Labels that are partly the model's own contradict it."""
         known, labels = self.output.labels, [str(label) for label in classes]
         is_numbered = known == [str(at) for at in range(len(known))]
-        if not is_numbered and labels != known and {*labels} & {*known}:
+        own, given = [*map(canonical_label, known)], [*map(canonical_label, labels)]
+        if not is_numbered and given != own and {*given} & {*own}:
             raise InvalidError(
                 f"the model has the classes {listed(known)} in this order, `classes` has {listed(labels)}",
                 "the model names its classes: leave `classes` out",

@@ -9,15 +9,16 @@ const MAX_CHARS: usize = 48;
 
 /// Whether two labels name the same class. Libraries write the class 1 as `1`, `1.0` or `True`, after the type of the target.
 pub fn is_same_class(a: &str, b: &str) -> bool {
-    canonical(a) == canonical(b)
+    canonical_label(a) == canonical_label(b)
 }
 
 /// The number of a class whose label is a whole number from 0, in any of its spellings.
 pub fn class_number(label: &str) -> Option<usize> {
-    canonical(label).parse().ok()
+    canonical_label(label).parse().ok()
 }
 
-fn canonical(label: &str) -> &str {
+/// One spelling for all labels that name the [same class](is_same_class).
+pub fn canonical_label(label: &str) -> &str {
     match label {
         "False" | "false" => "0",
         "True" | "true" => "1",

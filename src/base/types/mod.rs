@@ -27,7 +27,7 @@ pub use id::{
     SupervisorTerm,
 };
 pub use key::{Key, KeyError, KeyKind, KeyRef, MAX_KEY_BYTES, placement_hash};
-pub use label::{class_number, is_same_class, label_words};
+pub use label::{canonical_label, class_number, is_same_class, label_words};
 pub use name::{MAX_NAME_CHARS, check_name};
 pub use precedence::Precedence;
 pub use resume::ResumeToken;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, canonical_label, is_same_class};
 use embergrid_core::catalog::{ElementKind, OutputFile, OutputRole, OutputSignature};
 use embergrid_engine::{Data, Labels, Model, Port, Tensor};
 
@@ -91,15 +91,14 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
 /// The manifest may name numbered classes, or rename all. Labels that are partly the file's are those of another training.
 fn renamed(port: &Port, known: Vec<String>, named: &[String]) -> Result<Vec<String>> {
     let is_numbered = known.iter().enumerate().all(|(at, label)| *label == at.to_string());
-    let all: BTreeSet<&String> = known.iter().collect();
-    match known.iter().zip(named).find(|(known, named)| known != named) {
-        Some((known, other)) if !is_numbered && named.iter().any(|label| all.contains(label)) => {
-            Err(Error::invalid(format!(
-                "output `{}` has the class `{known}` where the manifest has the label `{other}`",
-                port.name
-            ))
-            .hint("the file names its classes: remove `labels` from the manifest"))
-        }
+    let all: BTreeSet<&str> = known.iter().map(|label| canonical_label(label)).collect();
+    let is_known = |label: &String| all.contains(canonical_label(label));
+    match known.iter().zip(named).find(|(known, named)| !is_same_class(known, named)) {
+        Some((known, other)) if !is_numbered && named.iter().any(is_known) => Err(Error::invalid(format!(
+            "output `{}` has the class `{known}` where the manifest has the label `{other}`",
+            port.name
+        ))
+        .hint("the file names its classes: remove `labels` from the manifest")),
         _ => Ok(named.to_vec()),
     }
 }
@@ -130,6 +129,18 @@ mod tests {
         let (shape, zeros) = ([1, width], vec![0.0_f32; width]);
         let trial = model.run(&[TensorView::F32 { shape: &shape, data: &zeros }]).unwrap();
         describe(&model, &trial, &[]).unwrap()[1].role
+    }
+
+    #[test]
+    fn a_manifest_cannot_swap_classes_by_spelling_them_otherwise() {
+        let file = include_bytes!("../../../tests/model/fixtures/ridge_classifier/model.onnx");
+        let model = Model::load(file, Format::Onnx, &Options::default()).unwrap();
+        let accepts = |known: [&str; 2], named: [&str; 2]| {
+            renamed(&model.outputs()[1], known.map(String::from).into(), &named.map(String::from)).is_ok()
+        };
+        assert!(!accepts(["1", "2"], ["2.0", "1.0"]));
+        assert!(!accepts(["False", "True"], ["1", "0"]));
+        assert!(accepts(["1", "2"], ["1", "2.0"]) && accepts(["1", "2"], ["ok", "fraud"]));
     }
 
     #[test]
