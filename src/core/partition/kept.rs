@@ -67,11 +67,13 @@ pub(super) fn with_features(map: &MapView, old: &Record, filled: &[u8]) -> Resul
         (!binding.reads_same(|versions| versions.contains(&version), before, after)).then_some(&**binding)
     };
     let voided: SmallVec<[&Compiled; 2]> = old.lineage().filter_map(voided).collect();
+    if voided.is_empty() {
+        return Ok(Record::new(&Parts { value: filled, ..old.parts() }));
+    }
     let outputs = voided.iter().flat_map(|binding| &binding.outputs);
     let nulls: Vec<_> = outputs.map(|output| (output.column, Scalar::Null)).collect();
     let value = with_scores(schema, filled, &nulls)?;
     let lineage =
         old.lineage().filter(|from| voided.iter().all(|binding| binding.id != from.binding)).collect();
-    let unscored = old.unscored() || !voided.is_empty();
-    Ok(Record::new(&Parts { value: &value, lineage, unscored, ..old.parts() }))
+    Ok(Record::new(&Parts { value: &value, lineage, unscored: true, ..old.parts() }))
 }

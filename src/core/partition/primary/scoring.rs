@@ -14,6 +14,7 @@ use crate::{
     binding::{Compiled, Mode, OnDeadline, Scores},
     partition::{
         Change, Effect, MapView, Outcome, ScoreTask, Ticket,
+        kept::KeptScores,
         key_locks::{MapKeyHash, OpId},
         operation::{Operation, UnscoredWrite, Write},
         score_requests::{Requester, ScoreSet},
@@ -46,6 +47,15 @@ impl Scoring<'_> {
         let deadline = |binding: &Arc<Compiled>| op.admitted_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
+        if deadline_us.is_none() && write.event.is_none() {
+            let completion = self.assemble(&op, write, &map, ScoreSet::default(), replaced, &kept);
+            return self.operations.complete(
+                op,
+                held,
+                completion.unwrap_or_else(Completion::refusal),
+                effects,
+            );
+        }
         let mut unscored = UnscoredWrite { write, map: map.clone(), scores: ScoreSet::default() };
 
         if deadline_us.is_none_or(|deadline_us| deadline_us <= self.operations.log.context.now.mono_us) {
@@ -183,16 +193,27 @@ impl Scoring<'_> {
         self.operations.complete(op, held, completion, effects);
     }
 
-    /// The row with the scores that it keeps and those that have come, or a refusal if a required one is missing.
+    /// Decides anew which scores a write keeps: one that the old row was owed may have come while the write waited.
     fn completion(
         &self,
         op: &Operation,
-        UnscoredWrite { write, map, mut scores }: UnscoredWrite,
+        UnscoredWrite { write, map, scores }: UnscoredWrite,
     ) -> Result<Completion, Error> {
-        let log = &self.operations.log;
-        let old = log.latest(op.request.map, op.hash, op.request.key.packed());
-        // Decided anew: a score that the old row was owed may have come while the write waited.
+        let old = self.operations.log.latest(op.request.map, op.hash, op.request.key.packed());
         let kept = op.kept_scores(&map, old.as_ref(), &write.value);
+        self.assemble(op, write, &map, scores, old.as_ref(), &kept)
+    }
+
+    /// The row with the scores that it keeps and those that have come, or a refusal if a required one is missing.
+    fn assemble(
+        &self,
+        op: &Operation,
+        write: Write,
+        map: &MapView,
+        mut scores: ScoreSet,
+        old: Option<&Record>,
+        kept: &KeptScores<'_>,
+    ) -> Result<Completion, Error> {
         scores.remove(|binding| kept.contains(binding));
         if let Some(late) = scores.missing().find(|binding| !is_optional(op, binding)) {
             return Err(Error::deadline(format!(
@@ -207,10 +228,10 @@ impl Scoring<'_> {
         }
         let value = match map.rolling.as_ref().filter(|_| write.event.is_some()) {
             Some(plan) => {
-                let created = (plan.created, Scalar::I64(log.next_seq().0 as i64));
-                scored_or_refused(&map, &write.value, &mut scores, &[created])
+                let created = (plan.created, Scalar::I64(self.operations.log.next_seq().0 as i64));
+                scored_or_refused(map, &write.value, &mut scores, &[created])
             }
-            None => scored_value(&map, &write.value, &scores, &kept.values)?,
+            None => scored_value(map, &write.value, &scores, &kept.values)?,
         };
         let lineage: SmallVec<[Lineage<'_>; 2]> =
             kept.lineage.iter().copied().chain(scores.lineage()).collect();
@@ -220,7 +241,7 @@ impl Scoring<'_> {
         }
         let unscored = lineage.len() < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
-        let change = Change::Put { map: op.request.map, old, new };
+        let change = Change::Put { map: op.request.map, old: old.cloned(), new };
         Ok(match write.event {
             Some(admitted) => Completion::Event(change, admitted),
             None => Completion::Scored(change),
