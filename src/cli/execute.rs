@@ -30,6 +30,6 @@ impl Execute {
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = map.execute_on_key(&key, &self.update).await?;
         let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-        Ok(context.output.answer(&object, shape::lines(&object, &row.unscored))?)
+        Ok(context.output.answer(&object, shape::lines(&object, &row))?)
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn no_score(unscored: &Unscored) -> String {
 }
 
 /// A row for people, from its [`stored`] form: a column a line.
-pub(super) fn lines(stored: &Value, unscored: &[Unscored]) -> String {
+pub(super) fn lines(stored: &Value, row: &Row) -> String {
     let mut lines = vec![format!("key      {}", stored["key"]), format!("version  {}", stored["version"])];
     match &stored["row"] {
         Value::Object(columns) => {
@@ -73,16 +73,11 @@ pub(super) fn lines(stored: &Value, unscored: &[Unscored]) -> String {
         }
         value => lines.push(format!("value    {value}")),
     }
-    for from in stored["lineage"].as_array().into_iter().flatten().filter(|from| from["model_version"] != 0) {
-        let part = |name: &str| from[name].to_string().trim_matches('"').to_owned();
-        let origin = match part("model").as_str() {
-            "" => "a former binding,".to_owned(),
-            model => format!("{} with {model}", part("binding")),
-        };
-        let (version, row_version) = (part("model_version"), part("row_version"));
-        lines.push(format!("scored by {origin} version {version}, of row version {row_version}"));
-    }
-    lines.extend(unscored.iter().map(no_score));
+    lines.extend(row.lineage.iter().filter_map(|from| {
+        let (model, binding) = (from.model()?, &from.binding.name);
+        Some(format!("scored by {model} ({binding}), of row version {}", from.row_version.0))
+    }));
+    lines.extend(row.unscored.iter().map(no_score));
     lines.join("\n")
 }
 

@@ -31,6 +31,6 @@ impl Get {
             }
         })?;
         let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-        Ok(context.output.answer(&object, shape::lines(&object, &row.unscored))?)
+        Ok(context.output.answer(&object, shape::lines(&object, &row))?)
     }
 }

@@ -53,7 +53,7 @@ impl Put {
         if self.dry_run {
             let row = map.predict_raw(&key, row).await?;
             let object = shape::stored(&key, &row, is_plain)?;
-            return Ok(context.output.answer(&object, shape::lines(&object, &row.unscored))?);
+            return Ok(context.output.answer(&object, shape::lines(&object, &row))?);
         }
         let put = map.put_raw(&key, row).await?;
         if put.too_late {
