@@ -45,7 +45,7 @@ impl<'a> Origin<'a> {
     }
 
     fn model(&self, of: &Binding) -> Option<String> {
-        let (binding, version) = self.scored.iter().find(|(binding, _)| binding.id == of.id)?;
+        let (binding, version) = self.scored.iter().find(|(binding, _)| binding.name == of.name)?;
         Some(format!("{}@{version}", binding.model))
     }
 

@@ -54,6 +54,16 @@ def test_a_label_keeps_the_served_score_and_repeats_no_alert(payments, grid, nam
             payments.subscribe(kinds=kinds)
 
 
+def test_scores_and_their_version_outlive_a_binding_to_another_model(payments, grid, name):
+    row = {"card": "a", "time": NOW, "amount": 5.0}
+    served = payments.put(1, row)
+    deploy(grid, f"{name}-b", 2)
+    rebound = grid.score_on_write(name, key="id", model=f"{name}-b@champion", sample=SAMPLE, score="risk", deadline=60)
+    labelled = rebound.put(1, row | {"label": True})
+    assert (labelled.scores, labelled.model_versions) == (served.scores, {"risk": 1})
+    assert list(rebound.query().to_pandas().filter(like="__model.").iloc[0]) == [f"{name}@1"]
+
+
 def test_a_null_score_says_why(payments, name):
     reason = "the feature `amount` is null"
     put = payments.put(1, {"card": "a", "time": NOW})

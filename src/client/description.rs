@@ -32,6 +32,8 @@ pub struct Description {
     pub rolling: Option<String>,
     /// The order in which bulk writes admit its rows, if it has that section.
     pub event_order: Option<EventOrder>,
+    /// The former definitions of its bindings, which the lineage of rows may name.
+    former: Vec<Arc<Binding>>,
 }
 
 /// The result of [`Client::create_map`](super::Client::create_map).
@@ -87,7 +89,10 @@ impl TryFrom<v1::MapDescription> for Defined {
 impl Description {
     pub(super) fn new(wire: v1::MapDescription) -> Result<Self> {
         let schema = present_schema(&wire.schemas)?;
+        let former = wire.bindings.iter().flat_map(|binding| &binding.former);
+        let former = former.map(|former| Arc::new(Binding::new(former.clone()))).collect();
         Ok(Description {
+            former,
             id: MapId(wire.id),
             name: wire.name,
             key_name: (!wire.key_name.is_empty()).then_some(wire.key_name),
@@ -113,6 +118,6 @@ impl Description {
     }
 
     pub(super) fn binding(&self, id: u32) -> Option<&Arc<Binding>> {
-        self.bindings.iter().find(|binding| binding.id.0 == id)
+        self.bindings.iter().chain(&self.former).find(|binding| binding.id.0 == id)
     }
 }

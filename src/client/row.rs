@@ -27,7 +27,7 @@ pub struct Row {
 /// The origin of a stored score.
 #[derive(Clone, Debug)]
 pub struct Lineage {
-    /// The binding that stored it.
+    /// The binding that stored it. Of a former definition only the id, the names and the columns are known.
     pub binding: Arc<Binding>,
     /// The version of the model that computed it; 0 if the model has refused the row.
     pub model_version: u32,
@@ -37,7 +37,7 @@ pub struct Lineage {
 
 impl Lineage {
     /// The model and its version, as `name@1`; none if the model has refused the row. The model's name is not known
-    /// once the binding is deleted or replaced, which gives `a former binding, version 1`.
+    /// once the binding is deleted, which gives `a former binding, version 1`.
     pub fn model(&self) -> Option<String> {
         match (self.binding.model.as_str(), self.model_version) {
             (_, 0) => None,

@@ -137,14 +137,11 @@ pub(super) fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::Nam
     let Some(schema) = map.map.schema() else { return Ok(Vec::new()) };
     let row = RowRef::trusted(schema, record.value())?;
     let named = |from: Lineage<'_>| {
-        let values = map.binding(from.binding).map(|binding| {
-            let values = pipeline::named_scores(schema, row, binding);
-            values.map(|(name, value)| (name.to_string(), wire_value(value))).collect()
-        });
+        let values = pipeline::named_scores(schema, row, map, from.binding);
         let (binding, model) = names(map, from.binding);
         v1::NamedScore {
             binding,
-            values: values.unwrap_or_default(),
+            values: values.map(|(name, value)| (name.to_string(), wire_value(value))).collect(),
             model,
             model_version: from.model_version,
         }
@@ -154,8 +151,8 @@ pub(super) fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::Nam
 
 /// The names of a binding and its model; for a binding that was deleted, its number.
 pub(super) fn names(map: &MapView, id: BindingId) -> (String, String) {
-    match map.binding(id) {
-        Some(binding) => (binding.name.to_string(), binding.model.name.to_string()),
+    match map.owner(id) {
+        Some(binding) => (binding.name.to_string(), binding.model_under(id).to_owned()),
         None => (format!("#{id}"), String::new()),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Compiled, Mode, ModelKey, OnDeadline,
+    Compiled, Former, Mode, ModelKey, OnDeadline,
     compiled::{FeaturePlan, InputPlan},
     outputs, reads, sources,
 };
@@ -56,6 +56,11 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         nan: file.nan,
         outputs: outputs::plan(binding, schema, model)?,
         reads: reads::plan(binding, &inputs, schema),
+        former: binding
+            .former
+            .iter()
+            .filter_map(|former| Former::plan(former, map.key_kind, schema))
+            .collect(),
         inputs,
     })
 }

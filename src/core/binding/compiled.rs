@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{codes::Codes, reads::ColumnRead};
+use super::{codes::Codes, former::Former, reads::ColumnRead};
 use crate::{
     catalog::{ElementKind, Mode, Nan, NullPolicy, OnDeadline},
     expr::Expr,
@@ -39,6 +39,8 @@ pub struct Compiled {
     pub(super) inputs: Vec<InputPlan>,
     /// The columns that stored scores depend on.
     pub(super) reads: Vec<ColumnRead>,
+    /// The definitions that it has replaced.
+    pub(super) former: Vec<Former>,
 }
 
 /// Identifies one version of a model.

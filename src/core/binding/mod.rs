@@ -11,6 +11,7 @@ mod codes;
 mod compile;
 mod compiled;
 mod features;
+mod former;
 mod gather;
 mod outputs;
 mod reads;
@@ -25,6 +26,8 @@ pub use codes::Codes;
 pub use compile::compile;
 pub use compiled::{Compiled, ModelKey, OutputPlan};
 pub use features::{Features, Matrix};
+pub use former::Former;
+pub(crate) use reads::is_identical;
 pub use scores::{Score, ScoreValue, Scores};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

@@ -37,6 +37,7 @@ impl Compiled {
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs: OutputPlan::all(model),
             reads: Vec::new(),
+            former: Vec::new(),
             inputs: inputs.collect::<Result<_>>()?,
         })
     }

@@ -1,6 +1,11 @@
 //! Binding files, and bindings as the cluster stores them.
 
-use std::{collections::BTreeMap, fmt, ops::RangeInclusive, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::RangeInclusive,
+    str::FromStr,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +14,8 @@ use embergrid_base::types::{BindingId, Error, MapId, Result, read_toml};
 
 /// The present format of binding files.
 const FORMAT: u32 = 1;
+/// The most former definitions that a binding remembers.
+const MAX_FORMER: usize = 8;
 
 /// A binding as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +34,21 @@ pub struct Binding {
     /// For each feature, the lowest and the highest of its model's versions that have read it. Stored scores outlive the
     /// version that computed them, and depend on what that version has read.
     pub read_by: BTreeMap<String, RangeInclusive<u32>>,
+    /// The definitions with other ids that it has replaced, newest first. Rows may still have their scores.
+    pub former: Vec<FormerBinding>,
+}
+
+/// A definition of a binding that another has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerBinding {
+    /// The id in the lineage of its scores.
+    pub id: BindingId,
+    /// The name of its model.
+    pub model: String,
+    /// Its score columns, without those that a binding of another name has taken since.
+    pub columns: Vec<String>,
+    /// The expression or the column of each feature that one of its versions has read.
+    pub sources: BTreeSet<String>,
 }
 
 impl Binding {
@@ -38,8 +60,21 @@ impl Binding {
         quantities: BTreeMap<String, Quantity>,
         model: &ModelVersion,
     ) -> Self {
-        Binding { id, file, map, model_version: model.version, quantities, read_by: BTreeMap::new() }
+        let (read_by, former) = (BTreeMap::new(), Vec::new());
+        Binding { id, file, map, model_version: model.version, quantities, read_by, former }
             .with_version(model)
+    }
+
+    /// The former definitions of the binding that replaces this one.
+    pub(super) fn replaced(&self) -> Vec<FormerBinding> {
+        let source = |feature: &String| self.file.features.get(feature).unwrap_or(feature).clone();
+        let newest = FormerBinding {
+            id: self.id,
+            model: self.file.model.name.clone(),
+            columns: self.file.outputs.keys().cloned().collect(),
+            sources: self.read_by.keys().map(source).collect(),
+        };
+        [newest].into_iter().chain(self.former.iter().cloned()).take(MAX_FORMER).collect()
     }
 
     /// Whether another definition computes the same features for the same model, in whichever version, and stores the same

@@ -45,7 +45,7 @@ pub(crate) use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
 pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
-pub use binding::{Binding, BindingFile, Mode, ModelReference, Nan, OnDeadline, Target};
+pub use binding::{Binding, BindingFile, FormerBinding, Mode, ModelReference, Nan, OnDeadline, Target};
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
 pub use command::{Command, MapOutcome, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};

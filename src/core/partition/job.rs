@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{BackfillStep, MapView, Origin};
+use super::{BackfillStep, MapView, Origin, kept::is_settled};
 use crate::{
     binding::{Compiled, Score, Scores},
     store::{Lineage, Parts, Record},
@@ -81,11 +81,9 @@ impl ScoredRow {
         let values: SmallVec<[(usize, Scalar<'_>); 4]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
         let value = with_scores(schema, before.value(), &values)?;
-        // The lineage of deleted bindings is dropped: their score columns may belong to this one now.
-        let is_kept = |kept: &Lineage<'_>| kept.binding != binding.id && map.binding(kept.binding).is_some();
-        let mut lineage: SmallVec<[Lineage<'_>; 2]> = before.lineage().filter(is_kept).collect();
+        let mut lineage = lineage_of_others(&before, map, binding);
         lineage.push(Lineage { job: Some(job), ..Lineage::scored(binding.id, binding.model.version) });
-        let lacks = |binding: &Arc<Compiled>| lineage.iter().all(|from| from.binding != binding.id);
+        let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, &before);
         let unscored = before.unscored() && map.bindings.iter().any(lacks);
         let after = Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() });
         Ok(ScoredRow { before, after, scores: scores.into() })
@@ -116,4 +114,16 @@ impl ScoredRow {
         }
         ScoredRow::new(stored.clone(), map, binding, job, &self.scores).ok().map(|row| row.after)
     }
+}
+
+/// The row's lineage under the map's other bindings. That of deleted ones is dropped: their score columns may belong to this one now.
+fn lineage_of_others<'a>(
+    record: &'a Record,
+    map: &MapView,
+    binding: &Compiled,
+) -> SmallVec<[Lineage<'a>; 2]> {
+    record
+        .lineage()
+        .filter(|from| map.owner(from.binding).is_some_and(|owner| owner.id != binding.id))
+        .collect()
 }

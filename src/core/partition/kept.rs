@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::MapView;
 use crate::{
-    binding::Compiled,
+    binding::{Compiled, is_identical},
     store::{Lineage, Parts, Record},
 };
 use embergrid_base::{
@@ -21,40 +21,80 @@ pub(super) struct KeptScores<'a> {
     /// By score column.
     pub(super) values: Vec<(usize, Scalar<'a>)>,
     pub(super) lineage: Vec<Lineage<'a>>,
+    /// The bindings that are not to score the row.
+    pub(super) bindings: SmallVec<[BindingId; 2]>,
 }
 
 impl<'a> KeptScores<'a> {
-    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score.
-    pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8]) -> Self {
+    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the nulls of
+    /// a row that is older than a binding, unless a put repeats that row: it can want nothing but the score.
+    pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8], is_put: bool) -> Self {
         let mut kept = KeptScores::default();
-        let Some(schema) = map.map.schema() else { return kept };
+        let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
+            return kept;
+        };
         let (Ok(before), Ok(after)) = (RowRef::trusted(schema, old.value()), RowRef::trusted(schema, new))
         else {
             return kept;
         };
-        for from in old.lineage().filter(|_| !Mutant::RescoresEveryWrite.is_on()) {
-            let Some(binding) = map.binding(from.binding) else { continue };
-            // A refusal does not say which version has refused.
-            let is_reader = |versions: &RangeInclusive<u32>| {
-                from.is_refused()
-                    || versions.contains(&binding.model.version)
-                    || versions.contains(&from.model_version)
-            };
-            if binding.reads_same(is_reader, before, after) || Mutant::KeepsStaleScores.is_on() {
-                kept.values.extend(
-                    binding.outputs.iter().map(|output| (output.column, before.value(output.column))),
-                );
+        for from in old.lineage() {
+            let Some(binding) = map.bindings.iter().find(|binding| settles(binding, from)) else { continue };
+            if still_holds(binding, from, before, after) || Mutant::KeepsStaleScores.is_on() {
+                let columns = binding.columns_under(from.binding);
+                kept.values.extend(columns.map(|column| (column, before.value(column))));
                 let kept_from = from.kept_from.or(Some(old.row_version())).filter(|_| !from.is_refused());
                 kept.lineage.push(Lineage { kept_from, ..from });
+                kept.bindings.push(binding.id);
             }
         }
+        let stay_null = map.bindings.iter().filter(|binding| {
+            is_blank(binding, old, before)
+                && !is_settled(binding, old)
+                && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
+                && !(is_put && is_same_row(before, after))
+        });
+        kept.bindings.extend(stay_null.map(|binding| binding.id));
         kept
     }
 
     /// Whether the scores of this binding are kept.
     pub(super) fn contains(&self, binding: BindingId) -> bool {
-        self.lineage.iter().any(|from| from.binding == binding)
+        self.bindings.contains(&binding)
     }
+}
+
+/// Whether this lineage says that the row is owed no score of the binding. The refusal of a former definition says nothing.
+fn settles(binding: &Compiled, from: Lineage<'_>) -> bool {
+    from.binding == binding.id || (binding.has_had(from.binding) && !from.is_refused())
+}
+
+/// Whether the row has the scores of a binding or of a former definition, or the binding's refusal.
+pub(super) fn is_settled(binding: &Compiled, record: &Record) -> bool {
+    record.lineage().any(|from| settles(binding, from))
+}
+
+/// Whether all columns of a binding are null in the row of this record, and no score is owed.
+pub(super) fn is_blank(binding: &Compiled, record: &Record, row: RowRef<'_>) -> bool {
+    !record.unscored() && binding.outputs.iter().all(|output| row.is_null(output.column))
+}
+
+/// Whether the rows are the same in what the binding reads now, and in what was read for the score with this lineage.
+fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after: RowRef<'_>) -> bool {
+    let former = binding.former(from.binding);
+    // A refusal does not say which version has refused.
+    let is_reader = |versions: &RangeInclusive<u32>| {
+        from.is_refused()
+            || versions.contains(&binding.model.version)
+            || (former.is_none() && versions.contains(&from.model_version))
+    };
+    binding.reads_same(is_reader, before, after)
+        && former.is_none_or(|former| former.reads_same(before, after))
+}
+
+/// Whether the rows are the same in all columns that clients write.
+fn is_same_row(a: RowRef<'_>, b: RowRef<'_>) -> bool {
+    let mut columns = a.schema().columns().iter().enumerate();
+    columns.all(|(at, column)| column.is_computed() || is_identical(a.value(at), b.value(at)))
 }
 
 /// The record with features that a backfill has computed. Scores that were computed without them are void, and owed again.

@@ -52,7 +52,7 @@ impl Operation {
             (Op::Put { mode: PutMode::Rescore | PutMode::DryRun, .. }, _) | (_, None) => {
                 KeptScores::default()
             }
-            (_, Some(old)) => KeptScores::find(map, old, new),
+            (op, Some(old)) => KeptScores::find(map, old, new, matches!(op, Op::Put { .. })),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use embergrid_base::row::RowRef;
 
-use super::MapView;
+use super::{MapView, kept::is_settled};
 use crate::{binding::Compiled, store::Record};
 
 /// A binding whose scores a row lacks.
@@ -63,6 +63,7 @@ impl MapView {
         // The columns may hold the scores of a binding that this one has replaced.
         let row = RowRef::trusted(self.map.schema()?, record.value()).ok()?;
         let is_null = binding.outputs.iter().any(|output| row.is_null(output.column));
-        is_null.then_some(if record.unscored() { Cause::Pending } else { Cause::BeforeBinding })
+        let is_owed = record.unscored() && !is_settled(binding, record);
+        is_null.then_some(if is_owed { Cause::Pending } else { Cause::BeforeBinding })
     }
 }

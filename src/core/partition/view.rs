@@ -158,6 +158,11 @@ impl MapView {
         self.bindings.iter().find(|binding| binding.id == id)
     }
 
+    /// The binding that has this id, or had it in a former definition.
+    pub fn owner(&self, id: BindingId) -> Option<&Arc<Compiled>> {
+        self.bindings.iter().find(|binding| binding.has_had(id))
+    }
+
     /// The names of the columns that one of its bindings writes.
     pub fn score_columns<'a>(&'a self, binding: &'a Compiled) -> impl Iterator<Item = &'a str> {
         let columns = self.map.schema().map_or(&[][..], |schema| schema.columns());

@@ -63,7 +63,16 @@ pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
         Mode::Sync => "sync",
         Mode::Async => "async",
     };
+    let former = binding.former.iter().map(|former| v1::BindingDescription {
+        id: former.id.0,
+        name: binding.file.name.clone(),
+        map: binding.file.map.clone(),
+        model_name: former.model.clone(),
+        columns: former.columns.clone(),
+        ..Default::default()
+    });
     v1::BindingDescription {
+        former: former.collect(),
         id: binding.id.0,
         name: binding.file.name.clone(),
         map: binding.file.map.clone(),

@@ -231,7 +231,7 @@ impl Serialize for Values<'_> {
         let Values(Row(map, record), id) = *self;
         let schema = map.map.schema().ok_or_else(|| S::Error::custom("a plain map has no scores"))?;
         let row = RowRef::trusted(schema, record.value()).map_err(S::Error::custom)?;
-        let values = map.binding(id).into_iter().flat_map(|binding| named_scores(schema, row, binding));
+        let values = named_scores(schema, row, map, id);
         serializer.collect_map(values.map(|(name, value)| (name, Cell(value))))
     }
 }

@@ -130,9 +130,9 @@ fn scores(map: &MapView, record: &Record) -> Vec<v1::Score> {
     record
         .lineage()
         .map(|from| {
-            let binding = map.binding(from.binding);
-            let outputs = binding.map_or(&[][..], |binding| &binding.outputs);
-            let values = outputs.iter().map(|output| score_value(row, output.column)).collect();
+            let columns =
+                map.owner(from.binding).into_iter().flat_map(|owner| owner.columns_under(from.binding));
+            let values = columns.map(|column| score_value(row, column)).collect();
             v1::Score { binding: from.binding.0, model_version: from.model_version, values }
         })
         .collect()
@@ -152,14 +152,13 @@ fn score_value(row: RowRef<'_>, column: usize) -> v1::ScoreValue {
     v1::ScoreValue { column: column as u32, value }
 }
 
-/// The score columns of a binding: their names, and their values in the row.
+/// The score columns of a binding: their names, and their values in the row. A deleted binding has none.
 pub(in crate::server) fn named_scores<'a>(
     schema: &'a Schema,
     row: RowRef<'a>,
-    binding: &'a embergrid_core::binding::Compiled,
+    map: &'a MapView,
+    binding: BindingId,
 ) -> impl Iterator<Item = (&'a str, Scalar<'a>)> {
-    binding.outputs.iter().filter_map(move |output| {
-        let column = schema.columns().get(output.column)?;
-        Some((column.name.as_str(), row.value(output.column)))
-    })
+    let columns = map.owner(binding).into_iter().flat_map(move |owner| owner.columns_under(binding));
+    columns.filter_map(move |at| Some((schema.columns().get(at)?.name.as_str(), row.value(at))))
 }

@@ -30,16 +30,28 @@ pub(super) fn apply(catalog: &mut Catalog, file: &BindingFile) -> Change {
             Binding { file: file.clone(), ..Binding::clone(present) }.with_version(&version)
         }
         _ => {
+            let former = before.map(|before| before.replaced()).unwrap_or_default();
             let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-            Binding::new(id, file.clone(), map, quantities, &version)
+            Binding { former, ..Binding::new(id, file.clone(), map, quantities, &version) }
         }
     };
     let id = binding.id;
+    take_columns(catalog, &binding);
     let before = catalog.bindings.insert(file.name.clone(), Arc::new(binding));
     if let Some(before) = before {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");
     }
     Ok((Response::Binding { id, changed: true }, true))
+}
+
+/// Takes the columns of a binding from the former definitions of the others, so that a column has one owner.
+fn take_columns(catalog: &mut Catalog, binding: &Binding) {
+    let others = catalog.bindings.values_mut().filter(|other| {
+        other.map == binding.map && other.file.name != binding.file.name && !other.former.is_empty()
+    });
+    for former in others.flat_map(|other| &mut Arc::make_mut(other).former) {
+        former.columns.retain(|column| !binding.file.outputs.contains_key(column));
+    }
 }
 
 /// Checks that the binding writes to score columns.

@@ -13,6 +13,7 @@ use crate::{
     binding::Scores,
     partition::{
         Change, Effect, ScoreTask, Ticket, View,
+        kept::is_settled,
         rescore_queue::RowKey,
         score_requests::{Requester, ScoreSet},
     },
@@ -54,7 +55,7 @@ impl Rescoring<'_> {
         };
         let mut scores = ScoreSet::default();
         for binding in &map.bindings {
-            if record.lineage_of(binding.id).is_some() {
+            if is_settled(binding, record) {
                 continue;
             }
             let ticket = self.log.score_requests.issue(Requester::StoredRow(row.clone()));
@@ -106,8 +107,10 @@ impl Rescoring<'_> {
     fn add_scores(&mut self, row: &RowKey, record: &Record, mut scores: ScoreSet, effects: &mut Vec<Effect>) {
         let Some(map) = self.view.maps.get(&row.0) else { return };
         let value = scored_or_refused(map, record.value(), &mut scores, &[]);
-        let kept =
-            record.lineage().filter(|kept| scores.lineage().all(|added| added.binding != kept.binding));
+        let kept = record.lineage().filter(|kept| {
+            let owner = map.owner(kept.binding).map_or(kept.binding, |owner| owner.id);
+            scores.lineage().all(|added| added.binding != owner)
+        });
         let lineage = kept.chain(scores.lineage()).collect();
         let unscored = scores.missing().next().is_some();
         let row_version = if Mutant::ScoreChangesVersion.is_on() {

@@ -239,7 +239,8 @@ impl Scoring<'_> {
             let record = Record::new(&Parts { lineage, ..Parts::of(op.request.key.packed(), &value) });
             return Ok(Completion::Answer(Ok(Outcome { record: Some(record), ..Outcome::default() })));
         }
-        let unscored = lineage.len() < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
+        let decided = kept.bindings.len() + scores.lineage().count();
+        let unscored = decided < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
         let change = Change::Put { map: op.request.map, old: old.cloned(), new };
         Ok(match write.event {

@@ -68,7 +68,7 @@ fn each_binding_is_judged_by_its_own_inputs() {
 }
 
 #[test]
-fn scores_outlive_a_definition_only_if_the_next_one_means_the_same() {
+fn scores_outlive_their_definition() {
     let mut bench = served("", 1.0);
     bench.bind("risk", "deadline_ms = 40");
     bench.cut_over();
@@ -77,7 +77,35 @@ fn scores_outlive_a_definition_only_if_the_next_one_means_the_same() {
     bench.bind("risk", "features = { amount = 'amount * 2' }");
     bench.cut_over();
     assert_causes(&bench, &[]);
-    assert_eq!(bench.request(card(3, "a", 1.0)), ["score 2 risk@2 a"]);
+    bench.request(card(3, "a", 1.0));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@8 by 1:1 from @3");
+    bench.bind("risk", "features = { amount = '7.0' }");
+    bench.cut_over();
+    bench.request(card(4, "a", 1.0));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@10 by 1:1 from @3");
+    assert_eq!(bench.request(card(5, "a", 2.0)), ["score 2 risk@2 a"], "it was computed from the amount");
+}
+
+#[test]
+fn an_owed_score_leaves_those_of_a_former_definition_alone() {
+    let mut bench = served("", 1.0);
+    bench.bind("risk", "features = { amount = 'amount * 2' }");
+    bench.bind("other", "mode = 'async'");
+    bench.cut_over();
+    bench.request(card(2, "a", 1.0));
+    bench.scored(2, 0.2);
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/0.2@6 by 1:1 from @3 by 3:2");
+}
+
+#[test]
+fn a_write_that_changes_no_input_does_not_score_a_row_from_before_the_binding() {
+    let mut bench = Bench::new();
+    bench.request(card(1, "a", 1.0));
+    bench.bind("risk", "features = { amount = '7.0' }");
+    bench.cut_over();
+    bench.request(card(2, "a", 2.0));
+    assert_eq!((&*bench.row(SCORED, "a"), bench.core.unscored()), ("a=2/-/-@4", 0));
+    assert_causes(&bench, &[Cause::BeforeBinding]);
 }
 
 #[test]
@@ -105,7 +133,7 @@ fn a_refusal_has_its_reason_and_only_another_input_tries_again() {
 }
 
 #[test]
-fn a_row_from_before_the_binding_says_so_and_is_scored_by_its_next_write() {
+fn a_row_from_before_the_binding_says_so_and_is_scored_when_it_is_put_again() {
     let mut bench = Bench::new();
     bench.request(card(1, "a", 1.0));
     bench.bind("risk", "");

@@ -1,0 +1,64 @@
+//! Former definitions of a binding, whose scores rows may still have (protocol rule 57).
+
+use super::{Compiled, reads::is_identical};
+use crate::{
+    catalog::FormerBinding,
+    expr::{Expr, Scope},
+};
+use embergrid_base::{
+    row::{RowRef, Schema},
+    types::{BindingId, KeyKind},
+};
+
+/// A former definition, with its columns by index.
+#[derive(Clone, Debug)]
+pub struct Former {
+    id: BindingId,
+    model: String,
+    columns: Vec<usize>,
+    reads: Vec<usize>,
+}
+
+impl Former {
+    /// None if it no longer fits the schema. Its scores are then treated like those of a deleted binding.
+    pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Option<Former> {
+        let mut reads = Vec::new();
+        for source in &former.sources {
+            match schema.column(source).or_else(|| schema.column(source.trim())) {
+                Some(column) => reads.push(column),
+                None => reads.extend(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns()),
+            }
+        }
+        let columns = former.columns.iter().filter_map(|name| schema.column(name)).collect();
+        Some(Former { id: former.id, model: former.model.clone(), columns, reads })
+    }
+
+    /// Whether two rows are identical in every column that it has read.
+    pub fn reads_same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+        self.reads.iter().all(|column| is_identical(a.value(*column), b.value(*column)))
+    }
+}
+
+impl Compiled {
+    /// Its former definition with this id.
+    pub fn former(&self, id: BindingId) -> Option<&Former> {
+        self.former.iter().find(|former| former.id == id)
+    }
+
+    /// Whether the id is its own, or that of one of its former definitions.
+    pub fn has_had(&self, id: BindingId) -> bool {
+        self.id == id || self.former(id).is_some()
+    }
+
+    /// The name of the model under an id that it [has had](Self::has_had).
+    pub fn model_under(&self, id: BindingId) -> &str {
+        self.former(id).map_or(&*self.model.name, |former| former.model.as_str())
+    }
+
+    /// The score columns under an id that it [has had](Self::has_had).
+    pub fn columns_under(&self, id: BindingId) -> impl Iterator<Item = usize> + '_ {
+        let outputs = if id == self.id { &self.outputs[..] } else { &[] };
+        let former = self.former(id).map_or(&[][..], |former| &former.columns[..]);
+        outputs.iter().map(|output| output.column).chain(former.iter().copied())
+    }
+}
