@@ -121,6 +121,9 @@ async fn a_condition_limits_the_job_and_a_row_that_cannot_be_scored_is_named() {
     for (id, row) in read(&map, &rows).await {
         assert_eq!(score(&row).is_some(), wanted.contains(&id) && id != broken, "{id}");
     }
+    let unscored = map.get_raw(broken).await.unwrap().unwrap().unscored.remove(0);
+    assert_eq!(unscored.cause, embergrid_client::Cause::Refused);
+    assert!(unscored.reason.contains("mean_area"), "{unscored:?}");
 
     // The rest, and the broken one mended by a write.
     rows.get_mut(&broken).unwrap()["mean_area"] = json!(500.0);

@@ -10,7 +10,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{BackfillStep, MapView, Origin, kept::is_settled};
+use super::{
+    BackfillStep, MapView, Origin,
+    kept::{is_blank, is_settled},
+};
 use crate::{
     binding::{Compiled, Score, Scores},
     store::{Lineage, Parts, Record},
@@ -65,7 +68,8 @@ pub enum JobWork {
 pub struct ScoredRow {
     before: Record,
     after: Record,
-    scores: Scores,
+    /// None for a refusal.
+    scores: Option<Scores>,
 }
 
 impl ScoredRow {
@@ -86,7 +90,21 @@ impl ScoredRow {
         let lacks = |other: &Arc<Compiled>| other.id != binding.id && !is_settled(other, &before);
         let unscored = before.unscored() && map.bindings.iter().any(lacks);
         let after = Record::new(&Parts { value: &value, unscored, lineage, ..before.parts() });
-        Ok(ScoredRow { before, after, scores: scores.into() })
+        Ok(ScoredRow { before, after, scores: Some(scores.into()) })
+    }
+
+    /// Adds the reason why the model cannot take a row. None if the row has scores, which it keeps, is owed some, or has this
+    /// reason already. The lineage names no job, so the row never counts as scored by it.
+    pub fn refused(before: &Record, map: &MapView, binding: &Compiled, reason: &str) -> Option<ScoredRow> {
+        let row = RowRef::trusted(map.map.schema()?, before.value()).ok()?;
+        let is_scored = before.lineage().any(|from| binding.has_had(from.binding) && !from.is_refused());
+        if is_scored || !is_blank(binding, before, row) {
+            return None;
+        }
+        let mut lineage = lineage_of_others(before, map, binding);
+        lineage.push(Lineage::refused(binding.id, reason));
+        let after = Record::new(&Parts { lineage, ..before.parts() });
+        (after != *before).then(|| ScoredRow { before: before.clone(), after, scores: None })
     }
 
     /// The row as it was read.
@@ -112,7 +130,7 @@ impl ScoredRow {
         if !binding.reads_same(|versions| versions.contains(&binding.model.version), read?, written?) {
             return None;
         }
-        ScoredRow::new(stored.clone(), map, binding, job, &self.scores).ok().map(|row| row.after)
+        ScoredRow::new(stored.clone(), map, binding, job, self.scores.as_ref()?).ok().map(|row| row.after)
     }
 }
 

@@ -21,7 +21,7 @@ pub enum Cause<'a> {
     Pending,
     /// The model cannot take the row, for this reason.
     Refused(&'a str),
-    /// The row was written before the binding was applied. A job that cannot score it leaves it as it is.
+    /// The row was written before the binding was applied.
     BeforeBinding,
 }
 
@@ -40,10 +40,7 @@ impl<'a> Cause<'a> {
         match self {
             Cause::Pending => "the score is not ready yet: it will be stored when the model has computed it",
             Cause::Refused(reason) => reason,
-            Cause::BeforeBinding => {
-                "the row is older than the binding: `embergrid job score` scores it unless the model refuses \
-                 it, and then `embergrid map put --dry-run` says why"
-            }
+            Cause::BeforeBinding => "the row is older than the binding: `embergrid job score` scores it",
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Rows into scores, on a thread of the score pool.
 
+use std::mem;
+
 use tokio::sync::oneshot;
 
 use super::work::Work;
@@ -25,6 +27,8 @@ pub(super) struct Batch {
     pub(super) answer: Option<oneshot::Receiver<Result<Outcome>>>,
     /// Rows that were not looked at, because the condition took too long on those before.
     pub(super) rest: Vec<Record>,
+    /// Scores and refusals that are yet to be handed to the core.
+    results: Vec<ScoredRow>,
 }
 
 /// Looks at rows, scores those that are to be scored, and hands them to the core. An error is about all of them.
@@ -55,7 +59,7 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
                     row.value(),
                     row.clone(),
                 );
-                batch.note(&row, added)?;
+                batch.note(work, &row, added)?;
             }
             Ok(false) => batch.tally.passed += 1,
             Err(error) => {
@@ -65,7 +69,6 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         }
     }
     batch.rest = rows.collect();
-    let mut scored = Vec::new();
     let since_us = work.target.shared.clock.mono_us();
     for (row, scores) in batcher.take().flat_map(|gathered| work.target.shared.run_batch(gathered, since_us))
     {
@@ -74,26 +77,27 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
         });
         match made {
             Ok(made) => {
-                scored.push(made);
+                batch.results.push(made);
                 batch.scored.push(row);
             }
-            Err(error) => batch.note(&row, Err(error))?,
+            Err(error) => batch.note(work, &row, Err(error))?,
         }
     }
-    if !scored.is_empty() {
-        batch.answer = Some(work.submit(scored));
+    if !batch.results.is_empty() {
+        batch.answer = Some(work.submit(mem::take(&mut batch.results)));
     }
     Ok(batch)
 }
 
 impl Batch {
-    /// Counts a row that cannot be scored as it is; what is not the row's own fault is an error.
-    fn note(&mut self, row: &Record, added: Result<()>) -> Result<()> {
+    /// Counts a row that cannot be scored as it is, and gives it the reason; what is not the row's own fault is an error.
+    fn note(&mut self, work: &Work, row: &Record, added: Result<()>) -> Result<()> {
         let Err(error) = added else { return Ok(()) };
         if error.is_transient() {
             return Err(error);
         }
         self.tally.refused += 1;
+        self.results.extend(ScoredRow::refused(row, &work.target.map, &work.binding, &error.message));
         if self.refusal.is_none() {
             let key = Key::from_packed(row.key())?;
             self.refusal = Some(error.within(format_args!("row {key}")));
