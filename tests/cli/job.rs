@@ -42,6 +42,9 @@ fn a_job_scores_what_a_binding_found_unscored() {
     assert_eq!(figures(scored), expected);
     let left = node.run(&["map", "query", "screening", "--where", "malignant is null"]).lines();
     assert_eq!(left.len(), 357);
+    let exported = node.run(&["map", "export", "screening"]);
+    let note = format!("357 rows have no score ({BINDING}): the row is older than the binding");
+    assert!(exported.stderr.contains(&note), "{}", exported.stderr);
 
     // Left to itself, and followed from outside.
     let words: Vec<&str> = job.split(' ').chain(["--detach"]).collect();

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::{
@@ -20,14 +21,14 @@ use embergrid_base::{
     row::CREATED,
     types::{Error, visible},
 };
-use embergrid_client::{Row, Rows};
+use embergrid_client::{Cause, Row, Rows, Unscored};
 
 /// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
 ///
 /// Beside the key and the columns stand `__affinity`, `__version`, and for each binding `__model.BINDING`. In CSV an empty cell is
 /// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment. A map with rolling
 /// features is sorted by `__created`, in memory, so that loading the file from stdin, which is not sorted again, gives the
-/// same features.
+/// same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid map export screening screening.csv --where \"malignant > 0.9\""
@@ -59,16 +60,18 @@ impl Export {
         let layout = ExportLayout::new(&map.description(), format)?;
         let rows = map.query(self.predicate.as_deref().unwrap_or_default(), None).await?;
         if is_stdout {
-            return write(rows, &layout, io::stdout(), io::stdout().is_terminal()).await.map(drop);
+            write(rows, &layout, io::stdout(), io::stdout().is_terminal()).await?.note(context);
+            return Ok(());
         }
         let written = self.write_file(rows, &layout).await?;
+        written.note(context);
         let shown = self.file.display().to_string();
-        let text = format!("wrote {} rows to {shown}", count(written));
-        Ok(context.output.answer(&json!({ "rows": written, "file": shown }), text)?)
+        let text = format!("wrote {} rows to {shown}", count(written.rows));
+        let object = json!({ "rows": written.rows, "file": shown, "unscored": written.unscored });
+        Ok(context.output.answer(&object, text)?)
     }
 
-    /// Returns the number of rows.
-    async fn write_file(&self, rows: Rows, layout: &ExportLayout) -> Result<u64> {
+    async fn write_file(&self, rows: Rows, layout: &ExportLayout) -> Result<Summary> {
         let failed = |error| unwritable(&self.file, &error);
         let output = OutputFile::create(&self.file).map_err(failed)?;
         let writing = write(rows, layout, output.file(), output.file().is_terminal());
@@ -90,20 +93,58 @@ impl Export {
     }
 }
 
-/// Returns the number of rows.
-async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_terminal: bool) -> Result<u64> {
+/// The counts of an export.
+#[derive(Default)]
+struct Summary {
+    rows: u64,
+    unscored: Vec<NullScores>,
+}
+
+/// The rows that lack the scores of one binding for one cause.
+#[derive(Serialize)]
+struct NullScores {
+    rows: u64,
+    /// With the reason of the first of them.
+    #[serde(flatten)]
+    first: Unscored,
+}
+
+impl Summary {
+    fn add(&mut self, row: &Row) {
+        self.rows += 1;
+        for unscored in &row.unscored {
+            let is_alike =
+                |first: &Unscored| first.binding == unscored.binding && first.cause == unscored.cause;
+            match self.unscored.iter_mut().find(|group| is_alike(&group.first)) {
+                Some(group) => group.rows += 1,
+                None => self.unscored.push(NullScores { rows: 1, first: unscored.clone() }),
+            }
+        }
+    }
+
+    fn note(&self, context: &Context) {
+        for NullScores { rows, first: Unscored { binding, cause, reason, .. } } in &self.unscored {
+            let which = if *cause == Cause::Refused { ", the first refused with" } else { "" };
+            context
+                .output
+                .note(format_args!("{} rows have no score ({binding}){which}: {reason}", count(*rows)));
+        }
+    }
+}
+
+async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_terminal: bool) -> Result<Summary> {
     let mut out = BufWriter::new(out);
     // Values may come from anybody, and a terminal obeys some.
     let mut line =
         |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });
     layout.header().map(&mut line).transpose()?;
-    let (mut written, mut events) = (0, Vec::new());
+    let (mut written, mut events) = (Summary::default(), Vec::new());
     while let Some((key, row)) = rows.next().await? {
+        written.add(&row);
         match created(&row) {
             Some(created) => events.push((created, key, row)),
             None => line(layout.line(&key, &row)?)?,
         }
-        written += 1;
     }
     events.sort_by_key(|(created, ..)| *created);
     for (_, key, row) in events {
