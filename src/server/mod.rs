@@ -66,7 +66,7 @@ use self::{
     entry::Entry,
     grpc::MessageAdmission,
     hosts::Hosts,
-    query::OpenQueries,
+    query::{Lookups, OpenQueries},
     service::Service,
     tls::Tls,
 };
@@ -159,7 +159,13 @@ impl Server {
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         tasks.spawn(renewing);
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
-        let service = Service { grid, limits, queries: OpenQueries::default(), has_operators_certificate };
+        let service = Service {
+            grid,
+            limits,
+            queries: OpenQueries::default(),
+            lookups: Lookups::default(),
+            has_operators_certificate,
+        };
         let grpc = grpc::routes(service.clone())?.into_axum_router();
         let mut serving = JoinSet::new();
         let mut threads = Vec::new();

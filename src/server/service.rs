@@ -6,7 +6,7 @@ use super::{
     Limits,
     access::Caller,
     pipeline::{read_row, write_row},
-    query::OpenQueries,
+    query::{Lookups, OpenQueries},
 };
 use embergrid_base::types::{Error, Key, Result, Timestamp};
 use embergrid_client::wire::v1::{self, op::Verb};
@@ -22,6 +22,7 @@ pub(super) struct Service {
     pub(super) grid: Grid,
     pub(super) limits: Limits,
     pub(super) queries: OpenQueries,
+    pub(super) lookups: Lookups,
     /// Whether clients are shown a certificate that the cluster's authority has not signed.
     pub(super) has_operators_certificate: bool,
 }

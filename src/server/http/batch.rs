@@ -68,7 +68,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
         _ => Err(no_row(map, key)),
     };
     let mut batch = Batch::read(call, decode, encode).await?;
-    batch.complete_keys().await?;
+    batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
     batch.write("").await
 }
 
@@ -214,7 +214,7 @@ impl Batch {
     async fn complete_keys(&mut self) -> Result<()> {
         let keys = self.decoded.operations.iter().map(|(key, _)| key);
         let Some(mut found) = KeyLookup::new(keys) else { return Ok(()) };
-        if schema_to_update(&self.map)?.affinity().is_none() && self.are_keys_complete().await {
+        if schema_to_update(&self.map)?.affinity().is_none() && self.are_keys_complete().await? {
             return Ok(());
         }
         lookup::scan(&self.call.service, &self.map, &mut found).await?;
@@ -222,9 +222,9 @@ impl Batch {
         Ok(())
     }
 
-    /// Whether each key without an affinity is known to have a row as it is. It reads before anything is written, so that
+    /// Whether each key without an affinity has a row as it is. It reads before anything is written, so that
     /// the updates of a row keep their order.
-    async fn are_keys_complete(&mut self) -> bool {
+    async fn are_keys_complete(&mut self) -> Result<bool> {
         for operations in self.decoded.operations.chunks(PROBED_KEYS) {
             let mut reads = Vec::new();
             for (key, _) in operations {
@@ -236,12 +236,13 @@ impl Batch {
             while answered < reads.len() {
                 let results = self.bulk.execute_window(&reads[answered..]).await;
                 answered += results.len();
-                if !results.iter().all(|result| matches!(result, Ok(Done::Read(Some(_))))) {
-                    return false;
+                let rows: Vec<_> = results.into_iter().map(|result| result?.read()).collect::<Result<_>>()?;
+                if rows.iter().any(Option::is_none) {
+                    return Ok(false);
                 }
             }
         }
-        true
+        Ok(true)
     }
 
     /// Executes the puts of a map with rolling features in the order of their events, and counts those that are too late.

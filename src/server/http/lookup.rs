@@ -1,6 +1,6 @@
 //! Finds the rows of keys that lack their affinity.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::server::{
     query::{DistributedScan, RowForm, Selection},
@@ -13,8 +13,12 @@ use embergrid_base::{
 };
 use embergrid_core::partition::MapView;
 
+/// How long a lookup waits for others to end.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
 /// Offers every key of the map to the lookup.
 pub(super) async fn scan(service: &Service, map: &Arc<MapView>, lookup: &mut KeyLookup) -> Result<()> {
+    let _permit = service.lookups.admit(MAX_WAIT).await?;
     let selection = Selection::new(map.clone(), String::new(), service.grid.cluster_time(), RowForm::Keys)?;
     let mut scan = DistributedScan::new(service.grid.clone(), selection, u64::MAX, service.queries.begin())?;
     while let Some(page) = scan.next().await? {

@@ -4,12 +4,14 @@
 //! client has taken the last.
 
 mod distributed;
+mod lookups;
 mod open;
 mod page;
 mod selection;
 
 pub(super) use self::{
     distributed::DistributedScan,
+    lookups::Lookups,
     open::OpenQueries,
     page::serve,
     selection::{RowForm, Selection},
