@@ -21,8 +21,25 @@ pub fn read_json(
     text: &[u8],
     mut other: impl FnMut(&str, Value) -> bool,
 ) -> Result<Vec<u8>> {
-    with_bare_words(text, |text| read(Builder::new(schema).with_time_unit(time_unit), text, &mut other))
+    let builder = || Builder::new(schema).with_time_unit(time_unit);
+    with_bare_words(text, |text| read(builder(), text, &mut other, None))
         .map_err(|error| not_an_object(&error))?
+}
+
+/// As [`read_json`], and returns the columns that the object names too, by index: a packed row does not tell a null member
+/// from a missing one.
+pub fn read_partial_json(
+    schema: &Schema,
+    time_unit: Option<TimeUnit>,
+    text: &[u8],
+    mut other: impl FnMut(&str, Value) -> bool,
+) -> Result<(Vec<u8>, Vec<usize>)> {
+    let parsed = with_bare_words(text, |text| {
+        let (builder, mut named) = (Builder::new(schema).with_time_unit(time_unit), Vec::new());
+        let row = read(builder, text, &mut other, Some(&mut named))?;
+        Ok(row.map(|row| (row, named)))
+    });
+    parsed.map_err(|error| not_an_object(&error))?
 }
 
 /// The outer error is one of syntax, the inner one a row that does not fit the schema.
@@ -30,10 +47,12 @@ fn read(
     builder: Builder<'_>,
     text: &[u8],
     other: &mut dyn FnMut(&str, Value) -> bool,
+    named: Option<&mut Vec<usize>>,
 ) -> serde_json::Result<Result<Vec<u8>>> {
     // UTF-8 is validated once, not name by name.
     let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
-    let mut reader = RowReader { builder, wide: WideIntegers::of(text), other, next: 0, refusal: None };
+    let mut reader =
+        RowReader { builder, wide: WideIntegers::of(text), other, named, next: 0, refusal: None };
     let read = json.deserialize_any(&mut reader).and_then(|()| json.end());
     match reader.refusal {
         Some(refusal) => Ok(Err(refusal)),
@@ -50,6 +69,8 @@ struct RowReader<'a> {
     builder: Builder<'a>,
     wide: WideIntegers<'a>,
     other: &'a mut dyn FnMut(&str, Value) -> bool,
+    /// The columns of the members so far, if they are wanted.
+    named: Option<&'a mut Vec<usize>>,
     /// The column after the last one. Most clients send them in order, which saves the search.
     next: usize,
     /// Serde's errors have no room for a hint.
@@ -73,6 +94,9 @@ impl RowReader<'_> {
             return if (self.other)(name, value) { Ok(()) } else { schema.require(name).map(drop) };
         };
         self.next = column + 1;
+        if let Some(named) = &mut self.named {
+            named.push(column);
+        }
         self.wide.check(name, &value)?;
         json::set(&mut self.builder, column, &value)
     }
@@ -130,6 +154,16 @@ mod tests {
             let expected = from_json(Builder::new(&schema), &parse_json(text.as_bytes()).unwrap());
             assert_eq!(read_json(&schema, None, text.as_bytes(), |_, _| false), expected, "{member}");
         }
+    }
+
+    #[test]
+    fn tells_a_null_member_from_a_missing_one() {
+        let schema = samples::schema();
+        let text = br#"{"flag": true, "id": 7, "note": null, "single": NaN, "small": 1, "name": "x", "double": 0.5}"#;
+        let (row, named) = read_partial_json(&schema, None, text, |_, _| true).unwrap();
+        assert_eq!(Ok(row), read_json(&schema, None, text, |_, _| true));
+        let names = ["flag", "note", "single", "small", "name", "double"];
+        assert_eq!(named, names.map(|name| schema.column(name).unwrap()));
     }
 
     #[test]

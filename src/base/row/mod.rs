@@ -44,7 +44,7 @@ pub use de::from_row;
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
 pub use json::{features_to_json, from_json, scalar_to_json, special as special_float, to_json};
-pub use json_reader::read_json;
+pub use json_reader::{read_json, read_partial_json};
 pub use json_text::{WideIntegers, parse_json, with_bare_words};
 pub use kind::Kind;
 pub use lookup::{Found, KeyLookup};

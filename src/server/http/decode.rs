@@ -8,7 +8,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::json::{List, for_each_member};
 use embergrid_base::{
-    row::{Patch, Patcher, RowRef, Shallow, read_json, require_inputs, with_bare_words},
+    row::{Patch, Patcher, RowRef, Shallow, read_json, read_partial_json, require_inputs, with_bare_words},
     types::{Error, Key, Result, TimeUnit, shown_name},
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
@@ -64,9 +64,8 @@ pub(super) fn keyed_patch(
     text: &[u8],
 ) -> Result<(Key, Patch)> {
     let (schema, mut members) = (patcher.schema(), KeyMembers::default());
-    let values = read_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
-    let mut columns = Vec::new();
-    for_each_member(text, |name, _| columns.extend(schema.column(name))).map_err(not_json)?;
+    let (values, columns) =
+        read_partial_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
     patcher.patch(members.key(map)?, &columns, values)
 }
 
