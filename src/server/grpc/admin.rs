@@ -28,7 +28,8 @@ impl Admin for Service {
         self.respond(request, async |request, caller| {
             let file = map_file(&request)?;
             let outcome = self.define_map(&caller, file).await?;
-            Ok(describe::with_outcome(describe::named_map(&self.grid.catalog(), &request.name)?, outcome))
+            let map = describe::named_map(&self.grid.catalog(), &self.grid.view(), &request.name)?;
+            Ok(describe::with_outcome(map, outcome))
         })
         .await
     }
@@ -43,10 +44,10 @@ impl Admin for Service {
 
     async fn list_maps(&self, request: Request<v1::ListMapsRequest>) -> Reply<v1::ListMapsReply> {
         self.respond(request, async |_, caller| {
-            let catalog = self.grid.catalog();
+            let (catalog, view) = (self.grid.catalog(), self.grid.view());
             let maps = catalog.maps().filter(|map| caller.may(Action::Describe(&map.name)));
             Ok(v1::ListMapsReply {
-                maps: maps.map(|map| describe::map(&catalog, map)).collect::<Result<_>>()?,
+                maps: maps.map(|map| describe::map(&catalog, &view, map)).collect::<Result<_>>()?,
             })
         })
         .await
@@ -59,7 +60,7 @@ impl Admin for Service {
             if catalog.restoring.is_some() {
                 self.map(&request.name)?;
             }
-            describe::named_map(&catalog, &request.name)
+            describe::named_map(&catalog, &self.grid.view(), &request.name)
         })
         .await
     }

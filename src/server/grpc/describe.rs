@@ -9,7 +9,7 @@ use embergrid_core::{
         Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, MapOutcome, Member, Mode,
         Model, ModelVersion, NullPolicy, Replica, User, supervisor::MemoryUse,
     },
-    partition::{Account, MapView, Progress},
+    partition::{Account, MapView, Progress, View},
 };
 use embergrid_node::{
     runtime::{Burden, Grid},
@@ -25,12 +25,16 @@ pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
     }
 }
 
-pub(super) fn map(catalog: &Catalog, map: &Arc<Map>) -> Result<v1::MapDescription> {
+/// `view` saves compiling the map, unless it is of another version than the catalog.
+pub(super) fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescription> {
     let schemas = match &map.kind {
         MapKind::Plain => Vec::new(),
         MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
     };
-    let model_inputs = MapView::compile(catalog, map)?.model_inputs();
+    let model_inputs = match view.maps.get(&map.id).filter(|_| view.version == catalog.version) {
+        Some(compiled) => compiled.model_inputs(),
+        None => MapView::compile(catalog, map)?.model_inputs(),
+    };
     Ok(v1::MapDescription {
         id: map.id.0,
         name: map.name.clone(),
@@ -285,8 +289,8 @@ fn progress(catalog: &Catalog, account: &Account) -> v1::PartitionProgress {
 }
 
 /// A map by its name.
-pub(super) fn named_map(catalog: &Catalog, name: &str) -> Result<v1::MapDescription> {
-    map(catalog, catalog.map(name)?)
+pub(super) fn named_map(catalog: &Catalog, view: &View, name: &str) -> Result<v1::MapDescription> {
+    map(catalog, view, catalog.map(name)?)
 }
 
 #[cfg(test)]
