@@ -2,7 +2,7 @@
 
 use super::{
     Kind, MAX_ROW_BYTES, Scalar, Schema, Writer, convert,
-    layout::{HEADER_BYTES, Span},
+    layout::{HEADER_BYTES, Span, slot_bit},
 };
 use crate::types::{Error, Result, TimeUnit};
 
@@ -101,9 +101,7 @@ impl<'s> Builder<'s> {
 
     /// Whether column `i` is null so far.
     pub fn is_null(&self, i: usize) -> bool {
-        self.schema
-            .slot(i)
-            .is_none_or(|slot| self.head[HEADER_BYTES + slot.rank() / 8] >> (slot.rank() % 8) & 1 == 1)
+        self.schema.slot(i).and_then(|slot| slot_bit(&self.head[HEADER_BYTES..], slot)).unwrap_or(true)
     }
 
     /// The packed row. Refuses a missing value of a column that is not nullable, and a row over the size limit.

@@ -129,6 +129,12 @@ impl SlotSet {
     }
 }
 
+/// The bit of a slot; none if the bitmap ends before it.
+#[inline]
+pub(super) fn slot_bit(bitmap: &[u8], slot: Slot) -> Option<bool> {
+    bitmap.get(slot.rank() / 8).map(|byte| byte >> (slot.rank() % 8) & 1 == 1)
+}
+
 /// The slots whose bits are set.
 pub(super) fn set_bits(bitmap: &[u8]) -> impl Iterator<Item = usize> + '_ {
     bitmap

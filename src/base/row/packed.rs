@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::{
     CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
-    layout::{HEADER_BYTES, Layout, Slot, Span, set_bits},
+    layout::{HEADER_BYTES, Layout, Slot, Span, set_bits, slot_bit},
 };
 use crate::types::{Error, Result, SchemaId, Timestamp};
 
@@ -141,10 +141,7 @@ impl<'a> RowRef<'a> {
     #[inline]
     fn is_null_at(&self, slot: Slot) -> bool {
         slot.rank() >= self.layout.slots
-            || self
-                .bytes
-                .get(HEADER_BYTES + slot.rank() / 8)
-                .is_none_or(|byte| byte >> (slot.rank() % 8) & 1 == 1)
+            || self.bytes.get(HEADER_BYTES..).and_then(|bitmap| slot_bit(bitmap, slot)).unwrap_or(true)
     }
 
     #[inline]

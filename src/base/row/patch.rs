@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Builder, Column, MAX_COLUMNS, RowRef, Schema, convert,
-    layout::{SlotSet, set_bits},
+    layout::{SlotSet, set_bits, slot_bit},
     with_affinity,
 };
 use crate::types::{Error, Key, Result};
@@ -61,9 +61,7 @@ impl Patch {
     }
 
     fn assigns(&self, schema: &Schema, column: usize) -> bool {
-        let is_set =
-            |rank: usize| self.assigned.get(rank / 8).is_some_and(|byte| byte >> (rank % 8) & 1 == 1);
-        schema.slot(column).is_some_and(|slot| is_set(slot.rank()))
+        schema.slot(column).and_then(|slot| slot_bit(&self.assigned, slot)).unwrap_or(false)
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 use crate::server::receive::FREE_BYTES;
 use crate::server::{offload::offload, receive::charged};
 use embergrid_base::{
-    row::{Column, Kind, Schema, read_json},
+    row::{Column, Kind, Schema, integer_f64, read_json},
     types::{CategoryValues, Error, Result, SchemaId},
 };
 use embergrid_core::{
@@ -91,10 +91,7 @@ fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
         let read = for_each_member(text, |name, value| {
             if let Some(Feature { wanted, found, last_row }) = features.get_mut(name) {
                 // A column of floats refuses an integer that it would round.
-                let is_inexact = value
-                    .get()
-                    .parse()
-                    .is_ok_and(|integer: i64| integer as f64 as i128 != i128::from(integer));
+                let is_inexact = value.get().parse().is_ok_and(|integer: i64| integer_f64(integer).is_none());
                 *found = if is_inexact {
                     Some(Kind::I64)
                 } else {
