@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{IntoKey, Map, Put, RetryingWriter};
 use embergrid_base::{
-    row::{self, Found, KeyLookup, Patch, Patcher},
+    row::{self, EmptyKeys, Found, KeyLookup, Patch, Patcher},
     types::{Error, Key, Result, RowVersion},
 };
 
@@ -33,16 +33,18 @@ impl Map {
     /// takes its affinity from the value; those without one are [looked up](Updater). It takes the grants `read` and `write`.
     ///
     /// # Errors
-    /// `invalid`, before anything is changed, if a value does not fit the map's columns. If a scan fails, the updates that
-    /// needed none may have been applied.
+    /// `invalid`, before anything is changed, if a value does not fit the map's columns, or if several keys are empty. If a
+    /// scan fails, the updates that needed none may have been applied.
     pub async fn update_all<K: IntoKey, T: Serialize>(
         &self,
         entries: impl IntoIterator<Item = (K, T)>,
     ) -> Result<Vec<Result<Updated>>> {
         let patcher = Patcher::new(self.refresh().await?.require_schema()?.clone())?;
-        let mut updater = Updater::new(self.clone())?;
+        let (mut updater, mut empty_keys) = (Updater::new(self.clone())?, EmptyKeys::default());
         for (index, (key, value)) in entries.into_iter().enumerate() {
-            let patch = key.into_key().and_then(|key| patch(&patcher, key, &value));
+            let patch = key
+                .into_key()
+                .and_then(|key| empty_keys.check(&key).and_then(|()| patch(&patcher, key, &value)));
             let (key, patch) = patch.map_err(|error| error.within(format_args!("entry {index}")))?;
             updater.push(index, key, patch);
         }

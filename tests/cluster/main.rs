@@ -36,3 +36,4 @@ mod stale;
 mod subscription;
 mod time;
 mod tls;
+mod updates;

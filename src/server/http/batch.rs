@@ -59,9 +59,10 @@ pub(super) async fn put(call: Call) -> Result<Response> {
 
 pub(super) async fn update(call: Call) -> Result<Response> {
     let patcher = Patcher::new(schema_to_update(&*call.map()?)?.clone())?;
-    let unit = call.parse("time_unit")?;
+    let (unit, mut empty_keys) = (call.parse("time_unit")?, EmptyKeys::default());
     let decode = move |view: &MapView, text: &[u8]| {
-        Ok(decode::keyed_patch(&view.map, &patcher, unit, text).map(|(key, patch)| (key, patch.into())))
+        let update = decode::keyed_patch(&view.map, &patcher, unit, text);
+        Ok(update.and_then(|(key, patch)| empty_keys.check(&key).map(|()| (key, Verb::from(patch)))))
     };
     let encode: Encode = |page, map, key, done| match done.written()? {
         outcome if outcome.applied => page.push(&keyed(key, Written::of(map, key, &outcome)?)),
