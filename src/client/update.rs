@@ -1,6 +1,6 @@
 //! Partial updates in bulk: some columns of existing rows, by key.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use serde::Serialize;
 
@@ -12,7 +12,7 @@ use embergrid_base::{
 
 /// The most rows that are sent together.
 const BATCH_ROWS: usize = 2_048;
-/// The memory of an update beside its bytes: entry, allocations, its place in the lookup, and its result.
+/// The memory of an update beside its bytes: entry, allocations, its places in the indexes, and its result.
 const ENTRY_BYTES: usize = 320;
 
 /// What became of one update.
@@ -102,6 +102,8 @@ pub struct Updater<T> {
     /// The updates that wait for a scan, or for their turn after it.
     held: VecDeque<Update<T>>,
     held_bytes: usize,
+    /// The keys that are held because they were absent. Their rows may be created meanwhile, so their later updates are held too.
+    absent: HashSet<Key>,
     /// Whether some are held untried. Later ones might be for the same rows, and must not overtake them.
     holds_all: bool,
     /// The result of the scan, until all that is held has been sent.
@@ -124,6 +126,7 @@ impl<T> Updater<T> {
             pushed: VecDeque::new(),
             held: VecDeque::new(),
             held_bytes: 0,
+            absent: HashSet::new(),
             holds_all: false,
             lookup: None,
             is_closed: false,
@@ -144,7 +147,7 @@ impl<T> Updater<T> {
     /// Sends one batch at most, and returns the answers that are final; none once it needs more updates, or is done.
     ///
     /// # Errors
-    /// If the scan fails, none of the updates that are held was applied.
+    /// If the scan fails, the updates that are held have no answer yet.
     pub async fn next_batch(&mut self) -> Result<Option<Vec<UpdateAnswer<T>>>> {
         let is_due = self.held_bytes >= Self::MAX_HELD_BYTES || (self.is_closed && self.pushed.is_empty());
         if is_due && !self.held.is_empty() {
@@ -168,7 +171,12 @@ impl<T> Updater<T> {
         let (puts, mut answers) = (self.send(&patches).await?, Vec::new());
         for (update, put) in batch.into_iter().zip(puts) {
             match put.map(updated) {
-                Ok(Updated::Absent) if update.key.affinity().is_none() => self.hold(update),
+                Ok(Updated::Absent) if update.key.affinity().is_none() => {
+                    self.absent.insert(update.key.clone());
+                    self.hold(update);
+                }
+                // It is applied again, after the earlier update of its key.
+                Ok(_) if self.absent.contains(&update.key) => self.hold(update),
                 result => answers.push(UpdateAnswer { tag: update.tag, key: update.key, result }),
             }
         }
@@ -183,7 +191,7 @@ impl<T> Updater<T> {
     }
 
     fn hold(&mut self, update: Update<T>) {
-        self.held_bytes += ENTRY_BYTES + 3 * update.key.packed().len() + update.patch.size();
+        self.held_bytes += ENTRY_BYTES + 4 * update.key.packed().len() + update.patch.size();
         self.held.push_back(update);
     }
 
@@ -211,6 +219,7 @@ impl<T> Updater<T> {
         }
         if self.held.is_empty() {
             (self.lookup, self.held_bytes, self.holds_all) = (None, 0, false);
+            self.absent.clear();
         }
         for (place, put) in places.into_iter().zip(self.send(&patches).await?) {
             answers[place].result = put.map(updated);

@@ -1,6 +1,7 @@
 //! Partial updates in bulk on a map without an affinity column.
 
-use embergrid_client::Map;
+use embergrid_base::row::to_row;
+use embergrid_client::{IntoKey, Map, Patcher, Updater};
 use serde_json::json;
 
 use crate::{
@@ -39,4 +40,24 @@ async fn a_second_empty_key_is_refused() {
     let (status, answer) = json_of(&cluster.nodes[0].address, "POST", "/v1/maps/notes/update", body).await;
     assert_eq!((status, &answer["rows"][1]["class"]), (207, &json!("invalid")));
     assert_eq!(stored(&map, "").await, Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_update_wins_if_its_row_is_created_after_the_first() {
+    let (_cluster, map) = notes().await;
+    let patcher = Patcher::new(map.description().require_schema().unwrap().clone()).unwrap();
+    let (mut updater, mut answered) = (Updater::new(map.clone()).unwrap(), Vec::new());
+    for x in [1_i64, 2] {
+        let values = to_row(patcher.schema(), &json!({ "x": x })).unwrap();
+        let (key, patch) = patcher.patch("a".into_key().unwrap(), &[0], values).unwrap();
+        updater.push(x, key, patch);
+        if x == 2 {
+            map.set("a", &json!({ "x": 0 })).await.unwrap();
+            updater.close();
+        }
+        while let Some(answers) = soon(updater.next_batch()).await.unwrap() {
+            answered.extend(answers.into_iter().map(|answer| answer.tag));
+        }
+    }
+    assert_eq!((stored(&map, "a").await, answered), (Some(2), vec![1, 2]));
 }
