@@ -162,6 +162,17 @@ fn a_pipe_with_a_path_is_read_once() {
 }
 
 #[test]
+fn the_totals_add_up_when_a_stream_breaks_off() {
+    let payments = Payments::new(1);
+    let mut command =
+        embergrid(&["--json", "--addr", &payments.node.address, "map", "update", "payments", "-"]);
+    let stdin = fs::File::open(payments.file("a.csv", "id,label\n0,x\n1,\"open\n")).unwrap();
+    let ended = Ended::from(command.stdin(stdin).output().unwrap());
+    let report: Value = serde_json::from_str(&ended.stdout).unwrap();
+    assert_eq!([&report["read"], &report["updated"], &report["failed"]], [2, 1, 1]);
+}
+
+#[test]
 fn the_refusal_of_key_columns_alone_names_the_affinity() {
     let refusal = Payments::new(1).update("a.csv", "id,card\n0,c0\n", &[]).refusal(1);
     assert!(refusal["hint"].as_str().unwrap().contains("`card` is the affinity"), "{refusal}");

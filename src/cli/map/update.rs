@@ -177,7 +177,10 @@ impl Sending {
             Err(fault) => {
                 let fatal = match fault {
                     Fault::Line(error) => self.skip(error),
-                    Fault::File(error) => Some(error),
+                    Fault::File(error) => {
+                        self.report.failed += 1;
+                        Some(error)
+                    }
                 };
                 if let Some(error) = fatal {
                     // What came before the broken line is applied.
