@@ -29,16 +29,17 @@ async fn stored(map: &Map, key: &str) -> Option<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_empty_key_is_refused() {
+async fn keys_that_may_name_the_wrong_row_are_refused() {
     let (cluster, map) = notes().await;
     map.set("", &json!({ "x": 0 })).await.unwrap();
     let refusal = map.update_all([("", json!({ "x": 1 })), ("", json!({ "x": 2 }))]).await.unwrap_err();
     assert!(refusal.message.contains("entry 1: the key is empty"), "{refusal}");
     assert_eq!(stored(&map, "").await, Some(0));
 
-    let body = r#"[{"id": "", "x": 1}, {"id": "", "x": 2}]"#;
+    let body = r#"[{"id": "", "x": 1}, {"id": "", "x": 2}, {"id": "a", "__key": "b", "x": 3}]"#;
     let (status, answer) = json_of(&cluster.nodes[0].address, "POST", "/v1/maps/notes/update", body).await;
     assert_eq!((status, &answer["rows"][1]["class"]), (207, &json!("invalid")));
+    assert_eq!(answer["rows"][2]["class"], "invalid");
     assert_eq!(stored(&map, "").await, Some(1));
 }
 

@@ -77,7 +77,7 @@ pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
 /// A member is offered to `other` first, which returns true if it is no part of the key.
 fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValue) -> bool) -> Result<Key> {
     if !text.starts_with(b"{") {
-        return KeyMembers { key: parse(text)?, affinity: Value::Null }.key(map);
+        return KeyMembers { key: parse(text)?, ..KeyMembers::default() }.key(map);
     }
     let (mut members, mut taken) = (KeyMembers::default(), Ok(()));
     let mut take = |name: &str, value: &'a RawValue| {
@@ -101,20 +101,31 @@ fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValu
 struct KeyMembers {
     key: Value,
     affinity: Value,
+    /// Whether one of them was given twice, with different values.
+    is_contradictory: bool,
 }
 
 impl KeyMembers {
     /// Takes a member if it is one of them.
     fn offer(&mut self, map: &Map, name: &str, value: Value) -> bool {
-        match name {
-            AFFINITY => self.affinity = value,
-            _ if name == KEY || Some(name) == map.key_name.as_deref() => self.key = value,
+        let member = match name {
+            AFFINITY => &mut self.affinity,
+            _ if name == KEY || Some(name) == map.key_name.as_deref() => &mut self.key,
             _ => return false,
+        };
+        if member.is_null() {
+            *member = value;
+        } else if !value.is_null() && *member != value {
+            self.is_contradictory = true;
         }
         true
     }
 
     fn key(self, map: &Map) -> Result<Key> {
+        if self.is_contradictory {
+            return Err(Error::invalid("the key or its affinity is given twice, with different values")
+                .hint("give each once"));
+        }
         let name = map.key_name.as_deref().unwrap_or(KEY);
         let key = key_text(name, self.key)?
             .ok_or_else(|| Error::invalid(format!("the key `{name}` is missing")))?;
