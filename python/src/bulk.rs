@@ -108,7 +108,7 @@ pub(crate) async fn put_all(
             map.description().bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)),
         );
     }
-    let existed = puts.iter().flatten().filter(|put| put.old.is_some()).count();
+    let existed = puts.iter().flatten().filter(|put| put.overwrote).count();
     Ok((table, refusals.collect(), late.collect(), existed, null_scores(&puts)))
 }
 
@@ -135,7 +135,7 @@ async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize
 
 /// Stores the rows at these positions; the results come in the same order.
 async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
-    let mut writer = RetryingWriter::new(map, BATCH_ROWS).reporting_overwrites();
+    let mut writer = RetryingWriter::new(map, BATCH_ROWS);
     let mut puts = Vec::with_capacity(keys.rows);
     let mut batch = Batch::pack(order, keys, packer).await;
     while puts.len() < keys.rows {

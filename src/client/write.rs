@@ -32,8 +32,11 @@ pub struct Put {
     pub scores: Vec<Score>,
     /// Why scores of the row are null.
     pub unscored: Vec<Unscored>,
-    /// Whether the row is an event that came too late to get rolling features: it is stored with nulls for them.
+    /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite says so again if
+    /// the map has a `count` or a `sum`.
     pub too_late: bool,
+    /// Whether the put replaced a row of a map with rolling features: it is no event, and the row keeps those of its first write.
+    pub overwrote: bool,
 }
 
 impl Put {
@@ -122,7 +125,8 @@ impl Map {
     /// has to be sent again. If rows leave out a column, one more request asks which columns the models read now.
     ///
     /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
-    /// retries and failovers. If a row times out or finds no room, the later ones of its entity fail too. See [`Put::too_late`].
+    /// retries and failovers. If a row times out or finds no room, the later ones of its entity fail too. See [`Put::too_late`]
+    /// and [`Put::overwrote`].
     ///
     /// # Errors
     /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
@@ -274,6 +278,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         scores: Vec::new(),
         unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
+        overwrote: written.overwrote,
     };
     if written.old.is_some() || !written.scores.is_empty() {
         let description = description.as_ref().map_err(Clone::clone)?;

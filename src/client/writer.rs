@@ -30,7 +30,6 @@ pub struct RetryingWriter {
     map: Map,
     pace: Pace,
     sequencer: Sequencer,
-    want_old: bool,
 }
 
 /// The adaptive batch size, and the limit of retries.
@@ -45,19 +44,7 @@ impl RetryingWriter {
     /// A writer whose batches have at most `max_batch` rows.
     pub fn new(map: Map, max_batch: usize) -> Self {
         let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(fastrand::u64(..)));
-        RetryingWriter {
-            map,
-            pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS },
-            sequencer,
-            want_old: false,
-        }
-    }
-
-    /// In a map with rolling features, requests [`Put::old`]. It tells an overwrite, which keeps the features of the first
-    /// write, from an event. A caller without the grant `read` gets none.
-    pub fn reporting_overwrites(self) -> Self {
-        let want_old = self.map.description().event_order.is_some();
-        RetryingWriter { want_old, ..self }
+        RetryingWriter { map, pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS }, sequencer }
     }
 
     /// Gives a row up as soon as the session does.
@@ -93,8 +80,7 @@ impl RetryingWriter {
             }
             None => in_given_order(rows),
         };
-        let verb: fn(&Bytes, &Attempt) -> Verb = if self.want_old { put::<true> } else { put::<false> };
-        self.pace.send(&self.map, write, rows, verb).await
+        self.pace.send(&self.map, write, rows, put).await
     }
 
     /// Applies patches; their answers come in their order. Of two with one key the later is applied after the earlier.
@@ -140,8 +126,8 @@ fn in_given_order<T>(rows: &[(Key, T)]) -> BulkWrite<'static, Put> {
     BulkWrite::new(rows.iter().map(|(key, _)| key.clone()).collect(), (0..rows.len()).collect(), None)
 }
 
-fn put<const WANT_OLD: bool>(value: &Bytes, attempt: &Attempt) -> Verb {
-    let put = v1::PutOp { value: value.clone(), want_old: WANT_OLD, ..Default::default() };
+fn put(value: &Bytes, attempt: &Attempt) -> Verb {
+    let put = v1::PutOp { value: value.clone(), ..Default::default() };
     Verb::Put(put.with_precedence(attempt.precedence))
 }
 

@@ -108,6 +108,7 @@ fn rows_that_cannot_be_sorted_are_counted_and_fail_the_load() {
     let older = files.csv(&[line(4, "a", 20), line(5, "a", 10), line(6, "b", 10)]);
     let refusal = node.run(&["map", "load", "m", &older]).refusal(1);
     assert!(refusal["message"].as_str().unwrap().ends_with("2, the first in line 3"), "{refusal}");
+    assert_eq!(node.run(&["map", "load", "m", &older]).refusal(1), refusal, "they still lack their features");
     let older = files.csv(&[line(7, "a", 20)]);
     assert_eq!(node.run(&["map", "load", "m", &older, "--allow-late"]).json()["late"], 1);
 

@@ -172,6 +172,11 @@ async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
     for (card, before) in [(1, 99), (2, 98)] {
         assert_eq!(number(&map.get_raw((card, 0)).await.unwrap().unwrap(), "n"), Some(before));
     }
+
+    let (_, again) = json_of(address, "POST", "/v1/maps/payments/rows", &body).await;
+    assert_eq!((&answer["existed"], &again["existed"], &again["late"]), (&json!(0), &json!(100), &json!(1)));
+    let puts = map.put_all([(0, hours_ago(1, 0)), (200, hours_ago(1, 0))]).await.unwrap();
+    assert_eq!(Vec::from_iter(puts.into_iter().map(|put| put.unwrap().overwrote)), [true, false]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -120,6 +120,7 @@ mod tests {
             scores: Vec::new(),
             unscored: Vec::new(),
             too_late: false,
+            overwrote: false,
         };
         Answer { key: Key::from(key), due: at(due), answered: at(answered), put: Ok(put) }
     }

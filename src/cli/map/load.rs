@@ -31,7 +31,7 @@ use embergrid_client::{Description, RetryingWriter};
 const BATCH: usize = 2048;
 
 /// What holds for rows that a map with rolling features had already.
-const EXISTED: &str = "they keep the features of their first write; a new map gives them new ones";
+const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; a new map gives them new ones";
 
 /// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
 ///
@@ -152,7 +152,7 @@ impl Load {
             (lines, Some(total))
         };
         let mut sending = Sending {
-            map: RetryingWriter::new(map, BATCH).reporting_overwrites(),
+            map: RetryingWriter::new(map, BATCH),
             skip_errors: self.skip_errors,
             output: context.output,
             progress: context.output.progress(total, "rows"),
@@ -295,7 +295,7 @@ impl Sending {
                             .unscored_reason
                             .get_or_insert_with(|| format!("line {number}: {}", unscored.reason));
                     }
-                    if put.old.is_some() {
+                    if put.overwrote {
                         self.loaded.existed += 1;
                         self.loaded.existed_note = Some(EXISTED);
                     }

@@ -123,6 +123,8 @@ pub struct Outcome {
     /// The row as committed, with its scores and their lineage. Present if it holds values that the client
     /// did not send: in a map with bindings, and after an update.
     pub record: Option<Record>,
-    /// The write was an event that came too late to get rolling features.
+    /// The row came too late to get rolling features: in this write, or in the first one of a row that it overwrote.
     pub too_late: bool,
+    /// The write was a put that replaced a row of a map with rolling features, and so was no event.
+    pub overwrote: bool,
 }

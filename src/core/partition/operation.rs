@@ -217,5 +217,6 @@ pub(super) fn outcome(op: &Op, change: &Change, show_record: bool) -> Outcome {
         old: old.filter(|_| want_old).cloned(),
         record: new.filter(|_| show_record).cloned(),
         too_late: false,
+        overwrote: false,
     }
 }

@@ -39,6 +39,7 @@ struct WrittenOutcome<R> {
     old: Shown<R>,
     record: Shown<R>,
     too_late: bool,
+    overwrote: bool,
 }
 
 /// An optional row in an answer.
@@ -89,6 +90,7 @@ impl Serialize for Entry {
                 old: Shown::of(outcome.old.as_ref(), old),
                 record: Shown::of(outcome.record.as_ref(), new),
                 too_late: outcome.too_late,
+                overwrote: outcome.overwrote,
             }),
         });
         let Entry { position, time, view, .. } = *self;
@@ -118,8 +120,9 @@ fn read(answer: WrittenAnswer<Record, Box<Error>>, changes: &[Change]) -> Option
     let [old, new] = rows(changes);
     let WrittenAnswer { id, acknowledged_below, result } = answer;
     let answer = match result {
-        Ok(WrittenOutcome { applied, version, old: shown, record, too_late }) => {
-            Ok(Outcome { applied, version, old: shown.resolve(old)?, record: record.resolve(new)?, too_late })
+        Ok(WrittenOutcome { applied, version, old: shown, record, too_late, overwrote }) => {
+            let (old, record) = (shown.resolve(old)?, record.resolve(new)?);
+            Ok(Outcome { applied, version, old, record, too_late, overwrote })
         }
         Err(error) => Err(error),
     };
@@ -179,6 +182,7 @@ mod tests {
             record: Some(record.clone()),
             version: None,
             too_late: true,
+            overwrote: true,
         };
         let id = RequestId { session: SessionId(1), number: 2 };
         Entry {

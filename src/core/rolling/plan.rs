@@ -165,6 +165,16 @@ impl Plan {
         features
     }
 
+    /// Whether a stored row shows that it was too late: it is an event without any feature, although one of the first `ready`
+    /// series has a count or a sum. Only those are never null in time, so without one the answer is false.
+    pub fn was_too_late(&self, row: RowRef<'_>, ready: usize) -> bool {
+        let mut features = self.series.iter().take(ready).flat_map(|series| &series.features);
+        self.columns().all(|column| row.is_null(column))
+            && !row.is_null(self.created)
+            && features
+                .any(|feature| matches!(feature.aggregate, None | Some(Aggregate::Count | Aggregate::Sum)))
+    }
+
     /// The columns of all features, retired ones included.
     pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
         let active = self.series.iter().flat_map(|series| &series.features).map(|feature| feature.column);

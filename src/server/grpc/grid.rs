@@ -53,6 +53,7 @@ impl Grid for Service {
                 scores: scores.unwrap_or_default(),
                 unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
                 too_late: outcome.too_late,
+                overwrote: outcome.overwrote,
             })
         })
         .await

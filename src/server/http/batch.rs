@@ -246,7 +246,7 @@ impl Batch {
         Ok(true)
     }
 
-    /// Executes the puts of a map with rolling features in the order of their events, and counts those that are too late.
+    /// Executes the puts of a map with rolling features in the order of their events, and counts late rows and overwrites.
     async fn write_events(mut self, order: EventOrder) -> Result<Response> {
         let operations = std::mem::take(&mut self.decoded.operations);
         let sorting = offload(size_of_val(operations.as_slice()), move || {
@@ -258,10 +258,14 @@ impl Batch {
         let (keys, order, operations) = sorting.await?;
         self.results = self.bulk.execute_events(keys, order, &operations).await.into();
         (self.decoded.operations, self.map) = (operations, self.call.service.latest(&self.map));
-        let is_late =
-            |result: &&Result<Done>| matches!(result, Ok(Done::Written(outcome)) if outcome.too_late);
-        let late = self.results.iter().filter(is_late).count();
-        self.write(&format!(r#""late":{late},"#)).await
+        let (mut late, mut existed) = (0, 0);
+        for result in &self.results {
+            if let Ok(Done::Written(outcome)) = result {
+                late += usize::from(outcome.too_late);
+                existed += usize::from(outcome.overwrote);
+            }
+        }
+        self.write(&format!(r#""late":{late},"existed":{existed},"#)).await
     }
 
     /// Executes all writes before it answers, whether or not the client reads. `members` are more of the answer, each with a comma.

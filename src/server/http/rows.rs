@@ -36,6 +36,8 @@ pub(super) struct Written<'a> {
     unscored: Vec<Unscored<'a>>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     too_late: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    overwrote: bool,
 }
 
 impl<'a> Written<'a> {
@@ -45,7 +47,13 @@ impl<'a> Written<'a> {
             (true, version) => {
                 let row = Row::optional(map, outcome.record.as_ref());
                 let (scores, unscored) = row.map(|row| (row.scores(), row.unscored())).unwrap_or_default();
-                Ok(Written { version, scores, unscored, too_late: outcome.too_late })
+                Ok(Written {
+                    version,
+                    scores,
+                    unscored,
+                    too_late: outcome.too_late,
+                    overwrote: outcome.overwrote,
+                })
             }
             (false, Some(version)) => {
                 Err(Error::conflict(format!("the row {key} exists, in version {version}")))

@@ -32,6 +32,7 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         row,
         unscored,
         too_late: outcome.too_late,
+        overwrote: outcome.overwrote,
     })
 }
 
@@ -120,6 +121,7 @@ pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<
         old: record(written.old)?,
         record: record(written.row)?,
         too_late: written.too_late,
+        overwrote: written.overwrote,
     })
 }
 

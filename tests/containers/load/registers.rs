@@ -185,6 +185,7 @@ fn removed(old: Option<Row>) -> Outcome {
 fn written(put: &Put) -> Outcome {
     Outcome {
         too_late: false,
+        overwrote: false,
         applied: put.applied,
         version: Some(put.version).filter(|version| version.0 > 0),
         old: put.old.as_ref().map(|old| record(old.version)),

@@ -139,6 +139,12 @@ impl LogWriter<'_> {
         let missing = || Error::internal(format!("the histories of the map {map} are not defined"));
         self.head.definitions.get(&map).cloned().ok_or_else(missing)
     }
+
+    /// Whether a stored row shows that it came too late to get its features.
+    pub(super) fn was_too_late(&self, map: MapId, plan: &Plan, row: &Record) -> bool {
+        let ready = self.head.definitions.get(&map).map_or(0, |definition| definition.ready);
+        RowRef::trusted(&plan.schema, row.value()).is_ok_and(|row| plan.was_too_late(row, ready))
+    }
 }
 
 /// The refusal to read or backfill features that a map does not have.

@@ -58,6 +58,8 @@ pub(super) enum Completion {
     Scored(Change),
     /// The same, and this event is folded into the history of the row's entity.
     Event(Change, Box<AdmittedEvent>),
+    /// As `Scored`, for a put that replaces a row with rolling features.
+    Overwrite { change: Change, too_late: bool },
 }
 
 impl Completion {
@@ -149,6 +151,10 @@ impl Operations<'_> {
             Completion::Answer(answer) => (answer, SmallVec::new()),
             Completion::Change(change) => (answer_to(&change, false), smallvec![change]),
             Completion::Scored(change) => (answer_to(&change, true), smallvec![change]),
+            Completion::Overwrite { change, too_late } => (
+                answer_to(&change, true).map(|outcome| Outcome { too_late, overwrote: true, ..outcome }),
+                smallvec![change],
+            ),
             Completion::Event(change, admitted) => {
                 let AdmittedEvent { event, is_too_late: too_late, .. } = *admitted;
                 let event = Change::History { map: op.request.map, change: HistoryChange::Event(event) };

@@ -13,7 +13,7 @@ use super::operations::{Completion, Operations, WaitingOperation};
 use crate::{
     binding::{Compiled, Mode, OnDeadline, Scores},
     partition::{
-        Change, Effect, MapView, Outcome, ScoreTask, Ticket,
+        Change, Effect, MapView, Op, Outcome, ScoreTask, Ticket,
         kept::KeptScores,
         key_locks::{MapKeyHash, OpId},
         operation::{Operation, UnscoredWrite, Write},
@@ -242,10 +242,14 @@ impl Scoring<'_> {
         let decided = kept.bindings.len() + scores.lineage().count();
         let unscored = decided < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
+        let overwritten =
+            map.rolling.as_ref().zip(old).filter(|_| matches!(op.request.op, Op::Put { .. }));
+        let was_too_late = overwritten.map(|(plan, old)| log.was_too_late(op.request.map, plan, old));
         let change = Change::Put { map: op.request.map, old: old.cloned(), new };
-        Ok(match write.event {
-            Some(admitted) => Completion::Event(change, admitted),
-            None => Completion::Scored(change),
+        Ok(match (write.event, was_too_late) {
+            (Some(admitted), _) => Completion::Event(change, admitted),
+            (None, Some(too_late)) => Completion::Overwrite { change, too_late },
+            (None, None) => Completion::Scored(change),
         })
     }
 }
