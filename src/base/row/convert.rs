@@ -7,7 +7,7 @@
 use std::fmt;
 
 use super::{Column, Kind, Scalar};
-use crate::types::{Error, Result, TimeUnit, Timestamp};
+use crate::types::{Error, Result, TimeUnit, Timestamp, WrongUnit};
 
 /// For an integer that no float equals.
 const INEXACT_HINT: &str =
@@ -34,7 +34,7 @@ fn misfit(column: &Column, value: impl fmt::Display, why: Misfit) -> Error {
     match (column.kind, why) {
         (_, Misfit::Rounded) => error.hint("write large integers without a decimal point or an exponent"),
         (_, Misfit::Inexact) => error.hint(INEXACT_HINT),
-        (_, Misfit::Unit(likely)) => error.hint(format!(
+        (_, Misfit::Unit(WrongUnit(likely))) => error.hint(format!(
             "write RFC 3339 text, or give the unit: `--time-unit {0}`, over HTTP and in Python `time_unit={0}`",
             likely.symbol()
         )),
@@ -126,7 +126,7 @@ enum Misfit {
     Inexact,
     Length,
     /// An epoch number without a unit that is implausible as milliseconds, and its likely unit.
-    Unit(TimeUnit),
+    Unit(WrongUnit),
     /// A time outside the calendar.
     Range,
 }
@@ -140,7 +140,7 @@ impl fmt::Display for Misfit {
             Misfit::Rounded => "may have been rounded: it is a float",
             Misfit::Inexact => "would be rounded as a float",
             Misfit::Length => "has another length",
-            Misfit::Unit(likely) => return write!(f, "looks like {likely} since 1970, not milliseconds"),
+            Misfit::Unit(wrong) => return write!(f, "{wrong}"),
             Misfit::Range => "is out of range, which is the years 1 to 9999",
         })
     }
@@ -169,10 +169,7 @@ fn cast<'a>(
 }
 
 fn timestamp(value: Scalar<'_>, unit: Option<TimeUnit>) -> std::result::Result<Timestamp, Misfit> {
-    let plausible = |number| match TimeUnit::likely(number) {
-        TimeUnit::Milliseconds => Ok(Timestamp(number)),
-        likely => Err(Misfit::Unit(likely)),
-    };
+    let plausible = |number| TimeUnit::require_millis(number).map_err(Misfit::Unit);
     match (value, unit) {
         (Scalar::I64(number), Some(unit)) => unit.timestamp(number).ok_or(Misfit::Range),
         (Scalar::F64(number), Some(unit)) => unit.timestamp_f64(number).ok_or(Misfit::Range),

@@ -33,4 +33,4 @@ pub use precedence::Precedence;
 pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};
-pub use time_unit::TimeUnit;
+pub use time_unit::{TimeUnit, WrongUnit};

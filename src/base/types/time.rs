@@ -58,6 +58,15 @@ impl Timestamp {
         let utc = local - SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
         Some(Timestamp(utc.as_secs() * 1_000 + i64::from(utc.subsec_nanos().div_euclid(1_000_000))))
     }
+
+    /// Reads RFC 3339, or a date alone as its midnight in UTC.
+    ///
+    /// # Errors
+    /// Says how a time is written.
+    pub fn from_time_or_date(text: &str) -> Result<Self, &'static str> {
+        let is_date = text.len() == "2024-01-31".len();
+        if is_date { format!("{text}T00:00:00Z").parse() } else { text.parse() }
+    }
 }
 
 impl FromStr for Timestamp {

@@ -22,9 +22,30 @@ pub enum TimeUnit {
     Nanoseconds,
 }
 
+/// The refusal of a number as milliseconds, with the unit that it is likely in. Its text follows the number in a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WrongUnit(pub TimeUnit);
+
+impl fmt::Display for WrongUnit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "looks like {} since 1970, not milliseconds", self.0)
+    }
+}
+
 impl TimeUnit {
+    /// The time of a number that comes without a unit, and so must be milliseconds.
+    ///
+    /// # Errors
+    /// If it is more plausible in another unit.
+    pub fn require_millis(number: i64) -> Result<Timestamp, WrongUnit> {
+        match TimeUnit::likely(number) {
+            TimeUnit::Milliseconds => Ok(Timestamp(number)),
+            likely => Err(WrongUnit(likely)),
+        }
+    }
+
     /// The unit in which `number` is the most plausible time. Zero is the same in all, and counts as milliseconds.
-    pub fn likely(number: i64) -> TimeUnit {
+    fn likely(number: i64) -> TimeUnit {
         match number.unsigned_abs() {
             1..MAX_SECONDS => TimeUnit::Seconds,
             _ if Timestamp(number).is_in_range() => TimeUnit::Milliseconds,

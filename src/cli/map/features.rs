@@ -16,14 +16,8 @@ pub(super) struct Features {
     #[arg(allow_hyphen_values = true)]
     entity: String,
     /// Where the windows end (RFC 3339, or a date for its midnight in UTC); now by default.
-    #[arg(long, value_name = "TIME", value_parser = time_or_date)]
+    #[arg(long, value_name = "TIME", value_parser = Timestamp::from_time_or_date)]
     at: Option<Timestamp>,
-}
-
-/// Reads a time as conditions do.
-fn time_or_date(text: &str) -> std::result::Result<Timestamp, &'static str> {
-    let is_date = text.len() == "2024-01-31".len();
-    if is_date { format!("{text}T00:00:00Z").parse() } else { text.parse() }
 }
 
 impl Features {

@@ -1,4 +1,4 @@
-//! Dates in expressions: their literals, and `EXTRACT` in UTC or a time zone.
+//! Dates in expressions: `EXTRACT` in UTC or a time zone.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use sqlparser::ast::DateTimeField;
@@ -9,16 +9,6 @@ use embergrid_base::types::{Error, Result, Timestamp};
 /// The Gregorian calendar repeats after 400 years, weekdays included.
 const CYCLE_YEARS: i64 = 400;
 const CYCLE_MS: i64 = 146_097 * 86_400_000;
-
-/// Reads RFC 3339, or a date alone as its midnight in UTC.
-pub(super) fn parse(text: &str) -> Option<Timestamp> {
-    let is_date = text.len() == "2024-01-31".len();
-    if is_date {
-        Timestamp::from_rfc3339(&format!("{text}T00:00:00Z"))
-    } else {
-        Timestamp::from_rfc3339(text)
-    }
-}
 
 /// The time zone of an IANA name, as `Europe/Paris`.
 pub(super) fn zone(name: &str) -> Result<TimeZone> {

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use sqlparser::ast::DataType;
 
 use super::{
-    calendar,
     eval::Fault,
     scope::Source,
     value::{Type, Value},
@@ -151,11 +150,10 @@ fn text(value: Value<'_>) -> Result<Cow<'_, str>, Fault> {
 fn timestamp(value: &Value<'_>) -> Result<Timestamp, Fault> {
     match value {
         Value::Timestamp(at) => Ok(*at),
-        Value::Int(number) => match TimeUnit::likely(*number) {
-            TimeUnit::Milliseconds => Ok(Timestamp(*number)),
-            likely => Err(Fault::Unit(likely)),
-        },
-        Value::Str(text) => calendar::parse(text).ok_or(Fault::Cast("an RFC 3339 timestamp")),
+        Value::Int(number) => TimeUnit::require_millis(*number).map_err(Fault::Unit),
+        Value::Str(text) => {
+            Timestamp::from_time_or_date(text).map_err(|_| Fault::Cast("an RFC 3339 timestamp"))
+        }
         _ => Err(Fault::Cast("a timestamp")),
     }
 }

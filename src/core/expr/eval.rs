@@ -10,7 +10,7 @@ use super::{
 };
 use embergrid_base::{
     row::MAX_ROW_BYTES,
-    types::{Error, KeyRef, TimeUnit, Timestamp, shown_name},
+    types::{Error, KeyRef, Timestamp, WrongUnit, shown_name},
 };
 
 /// Why an expression has no value.
@@ -21,7 +21,7 @@ pub(super) enum Fault {
     /// The value is not one of what it is cast to.
     Cast(&'static str),
     /// A number that is cast to a timestamp is implausible as milliseconds, and likely of this unit.
-    Unit(TimeUnit),
+    Unit(WrongUnit),
     /// A text or bytes would be longer than a row.
     TooLong,
     /// The row's step budget is exhausted.
@@ -38,7 +38,7 @@ impl Fault {
             Fault::Overflow => "an integer overflows".to_owned(),
             Fault::DivisionByZero => "an integer is divided by zero".to_owned(),
             Fault::Cast(target) => format!("a value is not {target}"),
-            Fault::Unit(likely) => format!("a number looks like {likely} since 1970, not milliseconds"),
+            Fault::Unit(wrong) => format!("a number {wrong}"),
             Fault::TooLong => format!("a text is longer than a row may be, {MAX_ROW_BYTES} bytes"),
             Fault::Steps => format!("the work for one row exceeds the limit of {MAX_ROW_STEPS} steps"),
             Fault::Schema => {

@@ -161,16 +161,13 @@ fn literal_as(other: Type, literal: &Node, tree: &Expr) -> Result<Option<(Value<
         (Node::Constant(Value::Str(text)), Type::Timestamp) => {
             Some((Value::Timestamp(timestamp(text, start(tree))?), Type::Timestamp))
         }
-        (Node::Constant(Value::Int(number)), Type::Timestamp) => match TimeUnit::likely(*number) {
-            TimeUnit::Milliseconds => None,
-            likely => {
-                return Err(Error::invalid(format!(
-                    "{number} looks like {likely} since 1970, not milliseconds{}",
-                    at(tree)
-                ))
-                .hint("compare with a time such as '2024-01-31T12:00:00Z'"));
-            }
-        },
+        (Node::Constant(Value::Int(number)), Type::Timestamp) => {
+            TimeUnit::require_millis(*number).map_err(|wrong| {
+                Error::invalid(format!("{number} {wrong}{}", at(tree)))
+                    .hint("compare with a time such as '2024-01-31T12:00:00Z'")
+            })?;
+            None
+        }
         _ => None,
     })
 }

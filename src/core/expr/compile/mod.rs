@@ -190,7 +190,7 @@ fn timestamp_literal(literal: &ValueWithSpan) -> Result<Typed> {
 }
 
 fn timestamp(text: &str, location: Location) -> Result<Timestamp> {
-    super::calendar::parse(text).ok_or_else(|| {
+    Timestamp::from_time_or_date(text).map_err(|_| {
         Error::invalid(format!("'{text}' is not a timestamp{}", place(location)))
             .hint("timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31'")
     })
