@@ -142,7 +142,7 @@ async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> R
         let packing = Batch::pack(&order[puts.len() + batch.refusals.len()..], keys, packer);
         let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
-        let outage = outage(answers.as_slice());
+        let outage = RetryingWriter::outage(answers.as_slice());
         puts.extend(
             batch.refusals.into_iter().filter_map(|refusal| refusal.map(Err).or_else(|| answers.next())),
         );
@@ -152,10 +152,4 @@ async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> R
         batch = next;
     }
     Ok(puts)
-}
-
-/// The error of a cluster that could take no row at all. Each further batch would wait for its whole timeout.
-fn outage(answers: &[Result<Put>]) -> Option<Error> {
-    let error = answers.first()?.as_ref().err()?;
-    answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)).then(|| error.clone())
 }

@@ -232,9 +232,7 @@ impl<T> Updater<T> {
             return Ok(vec![Err(outage.clone().within("not sent")); batch.len()]);
         }
         let answers = self.writer.patch(batch).await?;
-        if answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)) {
-            self.outage = answers.first().and_then(|answer| answer.as_ref().err()).cloned();
-        }
+        self.outage = RetryingWriter::outage(&answers);
         Ok(answers)
     }
 }

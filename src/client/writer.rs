@@ -83,6 +83,13 @@ impl RetryingWriter {
         self.pace.send(&self.map, write, rows, put).await
     }
 
+    /// The error of a cluster that could take no row of a call, given its answers. Each further call would wait for its whole
+    /// timeout.
+    pub fn outage(answers: &[Result<Put>]) -> Option<Error> {
+        let error = answers.first()?.as_ref().err()?;
+        answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)).then(|| error.clone())
+    }
+
     /// Applies patches; their answers come in their order. Of two with one key the later is applied after the earlier.
     pub(super) async fn patch(&mut self, patches: &[(Key, Patch)]) -> Result<Vec<Result<Put>>> {
         self.pace.send(&self.map, in_given_order(patches), patches, |patch, _| patch.clone().into()).await
