@@ -1,10 +1,6 @@
 //! `embergrid map load`
 
-use std::{
-    fmt, io,
-    path::{Path, PathBuf},
-    time::Instant,
-};
+use std::{fmt, io, path::Path, time::Instant};
 
 use bytes::Bytes;
 use clap::Args;
@@ -12,6 +8,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use super::input::Input;
 use crate::cli::{
     clock::now,
     context::Context,
@@ -19,13 +16,10 @@ use crate::cli::{
     figures::{count, duration},
     interrupt::Interrupt,
     output::Output,
-    rows::{self, Dialect, Fault, Format, Line, OrderCheck, Parsed, Shape},
+    rows::{self, Fault, Line, OrderCheck, Parsed},
 };
-use embergrid_base::{
-    row::Writer,
-    types::{self, Error, Key},
-};
-use embergrid_client::{Description, RetryingWriter};
+use embergrid_base::types::{self, Error, Key};
+use embergrid_client::RetryingWriter;
 
 /// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
 const BATCH: usize = 2048;
@@ -45,20 +39,8 @@ const EXISTED: &str = "they keep the features of their first write, or its nulls
 pub(super) struct Load {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdin. A pipe is treated as stdin is.
-    #[arg(value_name = "FILE|-")]
-    file: PathBuf,
-    /// The column that is the key [default: the one that the map's schema names].
-    #[arg(long, value_name = "COLUMN")]
-    key: Option<String>,
-    /// The file's format, where its name does not say it; stdin is CSV unless told.
-    #[arg(long, value_enum)]
-    format: Option<Format>,
-    /// Columns of the file that the map does not have.
-    #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
-    ignore_columns: Vec<String>,
     #[command(flatten)]
-    dialect: Dialect,
+    input: Input,
     /// Leave broken lines and refused rows out, and count them, instead of stopping. A stray quote, or a missing column
     /// that a model reads, still stops the load.
     #[arg(long)]
@@ -125,27 +107,18 @@ impl Load {
         let interrupt = Interrupt::listen()?;
         let map = context.map(&self.map).await?;
         let description = map.description();
-        let shape = Shape {
-            schema: description.require_schema()?.clone(),
-            key: key_column(self.key.as_ref(), &description)?,
-            key_kind: description.key_kind,
-            ignored: self.ignore_columns.clone(),
-            model_inputs: description.model_inputs.clone(),
-            writer: Writer::Client,
-            dialect: self.dialect.clone(),
-        };
-        let format = Format::choose(self.format, &self.file)?;
-        let (lines, total) = if rows::is_stdin(&self.file) {
+        let (file, shape, format) = (&self.input.file, self.input.shape(&description)?, self.input.format()?);
+        let (lines, total) = if rows::is_stdin(file) {
             (rows::read(io::stdin(), format, &shape)?, None)
-        } else if rows::is_stream(&self.file) {
-            (rows::read_path(&self.file, format, &shape)?, None)
+        } else if rows::is_stream(file) {
+            (rows::read_path(file, format, &shape)?, None)
         } else {
-            let lines = rows::read_path(&self.file, format, &shape)?;
+            let lines = rows::read_path(file, format, &shape)?;
             let mut order = description.event_order.clone().map(OrderCheck::new);
             let inspect = |line: &Line| order.iter_mut().for_each(|order| order.push(line));
             let total =
-                Batches::read(lines, interrupt.clone()).check(&self.file, self.skip_errors, inspect).await?;
-            let mut lines = rows::read_path(&self.file, format, &shape)?;
+                Batches::read(lines, interrupt.clone()).check(file, self.skip_errors, inspect).await?;
+            let mut lines = rows::read_path(file, format, &shape)?;
             if let Some(order) = order {
                 lines = order.sort(lines);
             }
@@ -165,14 +138,6 @@ impl Load {
         ended?;
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
-}
-
-/// The column of a file that is the key: the one that was `given`, else the one that the map names.
-pub(super) fn key_column(given: Option<&String>, map: &Description) -> types::Result<String> {
-    given.or(map.key_name.as_ref()).cloned().ok_or_else(|| {
-        Error::invalid(format!("the map `{}` does not name its key", map.name))
-            .hint("`--key COLUMN` says which column of the file it is")
-    })
 }
 
 /// The refusal of a file with a broken line.

@@ -10,6 +10,7 @@ mod export;
 mod features;
 mod forget;
 mod get;
+mod input;
 mod list;
 mod load;
 mod put;

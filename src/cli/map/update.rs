@@ -1,28 +1,22 @@
 //! `embergrid map update`
 
-use std::{fmt, fs::File, io, path::PathBuf};
+use std::{fmt, fs::File, io};
 
 use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::load::{Batches, key_column};
+use super::{input::Input, load::Batches};
 use crate::cli::{
     context::Context,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
     output::Output,
-    rows::{
-        Dialect, Fault, Format, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches,
-        unreadable,
-    },
+    rows::{Fault, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches, unreadable},
 };
-use embergrid_base::{
-    row::Writer,
-    types::{self, Error, Key},
-};
+use embergrid_base::types::{self, Error, Key};
 use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
 
 /// The most keys of each kind in the JSON answer. All are named on stderr.
@@ -42,20 +36,8 @@ const LISTED_KEYS: usize = 1_000;
 pub(super) struct Update {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdin. A pipe is treated as stdin is.
-    #[arg(value_name = "FILE|-")]
-    file: PathBuf,
-    /// The column that is the key [default: the one that the map's schema names].
-    #[arg(long, value_name = "COLUMN")]
-    key: Option<String>,
-    /// The file's format, where its name does not say it; stdin is CSV unless told.
-    #[arg(long, value_enum)]
-    format: Option<Format>,
-    /// Columns of the file that are not to be set.
-    #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
-    ignore_columns: Vec<String>,
     #[command(flatten)]
-    dialect: Dialect,
+    input: Input,
     /// Leave broken lines and refused updates out, and count them, instead of stopping.
     #[arg(long)]
     skip_errors: bool,
@@ -97,11 +79,11 @@ impl Update {
         let interrupt = Interrupt::listen()?;
         let map = context.map(&self.map).await?;
         let description = map.description();
-        let total = match is_stream(&self.file) {
+        let total = match is_stream(&self.input.file) {
             true => None,
             false => {
                 let lines = Batches::read(self.open(&description)?, interrupt.clone());
-                Some(lines.check(&self.file, self.skip_errors, |_| ()).await?)
+                Some(lines.check(&self.input.file, self.skip_errors, |_| ()).await?)
             }
         };
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
@@ -122,22 +104,15 @@ impl Update {
     fn open(&self, map: &Description) -> types::Result<Patches> {
         let schema = map.require_schema()?;
         let (patcher, affinity) = (Patcher::new(schema.clone())?, schema.affinity());
-        let shape = Shape {
-            schema: patcher.schema().clone(),
-            key: key_column(self.key.as_ref(), map)?,
-            key_kind: map.key_kind,
-            ignored: self.ignore_columns.clone(),
-            model_inputs: Vec::new(),
-            writer: Writer::Client,
-            dialect: self.dialect.clone(),
-        };
-        let format = Format::choose(self.format, &self.file)?;
-        if is_stdin(&self.file) {
+        let shape =
+            Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..self.input.shape(map)? };
+        let format = self.input.format()?;
+        if is_stdin(&self.input.file) {
             return read_patches(io::stdin(), format, &shape, patcher, affinity);
         }
-        let file = File::open(&self.file).map_err(|error| unreadable(&self.file, &error))?;
+        let file = File::open(&self.input.file).map_err(|error| unreadable(&self.input.file, &error))?;
         read_patches(file, format, &shape, patcher, affinity)
-            .map_err(|error| error.within(self.file.display()))
+            .map_err(|error| error.within(self.input.file.display()))
     }
 }
 
