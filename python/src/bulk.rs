@@ -119,14 +119,15 @@ fn null_scores(puts: &[Result<Put>]) -> Option<NullScores> {
     Some((1 + unscored.count(), row, first.reason.clone()))
 }
 
-/// The positions of the rows in the order of their events. Rows are packed again later, so that only a batch is in memory.
+/// The positions of the rows in the order of their events. It packs only their times and entities.
 async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize> {
     let mut sort_keys = Vec::with_capacity(keys.rows);
     for row in 0..keys.rows {
         if row % YIELD_ROWS == 0 {
             tokio::task::yield_now().await;
         }
-        let sort_key = keys.get(row).and_then(|key| Ok(order.sort_key(&key, &packer.pack(row)?)));
+        let packed = packer.pack_partial(row, |column| order.reads(column));
+        let sort_key = keys.get(row).and_then(|key| Ok(order.sort_key(&key, &packed?)));
         // A row that cannot be packed is refused wherever it stands.
         sort_keys.push(sort_key.unwrap_or_else(|_| SortKey { time: Timestamp(i64::MIN), key: Key::from(0) }));
     }

@@ -90,13 +90,22 @@ impl<'s> Packer<'s> {
     }
 
     pub(crate) fn pack(&self, row: usize) -> Result<Bytes> {
+        Ok(self.build(row, |_| true)?.finish()?.into())
+    }
+
+    /// Packs some columns of a row, which are chosen by their places in the schema.
+    pub(crate) fn pack_partial(&self, row: usize, is_wanted: impl Fn(usize) -> bool) -> Result<Vec<u8>> {
+        self.build(row, is_wanted)?.finish_partial()
+    }
+
+    fn build(&self, row: usize, is_wanted: impl Fn(usize) -> bool) -> Result<Builder<'s>> {
         let mut builder = Builder::new(self.schema).with_time_unit(self.time_unit);
-        for (at, column) in &self.columns {
+        for (at, column) in self.columns.iter().filter(|(at, _)| is_wanted(*at)) {
             let value =
                 column.get(row).map_err(|error| in_column(error, &self.schema.columns()[*at].name))?;
             builder.set(*at, value)?;
         }
-        Ok(builder.finish()?.into())
+        Ok(builder)
     }
 }
 

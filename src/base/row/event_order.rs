@@ -27,6 +27,11 @@ impl EventOrder {
         Some(EventOrder { time: schema.column(time)?, schema: schema.clone() })
     }
 
+    /// Whether the sort key depends on this column.
+    pub fn reads(&self, column: usize) -> bool {
+        column == self.time || self.schema.affinity() == Some(column)
+    }
+
     /// The sort key of a packed row. A malformed row, which will be refused, comes first.
     pub fn sort_key(&self, key: &Key, row: &[u8]) -> SortKey {
         let of_row = |row: RowRef<'_>| {
