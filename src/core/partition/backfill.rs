@@ -8,7 +8,7 @@
 //!
 //! Every step is idempotent, so a job that is cut short begins anew.
 
-use std::{iter::Peekable, sync::Arc, vec};
+use std::{collections::BTreeMap, iter::Peekable, sync::Arc, vec};
 
 use embergrid_base::{
     row::{RowRef, Scalar, with_scores},
@@ -67,14 +67,34 @@ pub(super) fn with_missing(
     with_scores(&plan.schema, record.value(), &features).map(Some)
 }
 
+/// A row that is yet to be replayed.
+#[derive(Debug)]
+struct StoredEvent {
+    entity: Key,
+    created: i64,
+    record: Record,
+    /// Whether it is known to have been an outlier (protocol rule 31).
+    is_outlier: bool,
+}
+
+/// Marks the outliers among the rows of one entity. A row does not say whether its time was replaced, but the entity's
+/// history knows `since` when its times are unconfirmed, and later rows show by their features what they have passed over.
+fn mark_outliers(plan: &Plan, events: &mut [StoredEvent], since: Option<i64>) {
+    let mut since = since.unwrap_or(i64::MAX);
+    for event in events.iter_mut().rev() {
+        let Ok(row) = RowRef::trusted(&plan.schema, event.record.value()) else { continue };
+        event.is_outlier = plan.stated_time(row).0 >= since;
+        since = since.min(plan.outliers_since(row).unwrap_or(i64::MAX));
+    }
+}
+
 /// Replays the rows of a partition, entity by entity, in the order in which they were admitted.
 #[derive(Debug)]
 pub struct Replay {
     plan: Arc<Plan>,
     as_of: RowVersion,
     now: Timestamp,
-    /// With their entities and the seqs of their first writes.
-    rows: Peekable<vec::IntoIter<(Key, i64, Record)>>,
+    rows: Peekable<vec::IntoIter<StoredEvent>>,
     /// The history of the next row's entity so far.
     history: Vec<u8>,
     /// The rows that were replayed.
@@ -84,14 +104,29 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Takes all rows of the map in a partition, read after the barrier that answered with `as_of`.
-    pub fn new(plan: Arc<Plan>, rows: Vec<Record>, as_of: RowVersion, now: Timestamp) -> Self {
-        let keyed = |row: Record| {
-            Some((entity_of(&Key::from_packed(row.key()).ok()?).ok()?, created(&plan, &row), row))
+    /// Takes all rows and histories of the map in a partition, read after the barrier that answered with `as_of`.
+    pub fn new(
+        plan: Arc<Plan>,
+        rows: Vec<Record>,
+        histories: &[Record],
+        as_of: RowVersion,
+        now: Timestamp,
+    ) -> Self {
+        let keyed = |record: Record| {
+            let entity = entity_of(&Key::from_packed(record.key()).ok()?).ok()?;
+            Some(StoredEvent { entity, created: created(&plan, &record), record, is_outlier: false })
         };
         let mut rows: Vec<_> = rows.into_iter().filter_map(keyed).collect();
-        rows.retain(|(_, created, _)| *created <= as_of.0 as i64);
-        rows.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+        rows.retain(|row| row.created <= as_of.0 as i64);
+        rows.sort_unstable_by(|a, b| (&a.entity, a.created).cmp(&(&b.entity, b.created)));
+        let outliers_since: BTreeMap<&[u8], i64> = histories
+            .iter()
+            .filter_map(|history| Some((history.key(), History(history.value()).outliers_since()?)))
+            .collect();
+        for events in rows.chunk_by_mut(|a, b| a.entity == b.entity) {
+            let since = outliers_since.get(events[0].entity.packed()).copied();
+            mark_outliers(&plan, events, since);
+        }
         let rows = rows.into_iter().peekable();
         Replay { plan, as_of, now, rows, history: Vec::new(), tally: JobTally::default(), refusal: None }
     }
@@ -111,12 +146,13 @@ impl Replay {
         self.rows.peek()?;
         let (mut histories, mut filled, mut bytes, mut spent) = (Vec::new(), Vec::new(), 0, 0);
         for _ in 0..STEP_ROWS {
-            let Some((entity, _, row)) = self.rows.next_if(|_| bytes < STEP_BYTES && spent < TURN_STEPS)
+            let Some(StoredEvent { entity, record: row, is_outlier, .. }) =
+                self.rows.next_if(|_| bytes < STEP_BYTES && spent < TURN_STEPS)
             else {
                 break;
             };
             let steps = StepBudget::for_row();
-            match self.replay(&row, columns, &steps) {
+            match self.replay(&row, is_outlier, columns, &steps) {
                 Ok(row) => {
                     self.tally.done += 1;
                     filled.extend(row);
@@ -127,7 +163,7 @@ impl Replay {
                 }
             }
             (bytes, spent) = (bytes + row.size(), spent + steps.spent());
-            if self.rows.peek().is_none_or(|(next, ..)| *next != entity) {
+            if self.rows.peek().is_none_or(|next| next.entity != entity) {
                 bytes += self.history.len();
                 histories.push(Record::new(&Parts::of(entity.packed(), &std::mem::take(&mut self.history))));
             }
@@ -135,13 +171,21 @@ impl Replay {
         Some((histories, filled))
     }
 
-    fn replay(&mut self, record: &Record, columns: &[usize], steps: &StepBudget) -> Result<Option<Record>> {
+    fn replay(
+        &mut self,
+        record: &Record,
+        is_outlier: bool,
+        columns: &[usize],
+        steps: &StepBudget,
+    ) -> Result<Option<Record>> {
         let (plan, key) = (&*self.plan, Key::from_packed(record.key())?);
         let row = RowRef::trusted(&plan.schema, record.value())?;
         let source = Source::row(row, key.payload(), steps);
         let in_row = |error: Error| error.within(format_args!("row {key}"));
         let time = plan.event_time(plan.stated_time(row), self.now).map_err(in_row)?;
-        let event = plan.event(&source, time, false).map_err(in_row)?;
+        // An outlier is folded as one whose time was replaced, which says nothing about the others.
+        let is_replaced = is_outlier || time != plan.stated_time(row);
+        let event = plan.event(&source, time, is_replaced).map_err(in_row)?;
         let after = History(&self.history).fold(&plan.layout, Event(&event));
         let before = std::mem::replace(&mut self.history, after);
         if columns.iter().all(|column| !row.is_null(*column)) {

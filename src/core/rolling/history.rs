@@ -3,13 +3,14 @@
 //! ```text
 //! newest (8)        the latest event time, in milliseconds since the Unix epoch
 //! lateness (5)      the lateness that the series are packed for, in milliseconds
-//! fallback          its length (LEB128); unless that is 0, the outlier's `replaced` byte and a history without a fallback
+//! fallback          its length (LEB128); unless that is 0, the first outlier's `replaced` byte, its time (8) if that byte
+//!                   is 1, and a history without a fallback
 //! for each series   its length (LEB128) and its bytes
 //! ```
 //!
 //! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the present may be an
 //! *outlier*: its date may be wrong. Until a later event confirms that time, the history keeps a *fallback*, which has all
-//! events but that one (protocol rule 31).
+//! events before it. A further outlier of the same kind confirms nothing (protocol rule 31).
 //!
 //! A history has its own lateness because the map's can change. It has dropped what only a later event would read, so its
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
@@ -32,6 +33,38 @@ fn outlier_ms(is_replaced: bool) -> i64 {
     if is_replaced { 0 } else { OUTLIER_MS }
 }
 
+/// A history without its outliers.
+#[derive(Clone, Copy)]
+struct Fallback<'a> {
+    /// It has all events that are earlier than `since`.
+    history: History<'a>,
+    /// The time of the first outlier. Unless that was replaced, it is the entity's newest time.
+    since: i64,
+    is_replaced: bool,
+}
+
+impl Fallback<'_> {
+    /// Whether an event at this time reads it: one that is far behind the outliers, or nearer to the others than to them.
+    fn serves(self, time: i64) -> bool {
+        let behind_ms = self.since.saturating_sub(time);
+        let is_nearer = self.history.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
+        behind_ms > outlier_ms(self.is_replaced) || (behind_ms > 0 && is_nearer)
+    }
+
+    /// Whether an event that it does not serve is one more outlier: its time was replaced too, or it has the same date.
+    fn is_repeated_by(self, event: Event<'_>) -> bool {
+        if self.is_replaced { event.is_replaced() } else { event.time() == self.since }
+    }
+
+    fn pack(self, out: &mut Vec<u8>) {
+        out.push(u8::from(self.is_replaced));
+        if self.is_replaced {
+            out.extend_from_slice(&self.since.to_le_bytes());
+        }
+        out.extend_from_slice(self.history.0);
+    }
+}
+
 /// A packed history. No bytes are the history of an entity without events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct History<'a>(pub &'a [u8]);
@@ -42,22 +75,31 @@ impl<'a> History<'a> {
         self.0.first_chunk().map(|time| i64::from_le_bytes(*time))
     }
 
-    /// The history that an event at this time reads: the fallback, if the newest event is an outlier for it.
+    /// The time from which on all its events may be outliers; none if its newest time is confirmed.
+    pub fn outliers_since(self) -> Option<i64> {
+        self.fallback().map(|fallback| fallback.since)
+    }
+
+    /// The history that an event at this time reads: the fallback, if the newest events are outliers for it.
     pub(super) fn at(self, time: i64) -> Self {
-        self.fallback_for(time).unwrap_or(self)
+        self.fallback().filter(|fallback| fallback.serves(time)).map_or(self, |fallback| fallback.history)
     }
 
-    /// The fallback, for an event that is far behind the newest one, or nearer to the others than to it.
-    fn fallback_for(self, time: i64) -> Option<Self> {
-        let fallback = History(self.sections().0.get(1..)?);
-        let behind_ms = self.newest()?.saturating_sub(time);
-        let is_nearer = fallback.newest().is_some_and(|newest| time.saturating_sub(newest) < behind_ms);
-        (behind_ms > outlier_ms(self.is_outlier_replaced()) || is_nearer).then_some(fallback)
+    /// The history that has all events before this time and no outlier; none if it has confirmed a time from there on.
+    fn before(self, time: i64) -> Option<Self> {
+        if self.newest().is_none_or(|newest| newest < time) {
+            return Some(self);
+        }
+        self.fallback().filter(|fallback| fallback.since >= time).map(|fallback| fallback.history)
     }
 
-    /// Whether the time of the event that the fallback lacks was replaced.
-    fn is_outlier_replaced(self) -> bool {
-        self.sections().0.first() == Some(&1)
+    fn fallback(self) -> Option<Fallback<'a>> {
+        let (&replaced, rest) = self.sections().0.split_first()?;
+        if replaced == 0 {
+            return Some(Fallback { history: History(rest), since: self.newest()?, is_replaced: false });
+        }
+        let (since, rest) = rest.split_first_chunk()?;
+        Some(Fallback { history: History(rest), since: i64::from_le_bytes(*since), is_replaced: true })
     }
 
     /// The section of the fallback, and those of the series.
@@ -101,14 +143,23 @@ impl<'a> History<'a> {
     /// The history with one more event. The same events in the same order give the same bytes on every machine.
     pub fn fold(self, layout: &Layout, event: Event<'_>) -> Vec<u8> {
         let (time, is_replaced) = (event.time(), event.is_replaced());
-        let fallback = match (self.newest(), self.fallback_for(time)) {
-            (None, _) => Some((is_replaced, Vec::new())),
-            (_, Some(fallback)) => {
-                Some((self.is_outlier_replaced(), fallback.with_event(layout, event, None)))
+        let packed;
+        let fallback = match (self.newest(), self.fallback()) {
+            (None, _) => Some(Fallback { history: History::default(), since: time, is_replaced }),
+            (_, Some(fallback)) if fallback.serves(time) => {
+                packed = fallback.history.with_event(layout, event, None);
+                Some(Fallback {
+                    history: History(&packed),
+                    since: fallback.since,
+                    is_replaced: fallback.is_replaced,
+                })
             }
-            (Some(newest), None) => {
-                (time - newest > outlier_ms(is_replaced)).then(|| (is_replaced, self.without_fallback()))
+            (_, Some(fallback)) if fallback.is_repeated_by(event) => Some(fallback),
+            (Some(newest), _) if time - newest > outlier_ms(is_replaced) => {
+                packed = self.without_fallback();
+                Some(Fallback { history: History(&packed), since: time, is_replaced })
             }
+            _ => None,
         };
         self.with_event(layout, event, fallback)
     }
@@ -117,7 +168,7 @@ impl<'a> History<'a> {
         [self.0.get(..HEADER_BYTES).unwrap_or_default(), &[0], self.sections().1].concat()
     }
 
-    fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<(bool, Vec<u8>)>) -> Vec<u8> {
+    fn with_event(self, layout: &Layout, event: Event<'_>, fallback: Option<Fallback<'_>>) -> Vec<u8> {
         let time = event.time();
         let samples = event.samples().map(|value| Some(Sample { time, value: value? }));
         let newest = self.newest().map_or(time, |newest| newest.max(time));
@@ -131,15 +182,37 @@ impl<'a> History<'a> {
         )
     }
 
-    /// The first `kept` series of this history, and the others of `rebuilt`. It has no fallback.
+    /// The first `kept` series of this history, and the others of `rebuilt`. So is its fallback, where both can give one.
     pub fn backfill(self, layout: &Layout, kept: usize, rebuilt: History<'_>) -> Vec<u8> {
+        let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
+        let replaced = self.fallback().filter(|own| own.is_replaced);
+        let since = replaced.map_or(newest, |own| own.since);
+        let earlier = self.before(since).zip(rebuilt.before(since));
+        let packed = earlier.map(|(own, rebuilt)| own.merge(layout, kept, rebuilt, None));
+        // The rows may show that an event which was alone in this history is near to others.
+        let was_outlier = replaced.is_some()
+            || self.fallback().is_some_and(|own| own.since == since && own.history.newest().is_some());
+        let history = packed.as_deref().map(History).filter(|history| {
+            was_outlier || history.newest().is_none_or(|others| since - others > OUTLIER_MS)
+        });
+        let fallback = history.map(|history| Fallback { history, since, is_replaced: replaced.is_some() });
+        self.merge(layout, kept, rebuilt, fallback)
+    }
+
+    fn merge(
+        self,
+        layout: &Layout,
+        kept: usize,
+        rebuilt: History<'_>,
+        fallback: Option<Fallback<'_>>,
+    ) -> Vec<u8> {
         let Some(newest) = self.newest().max(rebuilt.newest()) else { return Vec::new() };
         let lateness_ms = self.lateness_ms_at(layout, newest).min(rebuilt.lateness_ms_at(layout, newest));
         let timelines = self.timelines(layout).take(kept).chain(rebuilt.timelines(layout).skip(kept));
         pack(
             newest,
             lateness_ms,
-            None,
+            fallback,
             timelines.map(|timeline| (timeline, None)),
             self.0.len() + rebuilt.0.len(),
         )
@@ -150,7 +223,7 @@ impl<'a> History<'a> {
 fn pack<'a>(
     newest: i64,
     lateness_ms: i64,
-    fallback: Option<(bool, Vec<u8>)>,
+    fallback: Option<Fallback<'_>>,
     series: impl Iterator<Item = (Timeline<'a>, Option<Sample<'a>>)>,
     capacity: usize,
 ) -> Vec<u8> {
@@ -158,9 +231,8 @@ fn pack<'a>(
     out.extend_from_slice(&newest.to_le_bytes());
     out.extend_from_slice(&lateness_ms.to_le_bytes()[..LATENESS_BYTES]);
     push_section(&mut out, |out| {
-        if let Some((is_replaced, fallback)) = &fallback {
-            out.push(u8::from(*is_replaced));
-            out.extend_from_slice(fallback);
+        if let Some(fallback) = fallback {
+            fallback.pack(out);
         }
     });
     for (timeline, sample) in series {

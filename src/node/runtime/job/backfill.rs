@@ -6,12 +6,12 @@ use tokio::sync::oneshot;
 
 use super::{pass::RETRY, work::Target};
 use crate::runtime::connection::answered;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, MapId, Result};
 use embergrid_core::{
     catalog::JobPart,
     partition::{BackfillStep, JobWork, Outcome, Replay},
     rolling::Plan,
-    store::Cursor,
+    store::{Cursor, Record},
 };
 
 /// Makes all rolling features of the map ready, and computes these for the rows that lack them.
@@ -63,16 +63,21 @@ impl Backfill {
 
     async fn read(&self, barrier: &Outcome) -> Result<Replay> {
         let Target { reader, map, shared, .. } = &self.target;
-        let (mut rows, mut cursor) = (Vec::new(), Some(Cursor::default()));
-        while let Some(here) = cursor {
-            let (shard, next) = reader.scan(map.map.id, here)?;
-            rows.extend(shard);
-            cursor = next;
-        }
+        let (rows, histories) = (self.records(map.map.id)?, self.records(map.map.id.histories())?);
         let (plan, as_of, now) = (self.plan.clone(), barrier.version.unwrap_or_default(), shared.now());
         reader.check(now.mono_us)?;
         let time = now.wall.known()?;
-        self.on_pool(move || Replay::new(plan, rows, as_of, time)).await
+        self.on_pool(move || Replay::new(plan, rows, &histories, as_of, time)).await
+    }
+
+    fn records(&self, table: MapId) -> Result<Vec<Record>> {
+        let (mut records, mut cursor) = (Vec::new(), Some(Cursor::default()));
+        while let Some(here) = cursor {
+            let (shard, next) = self.target.reader.scan(table, here)?;
+            records.extend(shard);
+            cursor = next;
+        }
+        Ok(records)
     }
 
     /// Runs work behind everything that a client waits for.

@@ -23,7 +23,11 @@ impl Payments {
         let as_of = self.step(BackfillStep::Barrier).unwrap().version.unwrap();
         let mut rows = Vec::new();
         self.bench.core.state.store.for_each(|_, row| rows.push(row.clone()));
-        Replay::new(self.view().maps[&PAYMENTS].rolling.clone().unwrap(), rows, as_of, self.bench.now().wall)
+        let store = &self.bench.core.state.store;
+        let histories: Vec<_> =
+            (0..usize::MAX).map_while(|shard| store.shard(PAYMENTS.histories(), shard)).flatten().collect();
+        let plan = self.view().maps[&PAYMENTS].rolling.clone().unwrap();
+        Replay::new(plan, rows, &histories, as_of, self.bench.now().wall)
     }
 
     fn activate(&mut self, mut replay: Replay) {
@@ -71,6 +75,44 @@ fn an_added_feature_is_computed_from_the_rows_that_are_left_in_the_order_of_thei
     assert_eq!([map.row("a1"), map.row("a3")], ["a1 n=0 sum=0", "a3 n=2 sum=5"]);
     assert_eq!(map.record("a3").row_version(), version);
     assert_eq!(map.pay("a4", 0), ["a4 n=3 sum=6"]);
+}
+
+#[test]
+fn a_backfill_keeps_the_fallback_of_a_wrong_date_whether_its_row_stays_or_not() {
+    let mut map = Payments::new();
+    for (row, ms) in
+        [("a1", LAST_YEAR), ("a2", 0), ("a3", LAST_YEAR), ("a4", 0), ("b1", LAST_YEAR), ("b2", 0)]
+    {
+        map.pay(row, ms);
+    }
+    map.request(remove("b2"));
+    map.add_sum();
+    map.backfill();
+    assert_eq!(map.pay("a5", LAST_YEAR), ["a5 n=2 sum=2"]);
+    assert_eq!(map.pay("b3", LAST_YEAR), ["b3 n=1 sum=1"]);
+    assert_eq!(map.pay("a6", 1), ["a6 n=2 sum=2"]);
+}
+
+#[test]
+fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
+    let file = |features: &[&str]| rolling(features) + "future = 'now'";
+    let mut map = Payments::of(1, &file(&[COUNT]));
+    for (row, ms) in [("a1", -DAY_MS), ("a2", DAY_MS), ("b1", -DAY_MS), ("b2", DAY_MS), ("b3", -DAY_MS)] {
+        map.pay(row, ms);
+    }
+    map.pass_until(5_000);
+    // The time of `a` stays unconfirmed, and that of `b` does not.
+    for (row, ms) in [("a3", DAY_MS), ("b4", 5_000), ("b5", -DAY_MS)] {
+        map.pay(row, ms);
+    }
+    map.apply(payments(&file(&[COUNT, SUM])));
+    map.backfill();
+    assert_eq!(
+        ["b3", "b4", "b5"].map(|row| map.row(row)),
+        ["b3 n=1 sum=1", "b4 n=1 sum=1", "b5 n=null sum=null"]
+    );
+    assert_eq!(map.pay("a4", -DAY_MS), ["a4 n=1 sum=1"]);
+    assert_eq!(map.pay("b6", -DAY_MS), ["too_late", "b6 n=null sum=null"]);
 }
 
 #[test]

@@ -116,9 +116,6 @@ fn no_overwrite_or_update_moves_a_row_into_the_future() {
     assert_eq!(map.integer("a1", "time"), Some(WALL - 5));
 }
 
-const DAY_MS: i64 = 86_400_000;
-const LAST_YEAR: i64 = -365 * DAY_MS;
-
 #[test]
 fn one_event_that_is_far_ahead_makes_no_other_too_late() {
     let mut map = Payments::new();
@@ -151,6 +148,19 @@ fn neither_does_an_event_that_takes_the_present_time_in_a_recent_history() {
 
     assert_eq!(map.pay("b1", 999 * DAY_MS), ["future", "b1 n=0"]);
     assert_eq!(map.pay("b2", -DAY_MS), ["b2 n=0"], "nor as the first event");
+}
+
+#[test]
+fn neither_does_a_wrong_date_that_comes_twice() {
+    let mut map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
+    for (card, wild_ms, others_ms, ms) in [('a', 0, LAST_YEAR, 5_000), ('b', 999 * DAY_MS, -DAY_MS, 10_000)] {
+        map.pay(&format!("{card}1"), others_ms);
+        map.pay(&format!("{card}2"), wild_ms);
+        map.pass_until(ms);
+        assert_eq!(map.pay(&format!("{card}3"), wild_ms).pop(), Some(format!("{card}3 n=1")));
+        assert_eq!(map.pay(&format!("{card}4"), others_ms + 1), [format!("{card}4 n=1")]);
+    }
+    assert_eq!(map.pay("b5", 9_000), ["late", "b5 n=1"], "an event between the two counts the first");
 }
 
 #[test]

@@ -24,6 +24,8 @@ use crate::{
 };
 
 pub(crate) const PAYMENTS: MapId = MapId(3);
+const DAY_MS: i64 = 86_400_000;
+const LAST_YEAR: i64 = -365 * DAY_MS;
 const NOTHING: [&str; 0] = [];
 pub(crate) const COUNT: &str = "{ name = 'n', agg = 'count', over = '10s' },";
 pub(crate) const SUM: &str = "{ name = 'sum', agg = 'sum', of = 'amount', over = '10s' },";

@@ -6,7 +6,7 @@ use embergrid_base::types::{Seq, Timestamp};
 use embergrid_core::partition::Entry;
 use embergrid_core::store::Record;
 
-use super::windows::{Values, agree, expected, nulls, stored};
+use super::windows::{Values, agree, expected, in_time, nulls, stored};
 use super::{AHEAD_MS, Ledger, Verdict, created, ensure};
 use crate::payments::{self, Payment};
 
@@ -85,18 +85,25 @@ impl Ledger {
         let (old, new) = (self.row(old.value()), self.row(new.value()));
         (0..self.defined).try_for_each(|stage| {
             let replayed = self.replayed(stage, Payment::of(old).card, created(old));
-            let both = stored(stage, old).into_iter().zip(replayed.unwrap_or_else(|| nulls(stage)));
-            let expected = both.map(|(stored, replayed)| stored.or(replayed)).collect();
-            ensure(agree(&stored(stage, new), &expected), || {
-                format!("a wrong backfill of stage {stage}: {new:?} does not have {expected:?}")
+            let allowed =
+                replayed.unwrap_or_else(|| [nulls(stage), nulls(stage)]).map(|replayed| -> Values {
+                    stored(stage, old)
+                        .into_iter()
+                        .zip(replayed)
+                        .map(|(stored, replayed)| stored.or(replayed))
+                        .collect()
+                });
+            ensure(allowed.iter().any(|expected| agree(&stored(stage, new), expected)), || {
+                format!("a wrong backfill of stage {stage}: {new:?} has none of {allowed:?}")
             })
         })
     }
 
-    /// The features of a row by the snapshot alone. No job is about the first stage.
-    fn replayed(&self, stage: usize, card: i64, created: Seq) -> Option<Values> {
+    /// The features of a row by the snapshot alone, and those if the rows ahead of it count as outliers. No job is about the first stage.
+    fn replayed(&self, stage: usize, card: i64, created: Seq) -> Option<[Values; 2]> {
         let rows = self.snapshot.rows.get(&card).filter(|_| stage > 0)?;
         let earlier: Vec<Payment> = rows.range(..created).map(|(_, payment)| *payment).collect();
-        Some(expected(stage, &earlier, rows.get(&created)?))
+        let payment = rows.get(&created)?;
+        Some([expected(stage, &earlier, payment), in_time(stage, &earlier, payment)])
     }
 }

@@ -19,7 +19,7 @@ use super::{Verdict, ensure};
 use crate::cluster::Seen;
 use crate::payments::{self, LATENESS_MS, Payment, STAGES, number};
 use backfill::Snapshot;
-use windows::{agree, expected, is_too_late, nulls, stored};
+use windows::{agree, expected, in_time, is_too_late, nulls, stored};
 
 /// How far an event may be ahead of partition time.
 const AHEAD_MS: i64 = 60_000;
@@ -64,23 +64,22 @@ impl Card {
     fn allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
         let is_null = *values == nulls(stage);
         if is_too_late(&self.counted[0], payment) {
-            // Nulls remain right: a backfill drops the fallback, before or after the payment was admitted.
+            // Nulls remain right: another event or a backfill may have dropped the fallback.
             return is_null || self.fallback_allows(stage, payment, values);
         }
         // It may have been admitted before the backfill's entry, or after it.
         is_null && is_too_late(&self.replayed, payment)
             || self.is_unknown[stage]
             || agree(values, &expected(stage, &self.counted[stage], payment))
+            // The fallback may lack a corrected row that is ahead.
+            || !self.replaced.is_empty() && agree(values, &in_time(stage, &self.counted[stage], payment))
     }
 
-    /// Whether only one event, whose time was replaced, makes a payment too late, and these are its values without that one.
+    /// Whether only events whose times were replaced make a payment too late, and these are its values without them.
     fn fallback_allows(&self, stage: usize, payment: &Payment, values: &windows::Values) -> bool {
-        let is_ahead = |other: &Payment| other.time - payment.time > LATENESS_MS;
-        let ahead: Vec<Payment> = self.counted[0].iter().copied().filter(is_ahead).collect();
-        let others: Vec<Payment> =
-            self.counted[stage].iter().copied().filter(|other| !is_ahead(other)).collect();
-        matches!(ahead.as_slice(), [outlier] if self.replaced.contains(outlier))
-            && (self.is_unknown[stage] || agree(values, &expected(stage, &others, payment)))
+        let mut ahead = self.counted[0].iter().filter(|other| other.time - payment.time > LATENESS_MS);
+        ahead.all(|outlier| self.replaced.contains(outlier))
+            && (self.is_unknown[stage] || agree(values, &in_time(stage, &self.counted[stage], payment)))
     }
 }
 

@@ -22,8 +22,13 @@ pub(super) fn nulls(stage: usize) -> Values {
 pub(super) fn expected(stage: usize, earlier: &[Payment], payment: &Payment) -> Values {
     match is_too_late(earlier, payment) {
         true => nulls(stage),
-        false => STAGES[stage].iter().map(|feature| value(feature, earlier, payment)).collect(),
+        false => in_time(stage, earlier, payment),
     }
+}
+
+/// What a payment gets if none of these others makes it too late.
+pub(super) fn in_time(stage: usize, earlier: &[Payment], payment: &Payment) -> Values {
+    STAGES[stage].iter().map(|feature| value(feature, earlier, payment)).collect()
 }
 
 pub(super) fn is_too_late(earlier: &[Payment], payment: &Payment) -> bool {
