@@ -147,6 +147,11 @@ fn rows_that_existed_are_counted_and_keep_their_features() {
     assert_eq!(again["existed"], 1);
     assert!(again["existed_note"].as_str().unwrap().contains("first write"), "{again}");
     assert_eq!(export(&node, "m")[1]["n"], 1);
+
+    assert_eq!(again["left_out_note"], Value::Null);
+    let broken = files.csv(&["4,a,noon,4\n".to_owned(), line(5, "a", 5)]);
+    let skipping = node.run(&["map", "load", "m", &broken, "--skip-errors"]).json();
+    assert!(skipping["left_out_note"].as_str().unwrap().contains("lack it"), "{skipping}");
 }
 
 #[test]

@@ -27,6 +27,10 @@ const BATCH: usize = 2048;
 /// What holds for rows that a map with rolling features had already.
 const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; a new map gives them new ones";
 
+/// What holds for a map with rolling features when a load leaves a row out.
+const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
+                        it is loaded; for exact features, load the corrected file into a new map";
+
 /// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
 ///
 /// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
@@ -67,6 +71,8 @@ struct Loaded {
     /// Rows of a map with rolling features that were there already, and what that means for them.
     existed: u64,
     existed_note: Option<&'static str>,
+    /// What rows that were skipped or refused mean for the rolling features of the others.
+    left_out_note: Option<&'static str>,
     seconds: f64,
 }
 
@@ -92,6 +98,9 @@ impl fmt::Display for Loaded {
         write!(f, "in {}", duration(self.seconds))?;
         if let Some(note) = self.existed_note {
             write!(f, "\n{} rows existed: {note}", count(self.existed))?;
+        }
+        if let Some(note) = self.left_out_note {
+            write!(f, "\n{note}")?;
         }
         match &self.unscored_reason {
             Some(reason) => {
@@ -127,6 +136,7 @@ impl Load {
         let mut sending = Sending {
             map: RetryingWriter::new(map, BATCH),
             skip_errors: self.skip_errors,
+            is_rolling: description.event_order.is_some(),
             output: context.output,
             progress: context.output.progress(total, "rows"),
             loaded: Loaded::default(),
@@ -211,6 +221,7 @@ impl<T: Send + 'static> Batches<T> {
 struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
+    is_rolling: bool,
     output: Output,
     progress: ProgressBar,
     loaded: Loaded,
@@ -269,7 +280,11 @@ impl Sending {
                         self.loaded.first_late_line.get_or_insert(number);
                     }
                 }
-                Err(error) => refusals.push(error.within(format_args!("line {number}"))),
+                Err(error) => {
+                    // Later rows of the batch may be stored, also if the load stops.
+                    self.loaded.left_out_note = self.is_rolling.then_some(LEFT_OUT);
+                    refusals.push(error.within(format_args!("line {number}")));
+                }
             }
         }
         self.progress.set_position(self.loaded.acknowledged);
@@ -283,6 +298,7 @@ impl Sending {
             return Err(error.into());
         }
         self.loaded.skipped += 1;
+        self.loaded.left_out_note = self.is_rolling.then_some(LEFT_OUT);
         self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
         Ok(())
     }
