@@ -47,7 +47,7 @@ impl Apply {
         context.output.answer(&object, text)?;
         if unscored > 0 {
             context.output.note(format_args!(
-                "a row is scored when one of its inputs changes; `embergrid {job}` scores all of them"
+                "a row without a score gets one when it is put again; `embergrid {job}` scores all of them"
             ));
         }
         Ok(())

@@ -27,7 +27,6 @@ pub use compile::compile;
 pub use compiled::{Compiled, ModelKey, OutputPlan};
 pub use features::{Features, Matrix};
 pub use former::Former;
-pub(crate) use reads::is_identical;
 pub use scores::{Score, ScoreValue, Scores};
 
 pub use crate::catalog::{Mode, Nan, OnDeadline};

@@ -43,7 +43,7 @@ impl Compiled {
 }
 
 /// Floats are compared by their bits: NaN is the same input as before, and -0 is another than 0.
-pub(crate) fn is_identical(a: Scalar<'_>, b: Scalar<'_>) -> bool {
+pub(super) fn is_identical(a: Scalar<'_>, b: Scalar<'_>) -> bool {
     match (a, b) {
         (Scalar::F32(a), Scalar::F32(b)) => a.to_bits() == b.to_bits(),
         (Scalar::F64(a), Scalar::F64(b)) => a.to_bits() == b.to_bits(),

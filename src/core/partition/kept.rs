@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::MapView;
 use crate::{
-    binding::{Compiled, is_identical},
+    binding::Compiled,
     store::{Lineage, Parts, Record},
 };
 use embergrid_base::{
@@ -26,8 +26,8 @@ pub(super) struct KeptScores<'a> {
 }
 
 impl<'a> KeptScores<'a> {
-    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the nulls of
-    /// a row that is older than a binding, unless a put repeats that row: it can want nothing but the score.
+    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score. So are the nulls
+    /// of a row that is older than a binding, unless the write is a put, whose client expects a score in the reply.
     pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8], is_put: bool) -> Self {
         let mut kept = KeptScores::default();
         let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
@@ -48,10 +48,10 @@ impl<'a> KeptScores<'a> {
             }
         }
         let stay_null = map.bindings.iter().filter(|binding| {
-            is_blank(binding, old, before)
+            !is_put
+                && is_blank(binding, old, before)
                 && !is_settled(binding, old)
                 && binding.reads_same(|versions| versions.contains(&binding.model.version), before, after)
-                && !(is_put && is_same_row(before, after))
         });
         kept.bindings.extend(stay_null.map(|binding| binding.id));
         kept
@@ -89,12 +89,6 @@ fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after:
     };
     binding.reads_same(is_reader, before, after)
         && former.is_none_or(|former| former.reads_same(before, after))
-}
-
-/// Whether the rows are the same in all columns that clients write.
-fn is_same_row(a: RowRef<'_>, b: RowRef<'_>) -> bool {
-    let mut columns = a.schema().columns().iter().enumerate();
-    columns.all(|(at, column)| column.is_computed() || is_identical(a.value(at), b.value(at)))
 }
 
 /// The record with features that a backfill has computed. Scores that were computed without them are void, and owed again.

@@ -243,7 +243,8 @@ impl Scoring<'_> {
         let unscored = decided < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
         let overwritten = map.rolling.as_ref().zip(old).filter(|_| matches!(op.request.op, Op::Put { .. }));
-        let was_too_late = overwritten.map(|(plan, old)| log.was_too_late(op.request.map, plan, old));
+        let was_too_late =
+            overwritten.map(|(plan, old)| self.operations.log.was_too_late(op.request.map, plan, old));
         let change = Change::Put { map: op.request.map, old: old.cloned(), new };
         Ok(match (write.event, was_too_late) {
             (Some(admitted), _) => Completion::Event(change, admitted),

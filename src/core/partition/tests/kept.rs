@@ -3,6 +3,7 @@
 use super::bench::*;
 use crate::{
     catalog::Command,
+    expr::Update,
     partition::{Cause, Input, Op, PutMode},
 };
 use embergrid_base::types::Error;
@@ -98,14 +99,17 @@ fn an_owed_score_leaves_those_of_a_former_definition_alone() {
 }
 
 #[test]
-fn a_write_that_changes_no_input_does_not_score_a_row_from_before_the_binding() {
+fn an_update_that_changes_no_input_does_not_score_a_row_from_before_the_binding() {
     let mut bench = Bench::new();
     bench.request(card(1, "a", 1.0));
     bench.bind("risk", "features = { amount = '7.0' }");
     bench.cut_over();
-    bench.request(card(2, "a", 2.0));
+    let map = bench.core.view().maps[&SCORED].map.clone();
+    let update = Update::parse("SET amount = 2", map.schema().unwrap(), None, Default::default()).unwrap();
+    bench.request(op(2, SCORED, "a", Op::Update(update.into())));
     assert_eq!((&*bench.row(SCORED, "a"), bench.core.unscored()), ("a=2/-/-@4", 0));
     assert_causes(&bench, &[Cause::BeforeBinding]);
+    assert_eq!(bench.request(card(3, "a", 3.0)), ["score 1 risk@1 a"]);
 }
 
 #[test]
