@@ -33,6 +33,11 @@ impl Former {
         Some(Former { id: former.id, model: former.model.clone(), columns, reads })
     }
 
+    /// Whether it has written all columns that this definition writes.
+    pub fn covers(&self, present: &Compiled) -> bool {
+        present.outputs.iter().all(|output| self.columns.contains(&output.column))
+    }
+
     /// Whether two rows are identical in every column that it has read.
     pub fn reads_same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
         self.reads.iter().all(|column| is_identical(a.value(*column), b.value(*column)))

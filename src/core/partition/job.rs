@@ -82,8 +82,12 @@ impl ScoredRow {
         scores: &[Score],
     ) -> Result<ScoredRow> {
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
-        let values: SmallVec<[(usize, Scalar<'_>); 4]> =
+        let mut values: SmallVec<[(usize, Scalar<'_>); 4]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
+        // What only a former definition has written goes with its lineage.
+        let replaced = before.lineage().flat_map(|from| binding.columns_under(from.binding));
+        let retired = replaced.filter(|column| scores.iter().all(|score| score.column != *column));
+        values.extend(retired.map(|column| (column, Scalar::Null)));
         let value = with_scores(schema, before.value(), &values)?;
         let mut lineage = lineage_of_others(&before, map, binding);
         lineage.push(Lineage { job: Some(job), ..Lineage::scored(binding.id, binding.model.version) });

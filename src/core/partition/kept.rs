@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::MapView;
 use crate::{
-    binding::Compiled,
+    binding::{Compiled, Mode},
     store::{Lineage, Parts, Record},
 };
 use embergrid_base::{
@@ -26,8 +26,8 @@ pub(super) struct KeptScores<'a> {
 }
 
 impl<'a> KeptScores<'a> {
-    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score. So are the nulls
-    /// of a row that is older than a binding, unless the write is a put, whose client expects a score in the reply.
+    /// The scores of `old` whose inputs are the same in the packed row `new`. A refusal is kept like a score, and so are the
+    /// nulls of a row that is older than a binding. But the client of a put expects the scores that the row lacks.
     pub(super) fn find(map: &'a MapView, old: &'a Record, new: &[u8], is_put: bool) -> Self {
         let mut kept = KeptScores::default();
         let Some(schema) = map.map.schema().filter(|_| !Mutant::RescoresEveryWrite.is_on()) else {
@@ -39,6 +39,9 @@ impl<'a> KeptScores<'a> {
         };
         for from in old.lineage() {
             let Some(binding) = map.bindings.iter().find(|binding| settles(binding, from)) else { continue };
+            if is_put && is_lacking(map, binding, from) {
+                continue;
+            }
             if still_holds(binding, from, before, after) || Mutant::KeepsStaleScores.is_on() {
                 let columns = binding.columns_under(from.binding);
                 kept.values.extend(columns.map(|column| (column, before.value(column))));
@@ -78,6 +81,15 @@ pub(super) fn is_blank(binding: &Compiled, record: &Record, row: RowRef<'_>) -> 
     !record.unscored() && binding.outputs.iter().all(|output| row.is_null(output.column))
 }
 
+/// Whether a put is scored in spite of this lineage: that of a definition without one of the present outputs, or a refusal
+/// where the put itself can be refused.
+fn is_lacking(map: &MapView, binding: &Compiled, from: Lineage<'_>) -> bool {
+    if from.is_refused() {
+        return map.rolling.is_none() && binding.mode == Mode::Sync;
+    }
+    binding.former(from.binding).is_some_and(|former| !former.covers(binding))
+}
+
 /// Whether the rows are the same in what the binding reads now, and in what was read for the score with this lineage.
 fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after: RowRef<'_>) -> bool {
     let former = binding.former(from.binding);
@@ -95,19 +107,21 @@ fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after:
 pub(super) fn with_features(map: &MapView, old: &Record, filled: &[u8]) -> Result<Record> {
     let Some(schema) = map.map.schema() else { return Ok(old.clone()) };
     let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
-    let voided = |from: Lineage<'_>| {
-        let binding = map.binding(from.binding)?;
+    let is_void = |from: &Lineage<'_>| {
+        let Some(binding) = map.owner(from.binding) else { return false };
         let version = if from.is_refused() { binding.model.version } else { from.model_version };
-        (!binding.reads_same(|versions| versions.contains(&version), before, after)).then_some(&**binding)
+        match binding.former(from.binding) {
+            Some(former) => !former.reads_same(before, after),
+            None => !binding.reads_same(|versions| versions.contains(&version), before, after),
+        }
     };
-    let voided: SmallVec<[&Compiled; 2]> = old.lineage().filter_map(voided).collect();
+    let voided: SmallVec<[BindingId; 2]> = old.lineage().filter(is_void).map(|from| from.binding).collect();
     if voided.is_empty() {
         return Ok(Record::new(&Parts { value: filled, ..old.parts() }));
     }
-    let outputs = voided.iter().flat_map(|binding| &binding.outputs);
-    let nulls: Vec<_> = outputs.map(|output| (output.column, Scalar::Null)).collect();
+    let columns = voided.iter().filter_map(|id| Some(map.owner(*id)?.columns_under(*id))).flatten();
+    let nulls: Vec<_> = columns.map(|column| (column, Scalar::Null)).collect();
     let value = with_scores(schema, filled, &nulls)?;
-    let lineage =
-        old.lineage().filter(|from| voided.iter().all(|binding| binding.id != from.binding)).collect();
+    let lineage = old.lineage().filter(|from| !voided.contains(&from.binding)).collect();
     Ok(Record::new(&Parts { value: &value, lineage, unscored: true, ..old.parts() }))
 }

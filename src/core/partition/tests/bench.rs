@@ -131,8 +131,13 @@ impl Bench {
 
     /// A binding of this name, which fills the score column of this name.
     pub(crate) fn bind(&mut self, column: &str, options: &str) {
+        self.bind_as(column, column, options);
+    }
+
+    /// The same for a binding whose name is not that of its column.
+    pub(crate) fn bind_as(&mut self, name: &str, column: &str, options: &str) {
         let text = format!(
-            "format = 1\nname = \"{column}\"\nmap = \"cards\"\nmodel = \"fraud@champion\"\n{options}\n[outputs]\n{column} = \"p[0]\"\n"
+            "format = 1\nname = \"{name}\"\nmap = \"cards\"\nmodel = \"fraud@champion\"\n{options}\n[outputs]\n{column} = \"p[0]\"\n"
         );
         self.apply(Command::ApplyBinding(BindingFile::parse("test", &text).unwrap()));
     }
@@ -193,9 +198,12 @@ impl Bench {
         self.input(Input::Scored { ticket: Ticket { epoch: Epoch(1), nonce }, result: Err(error) })
     }
 
-    /// With two bindings, every second question is about the second.
+    /// Whether a request is for the column `other`. With two bindings, every second one is.
     fn is_other(&self, nonce: u64) -> bool {
-        self.catalog.bindings().len() == 2 && nonce.is_multiple_of(2)
+        match self.catalog.bindings().len() {
+            2 => nonce.is_multiple_of(2),
+            _ => self.catalog.bindings().any(|binding| binding.file.outputs.contains_key("other")),
+        }
     }
 
     /// Rows of the feature map as a job finds them, with these scores under the binding of that name.

@@ -4,7 +4,7 @@ use super::bench::*;
 use crate::{
     catalog::Command,
     expr::Update,
-    partition::{Cause, Input, Op, PutMode},
+    partition::{Cause, Input, JobWork, Op, PutMode, Request, ScoredRow},
 };
 use embergrid_base::types::Error;
 
@@ -18,6 +18,13 @@ fn served(options: &str, amount: f64) -> Bench {
     bench.deploy(2);
     bench.cut_over();
     bench
+}
+
+/// An update of the row `a`.
+fn set_amount(bench: &Bench, tag: u64, amount: f64) -> Request {
+    let schema = bench.catalog.map("cards").unwrap().schema().unwrap();
+    let update = Update::parse(&format!("SET amount = {amount}"), schema, None, Default::default());
+    op(tag, SCORED, "a", Op::Update(update.unwrap().into()))
 }
 
 fn assert_causes(bench: &Bench, expected: &[Cause<'_>]) {
@@ -87,6 +94,61 @@ fn scores_outlive_their_definition() {
     assert_eq!(bench.request(card(5, "a", 2.0)), ["score 2 risk@2 a"], "it was computed from the amount");
 }
 
+/// A served row whose binding now writes the column `other`.
+fn moved() -> Bench {
+    let mut bench = served("", 1.0);
+    bench.bind_as("risk", "other", "");
+    bench.cut_over();
+    bench
+}
+
+#[test]
+fn a_new_output_is_filled_by_a_put_and_not_by_an_update() {
+    let mut bench = moved();
+    bench.request(set_amount(&bench, 2, 1.0));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@6 by 1:1 from @3");
+    assert_causes(&bench, &[Cause::BeforeBinding]);
+    assert_eq!(bench.request(card(3, "a", 1.0)), ["score 2 risk@2 a"]);
+    bench.scored(2, 0.7);
+    assert_eq!(bench.row(SCORED, "a"), "a=1/-/0.7@7 by 2:2");
+}
+
+#[test]
+fn a_job_clears_the_columns_that_only_a_former_definition_has_written() {
+    let mut bench = moved();
+    let batch = bench.scored_by_job(7, "risk", &[("a", 0.9)]);
+    bench.input(Input::Job(batch));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/-/0.9@3 by 2:2 in job 7");
+}
+
+#[test]
+fn a_column_that_another_binding_has_taken_is_not_cleared() {
+    let mut bench = moved();
+    bench.bind_as("challenger", "risk", "");
+    bench.cut_over();
+    for (job, binding, score) in [(7, "challenger", 0.1), (8, "risk", 0.9)] {
+        let batch = bench.scored_by_job(job, binding, &[("a", score)]);
+        bench.input(Input::Job(batch));
+    }
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.1/0.9@3 by 3:2 in job 7 by 2:2 in job 8");
+}
+
+#[test]
+fn a_put_tries_again_what_a_job_has_refused() {
+    let mut bench = Bench::new();
+    bench.request(card(1, "a", 1.0));
+    bench.bind("risk", "");
+    bench.cut_over();
+    let mut batch = bench.scored_by_job(7, "risk", &[]);
+    let (map, row) = (&bench.core.view().maps[&SCORED], bench.read(SCORED, "a").unwrap());
+    let JobWork::Scores { rows, .. } = &mut batch.work else { panic!("a job scores") };
+    rows.extend(ScoredRow::refused(&row, map, &map.bindings[0], "an unknown category"));
+    bench.input(Input::Job(batch));
+    bench.request(set_amount(&bench, 2, 1.0));
+    assert_causes(&bench, &[Cause::Refused("an unknown category")]);
+    assert_eq!(bench.request(card(3, "a", 1.0)), ["score 1 risk@1 a"]);
+}
+
 #[test]
 fn an_owed_score_leaves_those_of_a_former_definition_alone() {
     let mut bench = served("", 1.0);
@@ -104,9 +166,7 @@ fn an_update_that_changes_no_input_does_not_score_a_row_from_before_the_binding(
     bench.request(card(1, "a", 1.0));
     bench.bind("risk", "features = { amount = '7.0' }");
     bench.cut_over();
-    let map = bench.core.view().maps[&SCORED].map.clone();
-    let update = Update::parse("SET amount = 2", map.schema().unwrap(), None, Default::default()).unwrap();
-    bench.request(op(2, SCORED, "a", Op::Update(update.into())));
+    bench.request(set_amount(&bench, 2, 2.0));
     assert_eq!((&*bench.row(SCORED, "a"), bench.core.unscored()), ("a=2/-/-@4", 0));
     assert_causes(&bench, &[Cause::BeforeBinding]);
     assert_eq!(bench.request(card(3, "a", 3.0)), ["score 1 risk@1 a"]);

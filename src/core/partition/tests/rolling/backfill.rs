@@ -251,6 +251,21 @@ fn a_backfill_voids_the_scores_that_were_computed_without_its_feature() {
 }
 
 #[test]
+fn a_backfill_voids_the_scores_of_a_former_definition_too() {
+    let mut map = Payments::new().bound();
+    map.add_sum();
+    map.bench.deploy_reading(2, "sum");
+    map.cut_over();
+    for (ticket, row) in [(1, "a1"), (2, "a2")] {
+        map.pay(row, 0);
+        map.score(ticket, Ok(0.1));
+    }
+    map.apply(binding("on_deadline = 'store_unscored'\nfeatures = { sum = 'sum * 2' }"));
+    map.backfill();
+    assert_eq!(map.row("a2"), "a2 n=1 sum=1 unscored");
+}
+
+#[test]
 fn a_score_that_is_under_way_during_a_backfill_is_requested_again() {
     let mut map = Payments::new();
     map.add_sum();
