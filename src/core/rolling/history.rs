@@ -10,7 +10,7 @@
 //!
 //! An entity's first event, one that is far ahead of all others, or one whose time was replaced by the present may be an
 //! *outlier*: its date may be wrong. Until a later event confirms that time, the history keeps a *fallback*, which has all
-//! events before it. A further outlier of the same kind confirms nothing (protocol rule 31).
+//! events before it. One replaced time does not confirm another (protocol rule 31).
 //!
 //! A history has its own lateness because the map's can change. It has dropped what only a later event would read, so its
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
@@ -51,11 +51,6 @@ impl Fallback<'_> {
         behind_ms > outlier_ms(self.is_replaced) || (behind_ms > 0 && is_nearer)
     }
 
-    /// Whether an event that it does not serve is one more outlier: its time was replaced too, or it has the same date.
-    fn is_repeated_by(self, event: Event<'_>) -> bool {
-        if self.is_replaced { event.is_replaced() } else { event.time() == self.since }
-    }
-
     fn pack(self, out: &mut Vec<u8>) {
         out.push(u8::from(self.is_replaced));
         if self.is_replaced {
@@ -78,6 +73,11 @@ impl<'a> History<'a> {
     /// The time from which on all its events may be outliers; none if its newest time is confirmed.
     pub fn outliers_since(self) -> Option<i64> {
         self.fallback().map(|fallback| fallback.since)
+    }
+
+    /// Whether this time is so far ahead of all its events that it would be an outlier, had it been replaced or not.
+    pub fn is_far_behind(self, time: i64) -> bool {
+        self.newest().is_some_and(|newest| time.saturating_sub(newest) > OUTLIER_MS)
     }
 
     /// The history that an event at this time reads: the fallback, if the newest events are outliers for it.
@@ -154,7 +154,7 @@ impl<'a> History<'a> {
                     is_replaced: fallback.is_replaced,
                 })
             }
-            (_, Some(fallback)) if fallback.is_repeated_by(event) => Some(fallback),
+            (_, Some(fallback)) if fallback.is_replaced && is_replaced => Some(fallback),
             (Some(newest), _) if time - newest > outlier_ms(is_replaced) => {
                 packed = self.without_fallback();
                 Some(Fallback { history: History(&packed), since: time, is_replaced })

@@ -80,9 +80,7 @@ fn an_added_feature_is_computed_from_the_rows_that_are_left_in_the_order_of_thei
 #[test]
 fn a_backfill_keeps_the_fallback_of_a_wrong_date_whether_its_row_stays_or_not() {
     let mut map = Payments::new();
-    for (row, ms) in
-        [("a1", LAST_YEAR), ("a2", 0), ("a3", LAST_YEAR), ("a4", 0), ("b1", LAST_YEAR), ("b2", 0)]
-    {
+    for (row, ms) in [("a1", LAST_YEAR), ("a2", 0), ("a3", LAST_YEAR), ("b1", LAST_YEAR), ("b2", 0)] {
         map.pay(row, ms);
     }
     map.request(remove("b2"));
@@ -90,7 +88,22 @@ fn a_backfill_keeps_the_fallback_of_a_wrong_date_whether_its_row_stays_or_not() 
     map.backfill();
     assert_eq!(map.pay("a5", LAST_YEAR), ["a5 n=2 sum=2"]);
     assert_eq!(map.pay("b3", LAST_YEAR), ["b3 n=1 sum=1"]);
-    assert_eq!(map.pay("a6", 1), ["a6 n=2 sum=2"]);
+    assert_eq!(map.pay("a6", 1), ["a6 n=1 sum=1"]);
+}
+
+#[test]
+fn a_corrected_time_does_not_make_a_backfill_lose_the_fallback() {
+    let mut map = Payments::new();
+    let day = |number: i64| LAST_YEAR + number * DAY_MS;
+    for (row, ms) in
+        [("a1", day(1)), ("a2", day(2)), ("a3", 0), ("a4", day(3)), ("a5", day(4)), ("a6", day(5))]
+    {
+        map.pay(row, ms);
+    }
+    map.pay("a5", day(0));
+    map.add_sum();
+    map.backfill();
+    assert_eq!(map.pay("a7", day(5)), ["a7 n=1 sum=1"]);
 }
 
 #[test]

@@ -151,16 +151,22 @@ fn neither_does_an_event_that_takes_the_present_time_in_a_recent_history() {
 }
 
 #[test]
-fn neither_does_a_wrong_date_that_comes_twice() {
+fn neither_do_two_events_that_take_the_present_time() {
     let mut map = Payments::of(1, &(rolling(&[COUNT]) + "future = 'now'"));
-    for (card, wild_ms, others_ms, ms) in [('a', 0, LAST_YEAR, 5_000), ('b', 999 * DAY_MS, -DAY_MS, 10_000)] {
-        map.pay(&format!("{card}1"), others_ms);
-        map.pay(&format!("{card}2"), wild_ms);
-        map.pass_until(ms);
-        assert_eq!(map.pay(&format!("{card}3"), wild_ms).pop(), Some(format!("{card}3 n=1")));
-        assert_eq!(map.pay(&format!("{card}4"), others_ms + 1), [format!("{card}4 n=1")]);
-    }
-    assert_eq!(map.pay("b5", 9_000), ["late", "b5 n=1"], "an event between the two counts the first");
+    map.pay("a1", -DAY_MS);
+    map.pay("a2", 999 * DAY_MS);
+    map.pass_until(10_000);
+    map.pay("a3", 999 * DAY_MS);
+    assert_eq!(map.pay("a4", 1 - DAY_MS), ["a4 n=1"]);
+    assert_eq!(map.pay("a5", 9_000), ["late", "a5 n=1"], "an event between the two counts the first");
+}
+
+#[test]
+fn a_second_event_at_the_same_time_confirms_it() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("a2", 0);
+    assert_eq!(map.pay("a3", LAST_YEAR), ["too_late", "a3 n=null"]);
 }
 
 #[test]

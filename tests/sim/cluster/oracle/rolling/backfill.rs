@@ -7,7 +7,7 @@ use embergrid_core::partition::Entry;
 use embergrid_core::store::Record;
 
 use super::windows::{Values, agree, expected, in_time, nulls, stored};
-use super::{AHEAD_MS, Ledger, Verdict, created, ensure};
+use super::{AHEAD_MS, Card, Ledger, Verdict, created, ensure};
 use crate::payments::{self, Payment};
 
 /// The rows that a job has read.
@@ -104,6 +104,10 @@ impl Ledger {
         let rows = self.snapshot.rows.get(&card).filter(|_| stage > 0)?;
         let earlier: Vec<Payment> = rows.range(..created).map(|(_, payment)| *payment).collect();
         let payment = rows.get(&created)?;
-        Some([expected(stage, &earlier, payment), in_time(stage, &earlier, payment)])
+        // There are no outliers among rows that are counted as their clients first stated them.
+        let Card { counted, replaced, .. } = self.card(card);
+        let is_regular = replaced.is_empty() && rows.values().all(|row| counted[0].contains(row));
+        let passed_over = if is_regular { expected } else { in_time };
+        Some([expected(stage, &earlier, payment), passed_over(stage, &earlier, payment)])
     }
 }
