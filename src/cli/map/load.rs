@@ -281,8 +281,10 @@ impl Sending {
                     }
                 }
                 Err(error) => {
-                    // Later rows of the batch may be stored, also if the load stops.
-                    self.loaded.left_out_note = self.is_rolling.then_some(LEFT_OUT);
+                    // Later rows of the batch may be stored, also if the load stops. An outage withholds those of the entity.
+                    if self.is_rolling && !error.is_transient() {
+                        self.loaded.left_out_note = Some(LEFT_OUT);
+                    }
                     refusals.push(error.within(format_args!("line {number}")));
                 }
             }
