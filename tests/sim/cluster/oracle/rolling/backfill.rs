@@ -7,7 +7,7 @@ use embergrid_core::partition::Entry;
 use embergrid_core::store::Record;
 
 use super::windows::{Values, agree, expected, in_time, nulls, stored};
-use super::{AHEAD_MS, Card, Ledger, Verdict, created, ensure};
+use super::{AHEAD_MS, Card, Ledger, Verdict, Version, created, ensure};
 use crate::payments::{self, Payment};
 
 /// The rows that a job has read.
@@ -106,7 +106,11 @@ impl Ledger {
         let payment = rows.get(&created)?;
         // There are no outliers among rows that are counted as their clients first stated them.
         let Card { counted, replaced, .. } = self.card(card);
-        let is_regular = replaced.is_empty() && rows.values().all(|row| counted[0].contains(row));
+        let is_as_stated = |(created, row): (&Seq, &Payment)| {
+            let is_its_event = |version: &Version| version.seq == *created && version.event == Some(*row);
+            counted[0].contains(row) && self.versions(card).iter().any(is_its_event)
+        };
+        let is_regular = replaced.is_empty() && rows.iter().all(is_as_stated);
         let passed_over = if is_regular { expected } else { in_time };
         Some([expected(stage, &earlier, payment), passed_over(stage, &earlier, payment)])
     }
