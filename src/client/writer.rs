@@ -17,6 +17,8 @@ use embergrid_base::{
 
 /// Rows are given up after so many batches in a row of which none was stored.
 const MAX_STALLS: u32 = 20;
+/// All open rows are given up after so many such batches that were `overloaded`. Each has waited for the session's timeout.
+const MAX_OVERLOADS: u32 = 3;
 /// Delays before rows are put again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
@@ -105,23 +107,30 @@ impl Pace {
         rows: &[(Key, T)],
         verb: fn(&T, &Attempt) -> Verb,
     ) -> Result<Vec<Result<Put>>> {
-        let (mut stalls, mut backoff) = (0, RETRY);
+        let (mut stalls, mut overloads, mut backoff) = (0, 0, RETRY);
         while let Some(batch) = write.next_batch(self.batch) {
             let ops = map.encode(
                 batch.iter().map(|attempt| (&rows[attempt.row].0, verb(&rows[attempt.row].1, attempt))),
             )?;
             let puts = map.put_batch(ops).await?;
-            let (sent, mut answered, mut must_wait) = (batch.len(), 0, false);
+            let (sent, mut answered, mut retried) = (batch.len(), 0, None);
             for (attempt, put) in batch.into_iter().zip(puts) {
                 match put {
-                    Err(refusal) if may_retry(&refusal) && stalls < self.max_stalls => must_wait = true,
+                    Err(refusal) if may_retry(&refusal) && stalls < self.max_stalls => {
+                        retried = retried.or(Some(refusal))
+                    }
                     answer => answered += usize::from(write.answer(attempt, answer)),
                 }
             }
             self.batch =
                 if answered == sent { self.batch * 2 } else { self.batch / 2 }.clamp(1, self.max_batch);
             (stalls, backoff) = if answered == 0 { (stalls + 1, backoff) } else { (0, RETRY) };
-            if must_wait {
+            let overload =
+                retried.as_ref().filter(|refusal| answered == 0 && refusal.class == Class::Overloaded);
+            overloads = if overload.is_some() { overloads + 1 } else { 0 };
+            if let Some(refusal) = overload.filter(|_| overloads == MAX_OVERLOADS) {
+                write.give_up(refusal);
+            } else if retried.is_some() {
                 tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
             }
         }

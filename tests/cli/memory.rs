@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid_base::types::Class;
-use embergrid_client::{Client, Options};
+use embergrid_base::types::{Class, Key};
+use embergrid_client::{Client, Options, RetryingWriter};
 
 use crate::process::Node;
 
@@ -33,6 +33,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     assert_eq!(memory(&node)["limit"], limit);
     let client = Client::connect(&node.address).await.unwrap();
     client.create_map("blobs", None).await.unwrap();
+    client.create_map("loaded", None).await.unwrap();
     // One that waits for room for a few seconds only.
     let options = Options { timeout: Duration::from_secs(5), ..Options::new([&node.address]) };
     let hasty = Client::with_options(options).await.unwrap().map("blobs").await.unwrap();
@@ -60,6 +61,14 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     assert!(bytes >= rows as u64 * VALUE_BYTES as u64, "{bytes} of {rows} rows");
 
     assert!(cache.size().await.unwrap() < CACHED as u64, "the cache has made room first");
+
+    // A load gives up as a whole, and not row by row.
+    let options = Options { timeout: Duration::from_secs(1), ..Options::new([&node.address]) };
+    let loaded = Client::with_options(options).await.unwrap().map("loaded").await.unwrap();
+    let more: Vec<_> =
+        (0..TOO_MANY).map(|key| (Key::from(key), Bytes::from_static(&[0; VALUE_BYTES]))).collect();
+    let answers = RetryingWriter::new(loaded, 4).put(&more).await.unwrap();
+    assert_eq!(answers.last().unwrap().as_ref().unwrap_err().class, Class::Overloaded);
 
     for key in 0..rows {
         assert_eq!(*map.get_raw(key).await.unwrap().unwrap().bytes(), value(key), "row {key}");

@@ -110,6 +110,15 @@ impl<'a, T> BulkWrite<'a, T> {
         true
     }
 
+    /// Answers every row that is still open with this error.
+    pub fn give_up(&mut self, error: &Error) {
+        for row in 0..self.keys.len() {
+            if self.answers[row].is_none() {
+                self.answer(Attempt { row, precedence: Precedence::default() }, Err(error.clone()));
+            }
+        }
+    }
+
     /// The answers, by the indices of their rows.
     pub fn finish(self) -> Vec<Result<T>> {
         let unanswered = || Err(Error::internal("a row was put and not answered"));
@@ -159,6 +168,18 @@ mod tests {
         assert!(write.answer(batch[0], Ok(())) && write.answer(batch[1], Err(Error::invalid("refused"))));
         assert!(!write.answer(batch[3], Err(Error::conflict("overtaken"))));
         assert_eq!(shown(&write.next_batch(9).unwrap()), [(2, None), (3, Some(2)), (4, None)]);
+    }
+
+    #[test]
+    fn giving_up_answers_the_open_rows_and_stops_their_entities() {
+        let mut sequencer = Sequencer::new(0);
+        let mut first = write("a1 b1 c1", Some(&mut sequencer));
+        let batch = first.next_batch(2).unwrap();
+        first.answer(batch[0], Ok(()));
+        first.give_up(&Error::overloaded("the node is full"));
+        assert_eq!(first.next_batch(9), None);
+        assert_eq!(first.finish().iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false]);
+        assert_eq!(shown(&write("a2 b2 c2", Some(&mut sequencer)).next_batch(9).unwrap()), [(0, None)]);
     }
 
     #[test]
