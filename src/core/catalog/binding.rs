@@ -43,7 +43,7 @@ pub struct Binding {
 pub struct FormerBinding {
     /// The id in the lineage of its scores.
     pub id: BindingId,
-    /// The name of its model.
+    /// The name of its model; `NAME (removed)` once that is removed.
     pub model: String,
     /// Its score columns, without those that a binding of another name has taken since.
     pub columns: Vec<String>,

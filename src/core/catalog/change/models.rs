@@ -119,6 +119,13 @@ pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
     catalog.model(name)?;
     check_unbound(catalog, &format!("the model `{name}`"), |binding| binding.file.model.name == name)?;
     catalog.models.remove(name);
+    // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
+    let bindings = catalog.bindings.values_mut().filter(|binding| !binding.former.is_empty());
+    for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {
+        if former.model == name {
+            former.model = format!("{name} (removed)");
+        }
+    }
     Ok((Response::ModelRemoved, true))
 }
 
