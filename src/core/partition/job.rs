@@ -84,9 +84,13 @@ impl ScoredRow {
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
         let mut values: SmallVec<[(usize, Scalar<'_>); 4]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
-        // What only a former definition has written goes with its lineage.
+        // A score goes with its lineage: what only a former definition has written, or has left to another binding.
         let replaced = before.lineage().flat_map(|from| binding.columns_under(from.binding));
-        let retired = replaced.filter(|column| scores.iter().all(|score| score.column != *column));
+        let others =
+            map.bindings.iter().filter(|other| !before.lineage().any(|from| other.has_had(from.binding)));
+        let left = others.flat_map(|other| other.columns_under(other.id));
+        let retired =
+            replaced.chain(left).filter(|column| scores.iter().all(|score| score.column != *column));
         values.extend(retired.map(|column| (column, Scalar::Null)));
         let value = with_scores(schema, before.value(), &values)?;
         let mut lineage = lineage_of_others(&before, map, binding);
@@ -105,8 +109,8 @@ impl ScoredRow {
         if is_scored || !is_blank(binding, before, row) {
             return None;
         }
-        let mut lineage = lineage_of_others(before, map, binding);
-        lineage.push(Lineage::refused(binding.id, reason));
+        let others = before.lineage().filter(|from| !binding.has_had(from.binding));
+        let lineage = others.chain([Lineage::refused(binding.id, reason)]).collect();
         let after = Record::new(&Parts { lineage, ..before.parts() });
         (after != *before).then(|| ScoredRow { before: before.clone(), after, scores: None })
     }

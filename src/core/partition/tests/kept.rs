@@ -134,6 +134,17 @@ fn a_column_that_another_binding_has_taken_is_not_cleared() {
 }
 
 #[test]
+fn a_job_leaves_no_score_without_lineage_in_a_column_that_another_binding_has_taken() {
+    let mut bench = moved();
+    bench.bind_as("challenger", "risk", "");
+    bench.cut_over();
+    let batch = bench.scored_by_job(7, "risk", &[("a", 0.9)]);
+    bench.input(Input::Job(batch));
+    assert_eq!(bench.row(SCORED, "a"), "a=1/-/0.9@3 by 2:2 in job 7");
+    assert_causes(&bench, &[Cause::BeforeBinding]);
+}
+
+#[test]
 fn a_put_tries_again_what_a_job_has_refused() {
     let mut bench = Bench::new();
     bench.request(card(1, "a", 1.0));
