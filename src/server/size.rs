@@ -90,7 +90,9 @@ async fn scan(
     without_score: Option<BindingId>,
     turns: &mut Turns,
 ) -> Result<u64> {
-    let is_scored = |record: &Record| record.lineage().any(|lineage| Some(lineage.binding) == without_score);
+    let is_scored = |record: &Record| {
+        record.lineage().any(|from| Some(from.binding) == without_score && !from.is_refused())
+    };
     let mut scan = PartitionScan::begin(partition, Order::Any);
     let mut rows = 0;
     while scan.next_shard(grid, filter.map())? {

@@ -43,7 +43,7 @@ fn a_job_scores_what_a_binding_found_unscored() {
     let left = node.run(&["map", "query", "screening", "--where", "malignant is null"]).lines();
     assert_eq!(left.len(), 357);
     let exported = node.run(&["map", "export", "screening"]);
-    let note = format!("357 rows have no score ({BINDING}): the row is older than the binding");
+    let note = format!("357 rows have null scores ({BINDING}): the row is older than the binding");
     assert!(exported.stderr.contains(&note), "{}", exported.stderr);
 
     // Left to itself, and followed from outside.

@@ -47,7 +47,7 @@ impl Apply {
         context.output.answer(&object, text)?;
         if unscored > 0 {
             context.output.note(format_args!(
-                "a row gets a missing score when it is put again, and keeps one of a former definition; `embergrid {job}` scores all of them"
+                "this counts rows that were refused, or scored by a former definition, too; `embergrid {job}` scores all of them"
             ));
         }
         Ok(())

@@ -127,7 +127,7 @@ impl Summary {
             let which = if *cause == Cause::Refused { ", the first refused with" } else { "" };
             context
                 .output
-                .note(format_args!("{} rows have no score ({binding}){which}: {reason}", count(*rows)));
+                .note(format_args!("{} rows have null scores ({binding}){which}: {reason}", count(*rows)));
         }
     }
 }

@@ -53,6 +53,19 @@ impl MapView {
             .filter_map(|binding| Some(Unscored { binding, cause: self.cause(binding, record)? }))
     }
 
+    /// The names of a binding's columns that are null in a row. The others hold scores of a former definition.
+    pub fn null_columns<'a>(
+        &'a self,
+        binding: &'a Compiled,
+        record: &'a Record,
+    ) -> impl Iterator<Item = &'a str> {
+        let row = self.map.schema().and_then(|schema| RowRef::trusted(schema, record.value()).ok());
+        binding.outputs.iter().filter_map(move |output| {
+            let row = row.filter(|row| row.is_null(output.column))?;
+            Some(row.schema().columns().get(output.column)?.name.as_str())
+        })
+    }
+
     fn cause<'a>(&self, binding: &Compiled, record: &'a Record) -> Option<Cause<'a>> {
         if let Some(from) = record.lineage_of(binding.id) {
             return from.refusal.map(Cause::Refused);

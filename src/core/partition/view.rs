@@ -163,12 +163,6 @@ impl MapView {
         self.bindings.iter().find(|binding| binding.has_had(id))
     }
 
-    /// The names of the columns that one of its bindings writes.
-    pub fn score_columns<'a>(&'a self, binding: &'a Compiled) -> impl Iterator<Item = &'a str> {
-        let columns = self.map.schema().map_or(&[][..], |schema| schema.columns());
-        binding.outputs.iter().filter_map(|output| Some(columns.get(output.column)?.name.as_str()))
-    }
-
     /// Whether both score rows with the same bindings and models.
     pub fn scores_like(&self, other: &MapView) -> bool {
         let alike = |(a, b): (&Arc<Compiled>, &Arc<Compiled>)| {

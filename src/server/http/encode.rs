@@ -135,7 +135,7 @@ impl<'a> Row<'a> {
         let Row(map, record) = self;
         let unscored = map.unscored(record).map(|unscored| Unscored {
             binding: &unscored.binding.name,
-            columns: map.score_columns(unscored.binding).collect(),
+            columns: map.null_columns(unscored.binding, record).collect(),
             cause: unscored.cause.name(),
             reason: unscored.cause.reason(),
         });

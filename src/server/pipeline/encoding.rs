@@ -79,7 +79,7 @@ pub(in crate::server) fn unscored(map: &MapView, record: &Record) -> Vec<v1::Uns
         v1::Unscored {
             binding: unscored.binding.name.to_string(),
             binding_id: unscored.binding.id.0,
-            columns: map.score_columns(unscored.binding).map(str::to_owned).collect(),
+            columns: map.null_columns(unscored.binding, record).map(str::to_owned).collect(),
             cause: cause.into(),
             reason: unscored.cause.reason().to_owned(),
         }
