@@ -341,6 +341,22 @@ fn a_binding_is_applied_once_and_replaced_by_another_definition() {
 }
 
 #[test]
+fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed() {
+    let mut catalog = toured();
+    let version = ModelVersion { name: "challenger".into(), ..version(1) };
+    catalog.apply(&Command::AddModel { version, alias: None }).unwrap();
+    let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
+    catalog.apply(&Command::ApplyBinding(binding("screen", "malignant", "challenger@1"))).unwrap();
+    assert_eq!(former(&catalog)[0].model, "cancer");
+    catalog.apply(&Command::DropModel { name: "cancer".into() }).unwrap();
+    assert_eq!(former(&catalog)[0].model, "cancer (removed)");
+    for column in ["benign", "malignant"].repeat(5) {
+        catalog.apply(&Command::ApplyBinding(binding("screen", column, "challenger@1"))).unwrap();
+    }
+    assert!(former(&catalog).iter().map(|former| former.id.0).eq((4..12).rev()));
+}
+
+#[test]
 fn a_binding_of_things_that_are_not_there_is_refused() {
     let mut catalog = toured();
     let mut refusal = |edit: &dyn Fn(&mut BindingFile)| {
