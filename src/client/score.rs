@@ -94,7 +94,7 @@ impl Score {
 pub struct Unscored {
     /// The binding's name.
     pub binding: String,
-    /// Its score columns.
+    /// Those of its score columns that are null.
     pub columns: Vec<String>,
     /// The kind of cause.
     pub cause: Cause,
