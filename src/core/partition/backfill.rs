@@ -183,9 +183,9 @@ impl Replay {
         let source = Source::row(row, key.payload(), steps);
         let in_row = |error: Error| error.within(format_args!("row {key}"));
         let time = plan.event_time(plan.stated_time(row), self.now).map_err(in_row)?;
-        // An outlier is folded as one whose time was replaced, unless its date alone makes it one.
-        let is_replaced =
-            (is_outlier && !History(&self.history).is_far_behind(time.0)) || time != plan.stated_time(row);
+        // An outlier is folded as one whose time was replaced, unless it would then share the fallback of unrelated ones.
+        let is_replaced = (is_outlier && !History(&self.history).is_far_beyond_replaced(time.0))
+            || time != plan.stated_time(row);
         let event = plan.event(&source, time, is_replaced).map_err(in_row)?;
         let after = History(&self.history).fold(&plan.layout, Event(&event));
         let before = std::mem::replace(&mut self.history, after);

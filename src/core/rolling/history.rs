@@ -75,9 +75,10 @@ impl<'a> History<'a> {
         self.fallback().map(|fallback| fallback.since)
     }
 
-    /// Whether this time is so far ahead of all its events that it would be an outlier, had it been replaced or not.
-    pub fn is_far_behind(self, time: i64) -> bool {
-        self.newest().is_some_and(|newest| time.saturating_sub(newest) > OUTLIER_MS)
+    /// Whether its newest times were replaced, and this one is an outlier even among them.
+    pub fn is_far_beyond_replaced(self, time: i64) -> bool {
+        self.fallback().is_some_and(|fallback| fallback.is_replaced)
+            && self.newest().is_some_and(|newest| time.saturating_sub(newest) > OUTLIER_MS)
     }
 
     /// The history that an event at this time reads: the fallback, if the newest events are outliers for it.

@@ -107,6 +107,19 @@ fn a_corrected_time_does_not_make_a_backfill_lose_the_fallback() {
 }
 
 #[test]
+fn two_replaced_times_in_an_old_history_stay_outliers_through_a_backfill() {
+    let file = |features: &[&str]| rolling(features) + "future = 'now'";
+    let mut map = Payments::of(1, &file(&[COUNT]));
+    map.pay("a1", LAST_YEAR);
+    map.pay("a2", DAY_MS);
+    map.pass_until(5_000);
+    map.pay("a3", DAY_MS);
+    map.apply(payments(&file(&[COUNT, SUM])));
+    map.backfill();
+    assert_eq!(map.pay("a4", LAST_YEAR), ["a4 n=1 sum=1"]);
+}
+
+#[test]
 fn a_backfill_passes_over_times_that_were_replaced_as_the_writes_did() {
     let file = |features: &[&str]| rolling(features) + "future = 'now'";
     let mut map = Payments::of(1, &file(&[COUNT]));
