@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::cli::{context::Context, failure::Result};
 
-/// Delete a binding; a stored score stays until its row is written again.
+/// Delete a binding; a stored score stays until its row is written or scored again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding delete screening-malignant")]
 pub(super) struct Delete {

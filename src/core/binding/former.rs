@@ -1,5 +1,7 @@
 //! Former definitions of a binding, whose scores rows may still have (protocol rule 57).
 
+use std::ops::RangeInclusive;
+
 use super::{Compiled, reads::is_identical};
 use crate::{
     catalog::FormerBinding,
@@ -16,17 +18,21 @@ pub struct Former {
     id: BindingId,
     model: String,
     columns: Vec<usize>,
-    reads: Vec<usize>,
+    /// The columns that it has read, and with which versions.
+    reads: Vec<(usize, RangeInclusive<u32>)>,
 }
 
 impl Former {
     /// None if it no longer fits the schema. Its scores are then treated like those of a deleted binding.
     pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Option<Former> {
         let mut reads = Vec::new();
-        for source in &former.sources {
+        for (source, versions) in &former.sources {
+            let read = |column| (column, versions.clone());
             match schema.column(source).or_else(|| schema.column(source.trim())) {
-                Some(column) => reads.push(column),
-                None => reads.extend(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns()),
+                Some(column) => reads.push(read(column)),
+                None => {
+                    reads.extend(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns().map(read))
+                }
             }
         }
         let columns = former.columns.iter().filter_map(|name| schema.column(name)).collect();
@@ -38,9 +44,10 @@ impl Former {
         present.outputs.iter().all(|output| self.columns.contains(&output.column))
     }
 
-    /// Whether two rows are identical in every column that it has read.
-    pub fn reads_same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
-        self.reads.iter().all(|column| is_identical(a.value(*column), b.value(*column)))
+    /// Whether two rows are identical in every column that this version of its model has read.
+    pub fn reads_same(&self, version: u32, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+        let mut reads = self.reads.iter().filter(|(_, versions)| versions.contains(&version));
+        reads.all(|(column, _)| is_identical(a.value(*column), b.value(*column)))
     }
 }
 

@@ -1,11 +1,6 @@
 //! Binding files, and bindings as the cluster stores them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    ops::RangeInclusive,
-    str::FromStr,
-};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
@@ -47,8 +42,8 @@ pub struct FormerBinding {
     pub model: String,
     /// Its score columns, without those that a binding of another name has taken since.
     pub columns: Vec<String>,
-    /// The expression or the column of each feature that one of its versions has read.
-    pub sources: BTreeSet<String>,
+    /// The expression or the column of each feature, with the lowest and the highest version that has read it.
+    pub sources: Vec<(String, RangeInclusive<u32>)>,
 }
 
 impl Binding {
@@ -72,7 +67,11 @@ impl Binding {
             id: self.id,
             model: self.file.model.name.clone(),
             columns: self.file.outputs.keys().cloned().collect(),
-            sources: self.read_by.keys().map(source).collect(),
+            sources: self
+                .read_by
+                .iter()
+                .map(|(feature, versions)| (source(feature), versions.clone()))
+                .collect(),
         };
         [newest].into_iter().chain(self.former.iter().cloned()).take(MAX_FORMER).collect()
     }

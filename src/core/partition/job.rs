@@ -84,14 +84,9 @@ impl ScoredRow {
         let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
         let mut values: SmallVec<[(usize, Scalar<'_>); 4]> =
             scores.iter().map(|score| (score.column, score.value.scalar())).collect();
-        // A score goes with its lineage: what only a former definition has written, or has left to another binding.
-        let replaced = before.lineage().flat_map(|from| binding.columns_under(from.binding));
-        let others =
-            map.bindings.iter().filter(|other| !before.lineage().any(|from| other.has_had(from.binding)));
-        let left = others.flat_map(|other| other.columns_under(other.id));
-        let retired =
-            replaced.chain(left).filter(|column| scores.iter().all(|score| score.column != *column));
-        values.extend(retired.map(|column| (column, Scalar::Null)));
+        let void = void_columns(&before, map, binding);
+        let void = void.filter(|column| scores.iter().all(|score| score.column != *column));
+        values.extend(void.map(|column| (column, Scalar::Null)));
         let value = with_scores(schema, before.value(), &values)?;
         let mut lineage = lineage_of_others(&before, map, binding);
         lineage.push(Lineage { job: Some(job), ..Lineage::scored(binding.id, binding.model.version) });
@@ -152,4 +147,19 @@ fn lineage_of_others<'a>(
         .lineage()
         .filter(|from| map.owner(from.binding).is_some_and(|owner| owner.id != binding.id))
         .collect()
+}
+
+/// The score columns whose values lose their lineage when a job of this binding scores the row: those of its former
+/// definitions, and those that another binding has taken over.
+fn void_columns<'a>(
+    record: &'a Record,
+    map: &'a MapView,
+    binding: &'a Compiled,
+) -> impl Iterator<Item = usize> + 'a {
+    let columns = |from: Lineage<'_>| Some(map.owner(from.binding)?.columns_under(from.binding));
+    let kept: SmallVec<[usize; 4]> =
+        lineage_of_others(record, map, binding).into_iter().filter_map(columns).flatten().collect();
+    let replaced = record.lineage().flat_map(|from| binding.columns_under(from.binding));
+    let bound = map.bindings.iter().flat_map(|other| other.columns_under(other.id));
+    replaced.chain(bound).filter(move |column| !kept.contains(column))
 }

@@ -100,7 +100,7 @@ fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after:
             || (former.is_none() && versions.contains(&from.model_version))
     };
     binding.reads_same(is_reader, before, after)
-        && former.is_none_or(|former| former.reads_same(before, after))
+        && former.is_none_or(|former| former.reads_same(from.model_version, before, after))
 }
 
 /// The record with features that a backfill has computed. Scores that were computed without them are void, and owed again.
@@ -111,7 +111,7 @@ pub(super) fn with_features(map: &MapView, old: &Record, filled: &[u8]) -> Resul
         let Some(binding) = map.owner(from.binding) else { return false };
         let version = if from.is_refused() { binding.model.version } else { from.model_version };
         match binding.former(from.binding) {
-            Some(former) => !former.reads_same(before, after),
+            Some(former) => !former.reads_same(from.model_version, before, after),
             None => !binding.reads_same(|versions| versions.contains(&version), before, after),
         }
     };

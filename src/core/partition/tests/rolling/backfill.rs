@@ -277,18 +277,18 @@ fn a_backfill_voids_the_scores_that_were_computed_without_its_feature() {
 }
 
 #[test]
-fn a_backfill_voids_the_scores_of_a_former_definition_too() {
+fn a_backfill_voids_the_scores_of_a_former_definition_by_the_same_rule() {
     let mut map = Payments::new().bound();
+    map.pay("a1", 0);
+    map.score(1, Ok(0.1));
     map.add_sum();
     map.bench.deploy_reading(2, "sum");
     map.cut_over();
-    for (ticket, row) in [(1, "a1"), (2, "a2")] {
-        map.pay(row, 0);
-        map.score(ticket, Ok(0.1));
-    }
+    map.pay("a2", 0);
+    map.score(2, Ok(0.2));
     map.apply(binding("on_deadline = 'store_unscored'\nfeatures = { sum = 'sum * 2' }"));
     map.backfill();
-    assert_eq!(map.row("a2"), "a2 n=1 sum=1 unscored");
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=0 sum=0 by 1", "a2 n=1 sum=1 unscored"]);
 }
 
 #[test]
