@@ -18,7 +18,7 @@ use crate::cli::{
     output::Output,
     rows::{self, Fault, Line, OrderCheck, Parsed},
 };
-use embergrid_base::types::{self, Error, Key};
+use embergrid_base::types::{self, Class, Error, Key};
 use embergrid_client::RetryingWriter;
 
 /// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
@@ -45,8 +45,8 @@ pub(super) struct Load {
     map: String,
     #[command(flatten)]
     input: Input,
-    /// Leave broken lines and refused rows out, and count them, instead of stopping. A stray quote, or a missing column
-    /// that a model reads, still stops the load.
+    /// Leave broken lines and refused rows out, and count them, instead of stopping. A stray quote, a missing column
+    /// that a model reads, or a full node still stops the load.
     #[arg(long)]
     skip_errors: bool,
     /// Succeed even if rows were too late to get rolling features.
@@ -296,11 +296,13 @@ impl Sending {
 
     /// Counts a row that is left out, or stops the load at it.
     fn skip(&mut self, error: Error) -> Result {
-        if !self.skip_errors {
+        if !self.skip_errors || error.class == Class::Overloaded {
             return Err(error.into());
         }
         self.loaded.skipped += 1;
-        self.loaded.left_out_note = self.is_rolling.then_some(LEFT_OUT);
+        if self.is_rolling && !error.is_transient() {
+            self.loaded.left_out_note = Some(LEFT_OUT);
+        }
         self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
         Ok(())
     }
