@@ -35,7 +35,7 @@ impl Input {
         Format::choose(self.format, &self.file)
     }
 
-    /// How its lines become whole rows of a map.
+    /// The shape by which its lines become whole rows of a map.
     pub(super) fn shape(&self, map: &Description) -> Result<Shape> {
         let schema = map.require_schema()?.clone();
         let key = self.key.as_ref().or(map.key_name.as_ref()).cloned().ok_or_else(|| {

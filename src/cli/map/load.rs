@@ -27,7 +27,7 @@ const BATCH: usize = 2048;
 /// What holds for rows that a map with rolling features had already.
 const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; a new map gives them new ones";
 
-/// What holds for a map with rolling features when a load leaves a row out.
+/// The warning of a load that leaves a row out of a map with rolling features.
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load the corrected file into a new map";
 
@@ -71,7 +71,7 @@ struct Loaded {
     /// Rows of a map with rolling features that were there already, and what that means for them.
     existed: u64,
     existed_note: Option<&'static str>,
-    /// What rows that were skipped or refused mean for the rolling features of the others.
+    /// The warning that rows which were skipped or refused are missing from the rolling features of the others.
     left_out_note: Option<&'static str>,
     seconds: f64,
 }

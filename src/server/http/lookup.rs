@@ -13,7 +13,7 @@ use embergrid_base::{
 };
 use embergrid_core::partition::MapView;
 
-/// How long a lookup waits for others to end.
+/// The timeout of a lookup that waits for others to end.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// Offers every key of the map to the lookup.

@@ -26,7 +26,7 @@ pub(super) fn expected(stage: usize, earlier: &[Payment], payment: &Payment) -> 
     }
 }
 
-/// What a payment gets if none of these others makes it too late.
+/// The features of a payment if none of these others makes it too late.
 pub(super) fn in_time(stage: usize, earlier: &[Payment], payment: &Payment) -> Values {
     STAGES[stage].iter().map(|feature| value(feature, earlier, payment)).collect()
 }
