@@ -31,18 +31,13 @@
 //! | | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
 //! | | `scoring` | batches, pools and deadlines over models | base, catalog, binding, engine |
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, node |
-//! | `embergrid` | `server` | gRPC and HTTP for clients | base, core, engine, wire, node |
-//! | | `config` | one Options per component, composed | base, node, server |
+//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, node |
+//! | | `row_files` | readers and writers of CSV and JSONL | types, row, client |
+//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, node, service |
+//! | `cli` | `config` | one Options per component, composed | base, node, service, server |
 //! | | `cli` | one file a subcommand | all |
 //!
 //! `tests/house.rs` reads every import against this table.
-
-// The futures of axum and tonic nest deeper than rustc follows by itself.
-#![recursion_limit = "256"]
-
-pub mod cli;
-pub mod config;
-pub mod server;
 
 /// How Embergrid works and how it is used: pages that tests compare with the code.
 pub mod docs {

@@ -1,8 +1,8 @@
-//! The `embergrid` binary: parse the arguments, hand over to [`embergrid::cli`].
+//! The `embergrid` binary: parse the arguments, hand over to [`embergrid_cli`].
 
 use std::process::ExitCode;
 
-use embergrid::cli::Cli;
+use embergrid_cli::Cli;
 use tikv_jemallocator::Jemalloc;
 
 // Under many writers the system's allocator takes a sixth of the throughput, and more memory the longer rows are overwritten.

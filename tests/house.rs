@@ -54,7 +54,7 @@ const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "manager", "helper", "
 
 /// One row of the table.
 struct Room {
-    /// The crate that it is in: a folder of `src/`, or `embergrid` itself.
+    /// The crate that it is in: a directory of `src/`.
     home: String,
     pure: bool,
     imports: String,
@@ -144,10 +144,7 @@ fn sources() -> Vec<Source> {
 fn room_at(rooms: &BTreeMap<String, Room>, path: &str) -> String {
     let mut parts = path.split('/').skip(1).map(|part| part.trim_end_matches(".rs"));
     let (first, second) = (parts.next().unwrap(), parts.next().unwrap_or_default());
-    match rooms.get(first) {
-        Some(room) if room.home == "embergrid" => first.to_owned(),
-        _ => room_of(rooms, first, second),
-    }
+    room_of(rooms, first, second)
 }
 
 /// The crate and the first segment behind it of every path into a crate of the house, groups in braces included.
@@ -242,26 +239,28 @@ fn imports_follow_the_table() {
     report(&findings);
 }
 
+/// A list of crates in the workspace's manifest.
+fn workspace(list: &str) -> BTreeSet<String> {
+    let manifest: toml::Table =
+        toml::from_str(&std::fs::read_to_string(root().join("Cargo.toml")).unwrap()).unwrap();
+    let members = manifest["workspace"][list].as_array().unwrap();
+    members.iter().map(|member| member.as_str().unwrap().to_owned()).collect()
+}
+
 /// `cargo test` passes over a crate that is no default member, in silence.
 #[test]
 fn every_crate_is_a_default_member() {
-    let manifest: toml::Table =
-        toml::from_str(&std::fs::read_to_string(root().join("Cargo.toml")).unwrap()).unwrap();
-    let list = |name: &str| -> BTreeSet<String> {
-        let members = manifest["workspace"][name].as_array().unwrap();
-        members.iter().map(|member| member.as_str().unwrap().to_owned()).collect()
-    };
-    let mut members = list("members");
+    let mut members = workspace("members");
     members.insert(".".to_owned());
-    assert_eq!(list("default-members"), members);
+    assert_eq!(workspace("default-members"), members);
 }
 
 /// A build of the whole workspace would have the known faults in it, the node too.
 #[test]
 fn no_crate_switches_the_known_faults_on_by_itself() {
     let mut findings = Vec::new();
-    for crate_ in ["", "src/base", "src/client", "src/core", "src/engine", "src/node"] {
-        let manifest = std::fs::read_to_string(root().join(crate_).join("Cargo.toml")).unwrap();
+    for crate_ in workspace("default-members") {
+        let manifest = std::fs::read_to_string(root().join(&crate_).join("Cargo.toml")).unwrap();
         let passed_on = r#"mutants = ["embergrid-base/mutants"]"#;
         for line in manifest.lines().filter(|line| line.contains("mutants\"") && *line != passed_on) {
             findings.push(format!("{crate_}/Cargo.toml: {line}"));

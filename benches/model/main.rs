@@ -17,7 +17,7 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use embergrid::cli::payments::{Inputs, Simulator};
+use embergrid_cli::payments::{Inputs, Simulator};
 use embergrid_engine::{Format, Model, Options, TensorView};
 use harness::{Arguments, Cell, Report, Side, medians};
 

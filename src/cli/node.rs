@@ -11,14 +11,12 @@ use super::{
     interrupt::Interrupt,
     running::Running,
 };
-use crate::{
-    config::{Flags, Settings},
-    server::Server,
-};
+use crate::config::{Flags, Settings};
 use embergrid_node::{
     runtime::{self, Burden},
     telemetry::start_logging,
 };
+use embergrid_server::Server;
 
 /// Files that the node needs beside its clients' connections: for peers, threads, models, and connections on their way out.
 const OWN_FILES: usize = 128;

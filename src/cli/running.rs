@@ -2,12 +2,11 @@
 
 use tokio::{sync::oneshot, task::JoinHandle};
 
-use crate::{
-    config::Exposure,
-    server::{Limits, Server},
-};
+use crate::config::Exposure;
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{self, Grid, Node};
+use embergrid_server::Server;
+use embergrid_service::Limits;
 
 /// A node that serves.
 pub(super) struct Running {

@@ -32,6 +32,7 @@ use super::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{Clock, ReceiveBudget};
+use embergrid_service::stream::fault;
 
 /// A session's client may be silent for as long as it likes, and the session reserves memory for each frame.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
@@ -131,12 +132,6 @@ impl Admission {
             Ok(error) = refused => Err(error),
         }
     }
-}
-
-/// That a panic has ended a request.
-pub(super) fn fault() -> Error {
-    Error::internal("a fault in the node has ended the request")
-        .hint("the node's log has more; please report it")
 }
 
 /// The body of a response. Its request is under way until all of it is sent.

@@ -4,8 +4,8 @@ use std::{sync::LazyLock, thread::available_parallelism};
 
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use super::entry::fault;
 use embergrid_base::types::Result;
+use embergrid_service::stream::fault;
 
 /// A message up to this length is not worth a thread switch.
 const INLINE_BYTES: usize = 32 << 10;

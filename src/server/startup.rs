@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Limits, SHUTDOWN_GRACE, Server,
+    SHUTDOWN_GRACE, Server,
     connections::{ACCEPT_BACKLOG, Connections, accept, streams},
     entry::Entry,
     hosts::Hosts,
@@ -18,6 +18,7 @@ use super::{
 use embergrid_base::types::Error;
 use embergrid_client::wire::NOT_EXECUTED;
 use embergrid_node::runtime::ReceiveBudget;
+use embergrid_service::Limits;
 
 const REASON: &str = "the node has not joined its cluster yet";
 const HINT: &str =

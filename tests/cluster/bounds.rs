@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use embergrid::server::Limits;
 use embergrid_base::types::{Class, Key};
 use embergrid_client::{
     Subscribe,
@@ -12,6 +11,7 @@ use embergrid_client::{
         v1::{self, grid_client::GridClient, op::Verb},
     },
 };
+use embergrid_service::Limits;
 use tokio_stream::StreamExt;
 use tonic::Code;
 

@@ -1,6 +1,6 @@
 //! What clients and browsers may do at the port, before they have asked for anything.
 
-use embergrid::server::Limits;
+use embergrid_service::Limits;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -1,7 +1,7 @@
 //! HTTP and JSON, as curl would speak it.
 
-use embergrid::server::Server;
 use embergrid_client::wire::v1::{StatusRequest, admin_client::AdminClient};
+use embergrid_server::Server;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

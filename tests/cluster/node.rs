@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use embergrid::server::{Limits, Server, TlsOptions};
 use embergrid_base::types::Result;
 use embergrid_client::{AccessToken, Client, Map};
 use embergrid_node::{
     control::FirstAdministrator,
     runtime::{Node, Options},
 };
+use embergrid_server::{Server, TlsOptions};
+use embergrid_service::Limits;
 use tokio::{sync::oneshot, task::JoinHandle};
 
 /// What most tests put rows into.

@@ -2,10 +2,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use embergrid::server::{Limits, Server};
 use embergrid_client::Client;
 use embergrid_core::catalog::Health;
 use embergrid_node::runtime::{Grid, Node, Options};
+use embergrid_server::Server;
+use embergrid_service::Limits;
 use tokio::runtime::{Builder, Runtime};
 
 /// Far more than anything takes: reached, something hangs.

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use embergrid::server::Server;
 use embergrid_base::types::Class;
 use embergrid_client::{Client, EventKind, Options, Subscribe};
+use embergrid_server::Server;
 use serde_json::{Value, json};
 
 use crate::{node, proxy::Proxy};

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use embergrid::server::TlsOptions;
 use embergrid_client::{Class, Client, Options, Result, Tls};
+use embergrid_server::TlsOptions;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use serde_json::{Value, json};
 

@@ -18,7 +18,7 @@ use indicatif::ProgressBar;
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::load::Load;
-use crate::cli::{clock::now, interrupt::Interrupt};
+use crate::{clock::now, interrupt::Interrupt};
 use embergrid_base::types::{Error, Result};
 use embergrid_node::telemetry::cpu_us;
 

@@ -9,7 +9,7 @@ use super::{
     load::Load,
     measure, plain,
 };
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_base::types::{self, Error};
 use embergrid_client::{Map, Row};
 

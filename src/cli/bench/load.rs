@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::failure::{Failure, Result};
+use crate::failure::{Failure, Result};
 use embergrid_base::types::Error;
 
 /// How much load, and how it arrives.

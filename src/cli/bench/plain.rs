@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::load::Load;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_base::types::Error;
 use embergrid_client::Map;
 

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::{drive::Measured, load::Load};
-use crate::cli::figures::{count, latency, whole};
+use crate::figures::{count, latency, whole};
 
 /// Rows a second, and a caller's call in percentiles.
 #[derive(Clone, Debug, PartialEq, Serialize)]

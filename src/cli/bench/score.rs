@@ -10,7 +10,7 @@ use super::{
     load::Load,
     measure,
 };
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     rows::{self, Dialect, Format, Shape},

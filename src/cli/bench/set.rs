@@ -10,7 +10,7 @@ use super::{
     load::Load,
     measure, plain,
 };
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_client::Map;
 
 /// Write opaque values to the plain map `bench`, which is created if it is missing and stays.

@@ -6,7 +6,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{
+use crate::{
     context::{Context, read_text},
     failure::Result,
     figures::count,

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Delete a binding; a stored score stays until its row is written or scored again.
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
-use crate::cli::{context::Context, failure::Result, table::Table};
+use crate::{context::Context, failure::Result, table::Table};
 
 /// List the bindings.
 #[derive(Debug, Args)]

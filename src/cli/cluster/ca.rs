@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_base::types::Error;
 
 /// Print the certificate of the cluster's authority, by which clients know its nodes.

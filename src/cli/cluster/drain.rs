@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{context::Context, failure::Result, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{Client, wire::v1::NodeStatus};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{
+use crate::{
     context::Context,
     failure::{Failure, Result},
 };

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Remove a node that is down and will not come back, so that status and alerts show it no more.
 ///

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result};
+use crate::{confirm::confirm, context::Context, failure::Result};
 use embergrid_base::types::Error;
 
 /// Let lost partitions go on with what is left: the newest copy on the disk of a node that is up, or nothing.

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result};
+use crate::{confirm::confirm, context::Context, failure::Result};
 
 /// Set partition time back to the present, after clocks were ahead.
 ///

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result};
+use crate::{confirm::confirm, context::Context, failure::Result};
 
 /// Decide between partitions and the copies of them that have returned with more.
 ///

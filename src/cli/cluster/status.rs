@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::clock;
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::{bytes, count},

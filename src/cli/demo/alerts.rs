@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{bundle::SCORE, check, live::Live, marks::Marks, stream::MOST_PAYMENTS};
-use crate::cli::{clock::now, figures::whole};
+use crate::{clock::now, figures::whole};
 use embergrid_base::{
     row::Scalar,
     types::{Key, KeyRef, Result},

@@ -9,13 +9,15 @@ use embergrid_core::catalog::Manifest;
 /// A file of the version folder, by its path within it.
 macro_rules! version_file {
     ($path:literal) => {
-        ($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/models/payments/1/", $path)))
+        ($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/1/", $path)))
     };
 }
 
-const MANIFEST: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/models/payments/1/manifest.toml"));
-const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/payments.schema.toml"));
-const BINDING: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/payments.binding.toml"));
+const MANIFEST: &str =
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/1/manifest.toml"));
+const SCHEMA: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.schema.toml"));
+const BINDING: &str =
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/payments.binding.toml"));
 const MODEL: (&str, &[u8]) = version_file!("model.onnx");
 const SAMPLES: [(&str, &[u8]); 3] = [
     version_file!("test_data_set_0/input_0.pb"),
@@ -65,7 +67,7 @@ mod tests {
 
     #[test]
     fn every_golden_sample_is_in_the_binary() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("models/payments/1");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/payments/1");
         for dir in manifest().expect("a manifest").golden.expect("golden samples").dirs {
             for entry in fs::read_dir(folder.join(&dir)).expect("a folder") {
                 let path = format!("{dir}/{}", entry.expect("an entry").file_name().to_string_lossy());

@@ -8,7 +8,7 @@ use super::{
     marks::Marks,
     stream::MOST_PAYMENTS,
 };
-use crate::cli::{
+use crate::{
     clock::now,
     payments::{History, Inputs, Payment, Simulator},
 };

@@ -5,7 +5,7 @@ use std::{fmt::Display, time::Duration};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::stream::Stream;
-use crate::cli::{figures::whole, output::Output};
+use crate::{figures::whole, output::Output};
 
 /// The steps of the demo, and below them a line that follows the payments.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use std::{env, path::Path};
 
-use crate::cli::shell::quoted;
+use crate::shell::quoted;
 
 /// What a demo says at its end.
 pub(super) fn steps() -> String {

@@ -7,14 +7,12 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::phase::Outage;
-use crate::{
-    cli::{clock::now, running::Running},
-    config::Exposure,
-    server::{Limits, Server},
-};
+use crate::{clock::now, config::Exposure, running::Running};
 use embergrid_base::types::{Error, PartitionId, Result};
 use embergrid_core::catalog::Catalog;
 use embergrid_node::runtime::{self, Grid};
+use embergrid_server::Server;
+use embergrid_service::Limits;
 
 /// Random bytes of the secret by which the nodes of one demo know each other.
 const SECRET_BYTES: usize = 32;

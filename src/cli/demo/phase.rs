@@ -106,7 +106,7 @@ impl Outage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::clock::now;
+    use crate::clock::now;
     use embergrid_base::types::RowVersion;
 
     const COUNT: u16 = 2;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::{alerts::THRESHOLD, check::Proof, phase::Phase, script::Measured};
-use crate::cli::figures::{count, latency, whole};
+use crate::figures::{count, latency, whole};
 
 /// What the demo came to, as `--json` gives it.
 #[derive(Clone, Debug, PartialEq, Serialize)]

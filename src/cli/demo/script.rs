@@ -8,7 +8,7 @@ use super::{
     phase::Phase,
     stream::{Arrivals, MOST_PAYMENTS, Stream},
 };
-use crate::cli::{
+use crate::{
     figures::{duration, whole},
     interrupt::Interrupt,
 };

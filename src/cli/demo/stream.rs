@@ -21,7 +21,7 @@ use super::{
     marks::Marks,
     phase::{Answer, Outage, Phase},
 };
-use crate::cli::{clock::now, payments::Simulator};
+use crate::{clock::now, payments::Simulator};
 use embergrid_base::{
     row::Schema,
     types::{Error, Key, Result},

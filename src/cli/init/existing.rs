@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::folder::ALIAS;
-use crate::cli::context::{Context, read_text};
+use crate::context::{Context, read_text};
 use embergrid_base::{
     row::{
         CREATED,

@@ -9,8 +9,8 @@ use std::{
 use tempfile::NamedTempFile;
 
 use super::{existing::Document, files::Sketch, trial::Outcome};
-use crate::cli::{
-    rows::{Cell, Dialect, Format, Records, csv_line, unreadable, unwritable},
+use crate::{
+    rows::{Cell, Dialect, Format, Records, csv_line, dialect_options, unreadable, unwritable},
     shell::quoted,
 };
 use embergrid_base::types::{Error, Result};
@@ -121,7 +121,7 @@ impl<'a> Folder<'a> {
         if outcome.refused.rows > 0 {
             load += " --skip-errors";
         }
-        commands.push(load + &self.rows().1.options());
+        commands.push(load + &dialect_options(&self.rows().1));
         commands
     }
 
@@ -137,7 +137,7 @@ impl<'a> Folder<'a> {
 /// Copies the rows, in UTF-8 and separated by commas, with a first column that numbers them from 1.
 fn number_rows(sketch: &Sketch<'_>) -> Result<NamedTempFile> {
     let from = File::open(sketch.rows).map_err(|error| unreadable(sketch.rows, &error))?;
-    let records = Records::open(from, &sketch.table.dialect)?;
+    let records = Records::open(Box::new(from), &sketch.table.dialect)?;
     let failed = |error| unwritable(&std::env::temp_dir(), &error);
     let mut copy = io::BufWriter::new(NamedTempFile::new().map_err(failed)?);
     let names = [sketch.table.key.name()].into_iter().chain(records.header.iter().map(String::as_str));

@@ -29,7 +29,7 @@ use super::{
     context::Context,
     failure::Result,
     figures::count,
-    rows::{Dialect, unreadable},
+    rows::{DialectArgs, unreadable},
 };
 use embergrid_base::{
     row::Kind,
@@ -72,7 +72,7 @@ pub(super) struct Init {
     #[arg(long, value_name = "COLUMN,..", value_delimiter = ',')]
     expect: Vec<String>,
     #[command(flatten)]
-    dialect: Dialect,
+    dialect: DialectArgs,
 }
 
 impl Init {
@@ -129,7 +129,7 @@ impl Init {
 
     /// The rows, by the key of the map if that exists and the file has it.
     fn table(&self, existing: &Existing) -> types::Result<Table> {
-        let read = |key| Table::read(&self.rows, &self.map, key, &self.dialect);
+        let read = |key| Table::read(&self.rows, &self.map, key, &self.dialect.dialect());
         let table = read(self.key.as_deref())?;
         match existing.map.as_ref().and_then(|map| map.key_name.as_deref()) {
             Some(key) if self.key.is_none() && table.columns.iter().any(|column| column.name == key) => {

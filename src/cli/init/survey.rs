@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use crate::cli::rows::{Dialect, Records, WORDS};
+use crate::rows::{Dialect, Records, WORDS};
 use embergrid_base::types::{Error, Result};
 
 /// What the cells of one column look like.
@@ -53,8 +53,8 @@ impl Column {
 }
 
 /// The dialect of a file: what was `given`, and what its cells say beyond doubt.
-pub(super) fn dialect(source: impl Read, given: &Dialect) -> Result<Dialect> {
-    let records = Records::open(source, given)?;
+pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Dialect> {
+    let records = Records::open(Box::new(source), given)?;
     let (names, delimiter) = (records.header.clone(), records.delimiter);
     let mut columns: Vec<Column> = names.iter().map(|_| Column::default()).collect();
     for record in records {
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     fn found(text: &str) -> Result<String> {
-        dialect(text.as_bytes(), &Dialect::default()).map(|dialect| dialect.options())
+        dialect(text.as_bytes(), &Dialect::default()).map(|dialect| crate::rows::dialect_options(&dialect))
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
 use super::survey;
-use crate::cli::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
+use crate::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
 use embergrid_base::{
     row::{Column, Kind, Schema, schema_file::check_column},
     types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
@@ -110,12 +110,12 @@ impl Table {
     }
 
     pub(super) fn parse(
-        source: impl std::io::Read,
+        source: impl std::io::Read + Send,
         map: &str,
         key: Option<&str>,
         dialect: Dialect,
     ) -> Result<Table> {
-        let (records, cells) = (Records::open(source, &dialect)?, dialect.cells()?);
+        let (records, cells) = (Records::open(Box::new(source), &dialect)?, dialect.cells()?);
         let header = &records.header;
         if let Some(key) = key
             && header.iter().all(|name| name != key)

@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use super::{features::Found, scores::Score, table::Key, *};
+use crate::rows::{Dialect, dialect_options};
 use embergrid_base::{
     row::{Column, Kind, Schema, schema_file},
     types::{KeyKind, SchemaId},
@@ -78,7 +79,7 @@ fn a_word_that_was_found_to_be_null_may_still_be_a_key() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "country,x\nNA,1\nDE,NA\n").unwrap();
     let table = Table::read(file.path(), "things", Some("country"), &Dialect::default()).unwrap();
-    assert_eq!(table.dialect.options(), " --null NA --verbatim country");
+    assert_eq!(dialect_options(&table.dialect), " --null NA --verbatim country");
 }
 
 #[test]

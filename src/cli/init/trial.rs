@@ -6,7 +6,7 @@ use super::{
     folder::{ALIAS, Folder},
     table::Table,
 };
-use crate::cli::{
+use crate::{
     expect::{self, Comparison, Report},
     figures::count,
     rows::{self, Fault, Format, Line, Parsed, Shape, WORDS, unreadable},
@@ -133,7 +133,7 @@ impl Trial {
         models.insert(self.binding.model.digest, Loaded::new(model, 0));
         let (path, _) = folder.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        let mut lines = rows::read(file, Format::Csv, &self.shape)?.peekable();
+        let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.peekable();
         let (mut not_numbers, mut refused) = (0, Refused::default());
         while lines.peek().is_some() {
             for line in self.score(&models, lines.by_ref().take(BATCH))? {

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::cli::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{context::Context, failure::Result, interrupt::Interrupt};
 
 /// Compute the rolling features that were added to a map, from the rows that it has, while writes go on.
 ///

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::answer;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// End a job; the scores that it stored stay.
 #[derive(Debug, Args)]

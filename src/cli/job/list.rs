@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::object;
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::{count, duration},

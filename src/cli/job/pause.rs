@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::answer;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Let a job rest until it is resumed.
 #[derive(Debug, Args)]

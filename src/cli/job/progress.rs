@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::answer;
-use crate::cli::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{context::Context, failure::Result, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{Client, wire::v1::JobDescription};
 

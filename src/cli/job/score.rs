@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::cli::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{context::Context, failure::Result, interrupt::Interrupt};
 
 /// Score the rows that a map has, at each partition's primary; a row that is written meanwhile keeps its own score.
 ///

@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 
 use serde_json::json;
 
-use crate::cli::{
+use crate::{
     context::{Context, read_text},
     failure::Result,
 };

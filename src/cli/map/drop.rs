@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result, figures::count};
+use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 
 /// Drop a map and every row in it. Asks first, if it has rows.
 #[derive(Debug, Args)]

@@ -9,13 +9,13 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::count,
     interrupt::Interrupt,
     output_file::{self, OutputFile},
-    rows::{ExportLayout, Format, unwritable},
+    rows::{ExportLayout, Format, FormatArg, unwritable},
 };
 use embergrid_base::{
     row::CREATED,
@@ -41,7 +41,7 @@ pub(super) struct Export {
     file: PathBuf,
     /// The file's format, where its name does not say it; stdout is CSV, or JSONL with `--json`.
     #[arg(long, value_enum)]
-    format: Option<Format>,
+    format: Option<FormatArg>,
     /// Only the rows that satisfy an SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
@@ -51,7 +51,7 @@ impl Export {
     pub(super) async fn run(self, context: &Context) -> Result {
         let is_stdout = output_file::is_stdout(&self.file);
         let format = match self.format {
-            Some(format) => format,
+            Some(format) => format.into(),
             None if !is_stdout => Format::of(&self.file)?,
             None if context.output.json() => Format::Jsonl,
             None => Format::Csv,

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_base::{row::features_to_json, types::Timestamp};
 
 /// Read the rolling features of an entity: what its next event would get.

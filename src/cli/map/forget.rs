@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result, figures::count};
+use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
 /// Drop what rolling features keep of one entity, or of all that are idle. Rows stay.

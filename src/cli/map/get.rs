@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::{context::Context, failure::Result, shape};
+use crate::{context::Context, failure::Result, shape};
 use embergrid_base::types::{Error, Key};
 
 /// Read one row with its version and the lineage of its scores.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::rows::{Dialect, Format, Shape};
+use crate::rows::{DialectArgs, Format, FormatArg, Shape, choose_format};
 use embergrid_base::{
     row::Writer,
     types::{Error, Result},
@@ -22,17 +22,17 @@ pub(super) struct Input {
     key: Option<String>,
     /// The file's format, where its name does not say it; stdin is CSV unless told.
     #[arg(long, value_enum)]
-    format: Option<Format>,
+    format: Option<FormatArg>,
     /// Columns of the file that are not to be written.
     #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
     ignore_columns: Vec<String>,
     #[command(flatten)]
-    dialect: Dialect,
+    dialect: DialectArgs,
 }
 
 impl Input {
     pub(super) fn format(&self) -> Result<Format> {
-        Format::choose(self.format, &self.file)
+        choose_format(self.format, &self.file)
     }
 
     /// The shape by which its lines become whole rows of a map.
@@ -49,7 +49,7 @@ impl Input {
             ignored: self.ignore_columns.clone(),
             model_inputs: map.model_inputs.clone(),
             writer: Writer::Client,
-            dialect: self.dialect.clone(),
+            dialect: self.dialect.dialect(),
         })
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
-use crate::cli::{context::Context, failure::Result, figures::count, table::Table};
+use crate::{context::Context, failure::Result, figures::count, table::Table};
 
 /// List the maps with their kind and size.
 #[derive(Debug, Args)]

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::input::Input;
-use crate::cli::{
+use crate::{
     clock::now,
     context::Context,
     failure::Result,
@@ -118,7 +118,7 @@ impl Load {
         let description = map.description();
         let (file, shape, format) = (&self.input.file, self.input.shape(&description)?, self.input.format()?);
         let (lines, total) = if rows::is_stdin(file) {
-            (rows::read(io::stdin(), format, &shape)?, None)
+            (rows::read(Box::new(io::stdin()), format, &shape)?, None)
         } else if rows::is_stream(file) {
             (rows::read_path(file, format, &shape)?, None)
         } else {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
-use crate::cli::{
+use crate::{
     context::Context,
     failure::{Failure, Result},
     shape,

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::{context::Context, failure::Result, shape};
+use crate::{context::Context, failure::Result, shape};
 
 /// Print the rows that match a predicate, one a line.
 #[derive(Debug, Args)]

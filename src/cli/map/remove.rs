@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{confirm::confirm, context::Context, failure::Result, figures::count, shape};
+use crate::{confirm::confirm, context::Context, failure::Result, figures::count, shape};
 use embergrid_base::types::Key;
 use embergrid_client::{Map, Removal};
 

@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Count a map's rows.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{input::Input, load::Batches};
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::count,
@@ -108,10 +108,10 @@ impl Update {
             Shape { schema: patcher.schema().clone(), model_inputs: Vec::new(), ..self.input.shape(map)? };
         let format = self.input.format()?;
         if is_stdin(&self.input.file) {
-            return read_patches(io::stdin(), format, &shape, patcher, affinity);
+            return read_patches(Box::new(io::stdin()), format, &shape, patcher, affinity);
         }
         let file = File::open(&self.input.file).map_err(|error| unreadable(&self.input.file, &error))?;
-        read_patches(file, format, &shape, patcher, affinity)
+        read_patches(Box::new(file), format, &shape, patcher, affinity)
             .map_err(|error| error.within(self.input.file.display()))
     }
 }

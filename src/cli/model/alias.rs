@@ -4,7 +4,7 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Name a deployed version by an alias; bindings that use the alias follow.
 #[derive(Debug, Args)]

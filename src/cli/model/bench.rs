@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::{local::Local, measure::measure, repeat::repeated};
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::{count, significant, whole},

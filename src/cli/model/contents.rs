@@ -10,7 +10,7 @@ use super::{
     measure::measure,
     repeat::repeated,
 };
-use crate::cli::{
+use crate::{
     context::Context,
     failure::Result,
     figures::{count, significant},

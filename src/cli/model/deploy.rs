@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::package;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_client::Deployment;
 
 /// Upload a model to the running cluster: loaded, warmed up and checked against its golden samples on every node,

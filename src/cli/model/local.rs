@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cli::{context::read_text, model::package::bare_model};
+use crate::{context::read_text, model::package::bare_model};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Backend, Format, Limits, Model, Options, golden};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cli::clock::now;
+use crate::clock::now;
 use embergrid_base::types::{Error, Result};
 use embergrid_engine::{Model, Tensor, TensorView};
 

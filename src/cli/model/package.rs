@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::cli::{context::read_text, rows::unreadable};
+use crate::{context::read_text, rows::unreadable};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::Deployment;
 use embergrid_core::catalog::Manifest;
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_version_folder_brings_its_model_and_samples() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("models/breast-cancer/1");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1");
         let deployment = read(&folder).expect("a version folder");
         let names: Vec<&str> = deployment.files.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(deployment.model_file, "model.onnx");
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_bare_file_needs_no_manifest() {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("models/breast-cancer/1/model.onnx");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1/model.onnx");
         let deployment = read(&file).expect("a model file");
         assert_eq!((deployment.model_file.as_str(), deployment.manifest), ("model.onnx", None));
     }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{
+use crate::{
     context::Context,
     failure::{Failure, Result},
 };

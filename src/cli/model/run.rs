@@ -9,7 +9,7 @@ use super::{
     input::{self, Batch},
     local::Local,
 };
-use crate::cli::{context::Context, failure::Result, rows::Dialect};
+use crate::{context::Context, failure::Result, rows::DialectArgs};
 use embergrid_base::{
     row::{Scalar, scalar_to_json},
     types::Error,
@@ -31,7 +31,7 @@ pub(super) struct Run {
     #[arg(long, value_name = "ROWS")]
     input: PathBuf,
     #[command(flatten)]
-    dialect: Dialect,
+    dialect: DialectArgs,
     /// The tensor backend: flex; with the feature `ndarray` also ndarray, with `gpu` also wgpu.
     #[arg(long, default_value_t)]
     backend: Backend,
@@ -41,7 +41,7 @@ impl Run {
     pub(super) fn run(self, context: &Context) -> Result {
         let local = Local::load(&self.file, self.backend)?;
         let mut row = 0_u64;
-        for batch in input::read(&self.input, &local, &self.dialect, &[])? {
+        for batch in input::read(&self.input, &local, &self.dialect.dialect(), &[])? {
             let Batch { rows, inputs, .. } = batch?;
             let views: Vec<TensorView<'_>> = inputs.iter().map(Tensor::view).collect();
             let outputs = local.model.run(&views).map_err(Error::from)?;

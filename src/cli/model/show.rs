@@ -6,7 +6,7 @@ use clap::Args;
 
 use serde_json::{Value, json};
 
-use crate::cli::{context::Context, failure::Result, figures::count};
+use crate::{context::Context, failure::Result, figures::count};
 use embergrid_client::wire::v1::{InputDescription, ModelDescription, OutputDescription, VersionDescription};
 
 /// Show a deployed model's versions, aliases, inputs and outputs and what differs between versions, or what a model file holds.

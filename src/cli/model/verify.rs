@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{input, local::Local, run::elements};
-use crate::cli::{
+use crate::{
     context::Context,
     expect::{self, Comparison},
     failure::{Failure, Result},
-    rows::Dialect,
+    rows::DialectArgs,
     table::Table,
 };
 use embergrid_base::types::Error;
@@ -34,7 +34,7 @@ pub(super) struct Verify {
     #[arg(long, value_name = "COLUMN,..", value_delimiter = ',', requires = "rows")]
     expect: Vec<String>,
     #[command(flatten)]
-    dialect: Dialect,
+    dialect: DialectArgs,
     /// Relative tolerance: `|a-b| <= atol + rtol*|b|` [default: 0.001, with `--expect` 0.00001].
     #[arg(long)]
     rtol: Option<f64>,
@@ -68,7 +68,7 @@ impl Verify {
         let signature = Signature::of(&local.model, local.manifest.as_ref())?;
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(expect::TOLERANCE.rtol), atol: self.atol };
         let mut comparison = Comparison::new(&self.expect, &signature.outputs, tolerance);
-        for batch in input::read(rows, &local, &self.dialect, &self.expect)? {
+        for batch in input::read(rows, &local, &self.dialect.dialect(), &self.expect)? {
             let batch = batch?;
             let views: Vec<_> = batch.inputs.iter().map(Tensor::view).collect();
             let outputs = local.model.run(&views).map_err(Error::from)?;

@@ -12,7 +12,7 @@ type Cell<'a> = (&'static str, Scalar<'a>);
 
 impl Payment {
     /// What a terminal knows: the columns of `cluster/payments.schema.toml` but the label.
-    pub(in crate::cli) fn columns(&self) -> [Cell<'_>; 15] {
+    pub(crate) fn columns(&self) -> [Cell<'_>; 15] {
         [
             ("card", Scalar::Str(&self.card)),
             ("issued", Scalar::Timestamp(Timestamp(self.issued))),
@@ -33,12 +33,12 @@ impl Payment {
     }
 
     /// The id, with the card as its affinity.
-    pub(in crate::cli) fn key(&self) -> Result<Key> {
+    pub(crate) fn key(&self) -> Result<Key> {
         (&self.card, self.id).into_key()
     }
 
     /// The [columns](Self::columns) as a packed row; fails unless they fit the schema.
-    pub(in crate::cli) fn pack(&self, schema: &Schema) -> Result<Vec<u8>> {
+    pub(crate) fn pack(&self, schema: &Schema) -> Result<Vec<u8>> {
         let mut row = Builder::new(schema);
         for (name, value) in self.columns() {
             row.set_named(name, value)?;
@@ -49,7 +49,7 @@ impl Payment {
 
 impl Simulator {
     /// Writes labelled payments as CSV for `cluster/payments.schema.toml`.
-    pub(in crate::cli) fn write_csv(self, rows: usize, mut out: impl Write) -> io::Result<()> {
+    pub(crate) fn write_csv(self, rows: usize, mut out: impl Write) -> io::Result<()> {
         for payment in self.take(rows) {
             write_line(&payment, payment.columns().into_iter(), &mut out)?;
         }
@@ -57,7 +57,7 @@ impl Simulator {
     }
 
     /// Writes labelled payments as CSV for `cluster/payments-precomputed.schema.toml`.
-    pub(in crate::cli) fn write_precomputed_csv(self, rows: usize, mut out: impl Write) -> io::Result<()> {
+    pub(crate) fn write_precomputed_csv(self, rows: usize, mut out: impl Write) -> io::Result<()> {
         for (payment, inputs) in self.precomputed().take(rows) {
             let kept =
                 payment.columns().into_iter().filter(|(name, _)| ["card", "time", "country"].contains(name));

@@ -59,10 +59,10 @@ const FEATURES: [(&str, i64, Edge, Aggregate); 21] = [
 
 /// The payments of one card by time, and those of equal times in the order in which they were added.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct History(Vec<Payment>);
+pub(crate) struct History(Vec<Payment>);
 
 impl History {
-    pub(in crate::cli) fn add(&mut self, payment: Payment) {
+    pub(crate) fn add(&mut self, payment: Payment) {
         self.0.insert(self.up_to(payment.time), payment);
     }
 
@@ -77,7 +77,7 @@ impl History {
     }
 
     /// Whether the grid may have given the next payment the features that are `stored` in its columns.
-    pub(in crate::cli) fn allows<'a>(&self, payment: &Payment, stored: impl Fn(&str) -> Scalar<'a>) -> bool {
+    pub(crate) fn allows<'a>(&self, payment: &Payment, stored: impl Fn(&str) -> Scalar<'a>) -> bool {
         FEATURES.iter().all(|&(name, window_ms, edge, aggregate)| {
             let (edge_ms, step_ms) = (payment.time - window_ms, window_ms / EDGE_STEPS);
             let exact = self.up_to(edge_ms);

@@ -16,7 +16,7 @@ pub type Inputs<'a> = [(&'static str, Scalar<'a>); 30];
 
 impl Payment {
     /// The model's inputs, given the payment's rolling features by column.
-    pub(in crate::cli) fn inputs<'a>(&self, feature: impl Fn(&str) -> Scalar<'a>) -> Inputs<'a> {
+    pub(crate) fn inputs<'a>(&self, feature: impl Fn(&str) -> Scalar<'a>) -> Inputs<'a> {
         // In arithmetic, NaN does as null does in SQL.
         let number = |name| feature(name).as_f64().unwrap_or(f64::NAN);
         let coalesce = |value: f64, instead| if value.is_nan() { instead } else { value };

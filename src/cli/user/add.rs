@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::show;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Add a user, and print its access token.
 ///

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::{context::Context, failure::Result, table::Table};
+use crate::{context::Context, failure::Result, table::Table};
 use embergrid_client::Timestamp;
 
 /// List the users and what they may do.

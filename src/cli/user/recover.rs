@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::show;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 use embergrid_core::catalog::FIRST_ADMINISTRATOR;
 use embergrid_node::runtime::TokenRequest;
 

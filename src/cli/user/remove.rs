@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Remove a user; its sessions and subscriptions end within a second.
 #[derive(Debug, Args)]

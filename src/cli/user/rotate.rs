@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::show;
-use crate::cli::{context::Context, failure::Result};
+use crate::{context::Context, failure::Result};
 
 /// Give a user a new access token, and print it.
 ///

@@ -12,7 +12,7 @@ use super::{Connections, Place};
 use embergrid_node::net::LogThrottle;
 
 /// Connections that were accepted and wait for their thread.
-pub(in crate::server) const ACCEPT_BACKLOG: usize = 16;
+pub(crate) const ACCEPT_BACKLOG: usize = 16;
 /// The pause after a connection could not be accepted, for example for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often idle connections are looked at.
@@ -20,13 +20,13 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// A connection on its way to its thread.
 #[derive(Debug)]
-pub(in crate::server) struct Accepted {
+pub(crate) struct Accepted {
     pub(super) socket: std::net::TcpStream,
     pub(super) place: Place,
 }
 
 /// Accepts connections and hands them to the threads in turn; returns when one of the threads has ended.
-pub(in crate::server) async fn accept(
+pub(crate) async fn accept(
     listener: &TcpListener,
     connections: &Connections,
     threads: Vec<mpsc::Sender<Accepted>>,

@@ -140,10 +140,4 @@ impl Connection {
         let place = Connections::new(1).admit().expect("there is room");
         Connection { address: Some(address), is_encrypted, ..place.connection.clone() }
     }
-
-    /// An open connection, and what waits until it is closed.
-    pub(super) fn watched() -> (Self, impl Future<Output = ()>) {
-        let mut place = Connections::new(1).admit().expect("there is room");
-        (place.connection.clone(), async move { place.closed().await })
-    }
 }

@@ -17,17 +17,17 @@ use tokio_util::either::Either;
 use tonic::transport::server::Connected;
 
 use super::{Accepted, Connection, Place};
-use crate::server::tls::{Tls, Transport};
+use crate::tls::{Tls, Transport};
 
 /// A client's connection, on the thread that serves it. Once it is to be closed, it fails instead of waiting.
 #[derive(Debug)]
-pub(in crate::server) struct ClientStream {
+pub(crate) struct ClientStream {
     transport: Transport,
     place: Place,
 }
 
 /// The connections of one thread, once their clients have begun to speak. To be polled on the runtime that serves them.
-pub(in crate::server) fn streams(
+pub(crate) fn streams(
     accepted: Receiver<Accepted>,
     tls: Tls,
 ) -> BoxStream<'static, io::Result<ClientStream>> {

@@ -1,5 +1,6 @@
 //! Receives the files of a model that is being deployed.
 
+use futures_util::FutureExt;
 use tonic::Streaming;
 
 use embergrid_base::types::{Error, Result};
@@ -8,9 +9,31 @@ use embergrid_client::wire::{
     v1::{self, deploy_request::Part},
 };
 use embergrid_node::runtime::{IncomingFiles, Package};
+use embergrid_service::{Caller, Service};
+
+/// Deploys the model whose head and files arrive in `parts`.
+pub(super) async fn answer(
+    service: &Service,
+    caller: &Caller,
+    mut parts: Streaming<v1::DeployRequest>,
+) -> Result<v1::DeployReply> {
+    let head = receive_head(&mut parts).await?;
+    let name = head.name.clone();
+    let upload = receive_files(head, parts, service.limits().model_bytes);
+    let deployed = service.deploy(caller, &name, upload.boxed()).await?;
+    Ok(v1::DeployReply {
+        name: deployed.name,
+        version: deployed.version,
+        digest: deployed.digest.to_string(),
+        alias: deployed.alias,
+        nodes: deployed.nodes,
+        inherited_from: deployed.inherited_from,
+        changes: deployed.changes,
+    })
+}
 
 /// Receives what comes before the files.
-pub(super) async fn receive_head(parts: &mut Streaming<v1::DeployRequest>) -> Result<v1::DeployHead> {
+async fn receive_head(parts: &mut Streaming<v1::DeployRequest>) -> Result<v1::DeployHead> {
     match parts.message().await.map_err(from_status)?.and_then(|request| request.part) {
         Some(Part::Head(head)) => Ok(head),
         _ => Err(Error::invalid("the first message of a deployment must be its head")),
@@ -18,7 +41,7 @@ pub(super) async fn receive_head(parts: &mut Streaming<v1::DeployRequest>) -> Re
 }
 
 /// Receives a model's files. They have `max_bytes` together at most, in memory too.
-pub(super) async fn receive_files(
+async fn receive_files(
     head: v1::DeployHead,
     mut parts: Streaming<v1::DeployRequest>,
     max_bytes: usize,

@@ -11,18 +11,18 @@ use axum::{
     http::Extensions,
 };
 use bytes::Bytes;
-use futures_util::{
-    StreamExt, TryStreamExt,
-    stream::{BoxStream, try_unfold},
-};
+use futures_util::{StreamExt, TryStreamExt, stream::try_unfold};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
 use super::messages::PREFIX_BYTES;
-use crate::server::receive::{Reservation, Reserver};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::ClientFrame;
+use embergrid_service::{
+    Frames,
+    reservation::{Reservation, Reserver},
+};
 
 /// A frame of this length does not count against the budget.
 const FREE_BYTES: usize = 64 << 10;
@@ -31,15 +31,12 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Retry interval for a reservation.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The frames of a session, each with the memory that it has reserved.
-pub(super) type Frames = BoxStream<'static, Result<(ClientFrame, Option<Reservation>)>>;
-
 /// The body of a session's request, on its way past tonic.
 #[derive(Clone)]
 struct DetachedBody(Arc<Mutex<Body>>);
 
 /// Moves the body of a request into its extensions, where [`read`] finds it.
-pub(in crate::server) fn detach_body(mut request: Request) -> Request {
+pub(crate) fn detach_body(mut request: Request) -> Request {
     let body = std::mem::take(request.body_mut());
     request.extensions_mut().insert(DetachedBody(Arc::new(Mutex::new(body))));
     request
@@ -164,7 +161,7 @@ mod tests {
     }
 
     fn frames(body: Body, budget: &ReceiveBudget, timeout: Duration) -> Frames {
-        Reader::frames(body, Reserver::new(budget.clone(), &Extensions::new()), 1 << 20, timeout)
+        Reader::frames(body, Reserver::new(budget.clone(), || ()), 1 << 20, timeout)
     }
 
     fn pieces(bytes: &[u8], length: usize) -> Vec<std::result::Result<Bytes, Infallible>> {

@@ -1,135 +1,175 @@
 //! gRPC service `Grid`: reading and writing rows.
 
-use tonic::{Request, Streaming, codegen::BoxStream};
+use std::sync::Arc;
 
-use super::{frames, predict, query, response::Reply, session, subscription, topology};
-use crate::server::{
-    forget,
-    pipeline::unscored,
-    receive::Reserver,
-    rows::{self, named_scores},
-    service::Service,
-    size,
+use futures_util::{TryStreamExt, stream::MapErr};
+use tonic::{Request, Status, Streaming, codegen::BoxStream};
+
+use super::{
+    frames, predict, query,
+    response::{Adapter, Reply, accept},
+    streaming, subscription,
 };
+use crate::connections::Connection;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
-    ClientFrame,
+    ClientFrame, to_status,
     v1::{self, forget_request::Entities, grid_server::Grid},
 };
-use embergrid_core::{partition::MapView, store::Record};
+use embergrid_core::{catalog::Action, partition::MapView, store::Record};
+use embergrid_service::{
+    Caller, Service, Session,
+    reservation::Reserver,
+    rows::{self, named_scores, unscored},
+};
 
 #[tonic::async_trait]
-impl Grid for Service {
-    type SessionStream = session::Session;
+impl Grid for Adapter {
+    type SessionStream = MapErr<Session, fn(Error) -> Status>;
     type QueryStream = BoxStream<v1::QueryReply>;
     type SubscribeStream = BoxStream<v1::SubscribeReply>;
     type WatchTopologyStream = BoxStream<v1::Topology>;
 
     async fn session(&self, request: Request<Streaming<ClientFrame>>) -> Reply<Self::SessionStream> {
-        let reserver = Reserver::new(self.grid.receive_budget().clone(), request.extensions());
-        let frames = frames::read(request.extensions(), reserver.clone(), self.limits.frame_bytes);
-        self.respond(request, async |_, caller| session::open(self.clone(), caller, frames, reserver).await)
-            .await
+        let connection = request.extensions().get::<Connection>().cloned();
+        let close = move || connection.iter().for_each(Connection::close);
+        let reserver = Reserver::new(self.service.grid().receive_budget().clone(), close);
+        let frames = frames::read(request.extensions(), reserver.clone(), self.service.limits().frame_bytes);
+        let (caller, _) = accept(request)?;
+        let session = self.service.open_session(caller.clone(), frames, reserver).await;
+        self.reply(&caller, session.map(|session| session.map_err(to_status as fn(Error) -> Status)))
     }
 
     async fn put(&self, request: Request<v1::PutRequest>) -> Reply<v1::PutReply> {
-        self.respond(request, async |request, caller| {
-            let map = self.map(&request.map)?;
-            let put = v1::PutOp {
-                value: rows::value(&map, request.row)?,
-                mode: request.mode,
-                expected_version: request.expected_version,
-                want_old: true,
-                ttl_ms: request.ttl_ms,
-                ..Default::default()
-            };
-            let key = rows::key(request.key)?;
-            let outcome = self.put(&caller, &map, &key, put, request.deadline_ms).await?;
-            let scores = outcome.record.as_ref().map(|record| named_scores(&map, record)).transpose()?;
-            Ok(v1::PutReply {
-                skipped: !outcome.applied,
-                version: outcome.version.map_or(0, |version| version.0),
-                old: old(&map, outcome.old.as_ref())?,
-                scores: scores.unwrap_or_default(),
-                unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
-                too_late: outcome.too_late,
-                overwrote: outcome.overwrote,
-            })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, put(&self.service, &caller, request).await)
     }
 
     async fn get(&self, request: Request<v1::GetRequest>) -> Reply<v1::GetReply> {
-        self.respond(request, async |request, caller| {
-            let map = self.map(&request.map)?;
-            let record = self.get(&caller, &map, &rows::key(request.key)?).await?;
-            Ok(v1::GetReply { row: Some(rows::view(&map, &record)?) })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, get(&self.service, &caller, request).await)
     }
 
     async fn remove(&self, request: Request<v1::RemoveRequest>) -> Reply<v1::RemoveReply> {
-        self.respond(request, async |request, caller| {
-            let map = self.map(&request.map)?;
-            let (key, expected) = (rows::key(request.key)?, request.expected_version);
-            let outcome = self.remove(&caller, &map, &key, expected, request.deadline_ms).await?;
-            let old = old(&map, outcome.old.as_ref())?;
-            Ok(v1::RemoveReply { skipped: !outcome.applied, old })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, remove(&self.service, &caller, request).await)
     }
 
     async fn execute(&self, request: Request<v1::ExecuteRequest>) -> Reply<v1::ExecuteReply> {
-        self.respond(request, async |request, caller| {
-            let map = self.map(&request.map)?;
-            let key = rows::key(request.key)?;
-            let outcome = self.execute(&caller, &map, &key, request.update, request.deadline_ms).await?;
-            let record = outcome.record.ok_or_else(|| Error::internal("the update gave no row"))?;
-            Ok(v1::ExecuteReply { row: Some(rows::view(&map, &record)?) })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, execute(&self.service, &caller, request).await)
     }
 
     async fn query(&self, request: Request<v1::QueryRequest>) -> Reply<Self::QueryStream> {
         let timeout = query::timeout(request.metadata());
-        self.respond(request, async |request, caller| query::open(self, caller, request, timeout)).await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, query::open(&self.service, &caller, request, timeout))
     }
 
     async fn size(&self, request: Request<v1::SizeRequest>) -> Reply<v1::SizeReply> {
-        self.respond(request, async |request, _| {
-            let map = self.map(&request.map)?;
-            Ok(v1::SizeReply { size: size::size(&self.grid, map.map.id).await? })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, size(&self.service, &caller, request).await)
     }
 
     async fn forget(&self, request: Request<v1::ForgetRequest>) -> Reply<v1::ForgetReply> {
-        self.respond(request, async |request, _| {
-            let map = &self.map(&request.map)?.map;
-            let forgotten = match request.entities {
-                Some(Entities::Entity(entity)) => forget::entity(&self.grid, map, &entity).await?,
-                Some(Entities::IdleMs(idle_ms)) => forget::idle(&self.grid, map, idle_ms).await?,
-                None => return Err(Error::invalid("the request has neither `entity` nor `idle_ms`")),
-            };
-            Ok(v1::ForgetReply { forgotten })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, forget(&self.service, &caller, request).await)
     }
 
     async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Reply<Self::SubscribeStream> {
-        self.respond(request, async |request, caller| subscription::open(self, caller, request)).await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, subscription::open(&self.service, &caller, &request))
     }
 
     async fn predict(&self, request: Request<v1::PredictRequest>) -> Reply<v1::PredictReply> {
-        self.respond(request, async |request, _| predict::answer(&self.grid, request).await).await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, predict::answer(&self.service, &caller, request).await)
     }
 
     async fn watch_topology(
         &self,
         request: Request<v1::WatchTopologyRequest>,
     ) -> Reply<Self::WatchTopologyStream> {
-        self.respond(request, async |_, caller| Ok(topology::watch(self, caller))).await
+        let (caller, _) = accept(request)?;
+        self.reply(&caller, self.service.watch_topology(&caller).map(streaming))
     }
+}
+
+/// Looks a map up after checking the grant, so that a caller without it does not learn whether the map exists.
+pub(super) fn open_map<'a>(
+    service: &Service,
+    caller: &Caller,
+    call: &'static str,
+    action: fn(&'a str) -> Action<'a>,
+    name: &'a str,
+) -> Result<Arc<MapView>> {
+    caller.check(call, action(name))?;
+    service.map(name)
+}
+
+async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Result<v1::PutReply> {
+    let map = open_map(service, caller, "Grid/Put", Action::Write, &request.map)?;
+    let put = v1::PutOp {
+        value: rows::value(&map, request.row)?,
+        mode: request.mode,
+        expected_version: request.expected_version,
+        want_old: true,
+        ttl_ms: request.ttl_ms,
+        ..Default::default()
+    };
+    let key = rows::key(request.key)?;
+    let outcome = service.put(caller, &map, &key, put, request.deadline_ms).await?;
+    let scores = outcome.record.as_ref().map(|record| named_scores(&map, record)).transpose()?;
+    Ok(v1::PutReply {
+        skipped: !outcome.applied,
+        version: outcome.version.map_or(0, |version| version.0),
+        old: old(&map, outcome.old.as_ref())?,
+        scores: scores.unwrap_or_default(),
+        unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
+        too_late: outcome.too_late,
+        overwrote: outcome.overwrote,
+    })
+}
+
+async fn get(service: &Service, caller: &Caller, request: v1::GetRequest) -> Result<v1::GetReply> {
+    let map = open_map(service, caller, "Grid/Get", Action::Read, &request.map)?;
+    let record = service.get(caller, &map, &rows::key(request.key)?).await?;
+    Ok(v1::GetReply { row: Some(rows::view(&map, &record)?) })
+}
+
+async fn remove(service: &Service, caller: &Caller, request: v1::RemoveRequest) -> Result<v1::RemoveReply> {
+    let map = open_map(service, caller, "Grid/Remove", Action::Write, &request.map)?;
+    let (key, expected) = (rows::key(request.key)?, request.expected_version);
+    let outcome = service.remove(caller, &map, &key, expected, request.deadline_ms).await?;
+    let old = old(&map, outcome.old.as_ref())?;
+    Ok(v1::RemoveReply { skipped: !outcome.applied, old })
+}
+
+async fn execute(
+    service: &Service,
+    caller: &Caller,
+    request: v1::ExecuteRequest,
+) -> Result<v1::ExecuteReply> {
+    let map = open_map(service, caller, "Grid/Execute", Action::Update, &request.map)?;
+    let key = rows::key(request.key)?;
+    let outcome = service.execute(caller, &map, &key, request.update, request.deadline_ms).await?;
+    let record = outcome.record.ok_or_else(|| Error::internal("the update gave no row"))?;
+    Ok(v1::ExecuteReply { row: Some(rows::view(&map, &record)?) })
+}
+
+async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> Result<v1::SizeReply> {
+    let map = open_map(service, caller, "Grid/Size", Action::Read, &request.map)?;
+    Ok(v1::SizeReply { size: service.count(caller, &map.map, None).await? })
+}
+
+async fn forget(service: &Service, caller: &Caller, request: v1::ForgetRequest) -> Result<v1::ForgetReply> {
+    let map = open_map(service, caller, "Grid/Forget", Action::Update, &request.map)?;
+    let forgotten = match request.entities {
+        Some(Entities::Entity(entity)) => service.forget_entity(caller, &map.map, &entity).await?,
+        Some(Entities::IdleMs(idle_ms)) => service.forget_idle(caller, &map.map, idle_ms).await?,
+        None => return Err(Error::invalid("the request has neither `entity` nor `idle_ms`")),
+    };
+    Ok(v1::ForgetReply { forgotten })
 }
 
 fn old(map: &MapView, old: Option<&Record>) -> Result<Option<v1::RowView>> {

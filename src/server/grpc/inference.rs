@@ -3,14 +3,9 @@
 use bytes::Bytes;
 use tonic::Request;
 
-use super::response::Reply;
-use crate::server::{
-    http,
-    inference::{Inputs, metadata, repository, requested_outputs, run, select, tensor, unsupported_output},
-    receive::FREE_BYTES,
-    service::Service,
-};
-use embergrid_base::types::{Error, Result};
+use super::response::{Adapter, Reply, accept};
+use crate::http;
+use embergrid_base::types::{Class, Error, Result};
 use embergrid_client::wire::inference::{
     self as v2,
     grpc_inference_service_server::GrpcInferenceService,
@@ -19,104 +14,107 @@ use embergrid_client::wire::inference::{
 };
 use embergrid_core::catalog::{ElementKind, ModelVersion};
 use embergrid_engine::{Data, Tensor};
-use embergrid_node::runtime::Grid;
+use embergrid_service::{
+    Caller, Service,
+    inference::{Inputs, requested_outputs, server_metadata, tensor, unsupported_output},
+    reservation::FREE_BYTES,
+};
 
 #[tonic::async_trait]
-impl GrpcInferenceService for Service {
+impl GrpcInferenceService for Adapter {
     async fn server_live(&self, request: Request<v2::ServerLiveRequest>) -> Reply<v2::ServerLiveResponse> {
-        self.respond(request, async |_, _| Ok(v2::ServerLiveResponse { live: true })).await
+        let (caller, _) = accept(request)?;
+        self.reply(&caller, Ok(v2::ServerLiveResponse { live: true }))
     }
 
     async fn server_ready(&self, request: Request<v2::ServerReadyRequest>) -> Reply<v2::ServerReadyResponse> {
-        self.respond(request, async |_, _| {
-            Ok(v2::ServerReadyResponse { ready: http::why_not_ready(&self.grid).is_none() })
-        })
-        .await
+        let (caller, _) = accept(request)?;
+        let ready = http::why_not_ready(self.service.grid()).is_none();
+        self.reply(&caller, Ok(v2::ServerReadyResponse { ready }))
     }
 
     async fn server_metadata(
         &self,
         request: Request<v2::ServerMetadataRequest>,
     ) -> Reply<v2::ServerMetadataResponse> {
-        self.respond(request, async |_, _| Ok(metadata::server())).await
+        let (caller, _) = accept(request)?;
+        self.reply(&caller, Ok(server_metadata()))
     }
 
     async fn model_ready(&self, request: Request<v2::ModelReadyRequest>) -> Reply<v2::ModelReadyResponse> {
-        self.respond(request, async |it, _| {
-            Ok(v2::ModelReadyResponse {
-                ready: repository::check_ready(&self.grid, &it.name, &it.version).is_ok(),
-            })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        let result = match self.service.check_model_ready(&caller, &request.name, &request.version) {
+            Err(error) if matches!(error.class, Class::Denied | Class::Unauthenticated) => Err(error),
+            checked => Ok(v2::ModelReadyResponse { ready: checked.is_ok() }),
+        };
+        self.reply(&caller, result)
     }
 
     async fn model_metadata(
         &self,
         request: Request<v2::ModelMetadataRequest>,
     ) -> Reply<v2::ModelMetadataResponse> {
-        self.respond(request, async |it, _| {
-            metadata::model(&self.grid, &*select(&self.grid, &it.name, &it.version)?)
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, self.service.model_metadata(&caller, &request.name, &request.version))
     }
 
     async fn model_config(&self, request: Request<v2::ModelConfigRequest>) -> Reply<v2::ModelConfigResponse> {
-        self.respond(request, async |it, _| {
-            let model = select(&self.grid, &it.name, &it.version)?;
-            Ok(v2::ModelConfigResponse { config: Some(metadata::config(&self.grid, &model)?) })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        let result = self.service.model_config(&caller, &request.name, &request.version);
+        self.reply(&caller, result.map(|config| v2::ModelConfigResponse { config: Some(config) }))
     }
 
     async fn model_statistics(
         &self,
         request: Request<v2::ModelStatisticsRequest>,
     ) -> Reply<v2::ModelStatisticsResponse> {
-        self.respond(request, async |it, caller| {
-            repository::statistics(&self.grid, &caller, &it.name, &it.version)
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, self.service.model_statistics(&caller, &request.name, &request.version))
     }
 
     async fn model_infer(&self, request: Request<v2::ModelInferRequest>) -> Reply<v2::ModelInferResponse> {
-        self.respond(request, async |it, _| infer(&self.grid, it).await).await
+        let (caller, request) = accept(request)?;
+        self.reply(&caller, infer(&self.service, &caller, request).await)
     }
 
     async fn repository_index(
         &self,
         request: Request<v2::RepositoryIndexRequest>,
     ) -> Reply<v2::RepositoryIndexResponse> {
-        self.respond(request, async |it, caller| {
-            Ok(v2::RepositoryIndexResponse { models: repository::index(&self.grid, &caller, it.ready) })
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        let result = self.service.model_index(&caller, request.ready);
+        self.reply(&caller, result.map(|models| v2::RepositoryIndexResponse { models }))
     }
 
     async fn repository_model_load(
         &self,
         request: Request<v2::RepositoryModelLoadRequest>,
     ) -> Reply<v2::RepositoryModelLoadResponse> {
-        self.respond(request, async |it, _| {
-            repository::load(&self.grid, &it.model_name, !it.parameters.is_empty())?;
-            Ok(v2::RepositoryModelLoadResponse {})
-        })
-        .await
+        let (caller, request) = accept(request)?;
+        let result = self.service.load_model(&caller, &request.model_name, !request.parameters.is_empty());
+        self.reply(&caller, result.map(|()| v2::RepositoryModelLoadResponse {}))
     }
 
     async fn repository_model_unload(
         &self,
         request: Request<v2::RepositoryModelUnloadRequest>,
     ) -> Reply<v2::RepositoryModelUnloadResponse> {
-        self.respond(request, async |it, _| Err(repository::refuse_unload(&self.grid, &it.model_name))).await
+        let (caller, request) = accept(request)?;
+        let Err(refusal) = self.service.unload_model(&caller, &request.model_name);
+        self.reply(&caller, Err(refusal))
     }
 }
 
-async fn infer(grid: &Grid, request: v2::ModelInferRequest) -> Result<v2::ModelInferResponse> {
-    let model = select(grid, &request.model_name, &request.model_version)?;
+async fn infer(
+    service: &Service,
+    caller: &Caller,
+    request: v2::ModelInferRequest,
+) -> Result<v2::ModelInferResponse> {
+    let model = service.model_to_infer(caller, &request.model_name, &request.model_version)?;
     let requested = outputs(&model, request.outputs)?;
-    let memory = grid.receive_budget().share().with_allowance(FREE_BYTES);
+    let memory = service.grid().receive_budget().share().with_allowance(FREE_BYTES);
     let inputs = inputs(Inputs::new(&model, &memory), request.inputs, request.raw_input_contents)?;
-    let tensors = run(grid, &model, inputs).await?;
+    let tensors = service.infer(caller, &model, inputs).await?;
     let describe = |&at: &usize| InferOutputTensor {
         name: model.outputs[at].name.clone(),
         datatype: tensor::datatype(model.outputs[at].kind).to_owned(),

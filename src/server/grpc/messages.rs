@@ -13,10 +13,11 @@ use futures_util::{TryStreamExt, stream::try_unfold};
 use tonic::Status;
 
 use super::footprint::Descriptors;
-use crate::server::{inflate::inflate, offload::offload, receive::FREE_BYTES};
+use crate::{inflate::inflate, offload::offload};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::reservation::FREE_BYTES;
 
 /// The prefix of a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -25,19 +26,19 @@ const SMALL_BYTES: usize = 1 << 10;
 
 /// Admits the messages of calls that take one. The default knows no calls.
 #[derive(Debug, Default)]
-pub(in crate::server) struct MessageAdmission {
+pub(crate) struct MessageAdmission {
     descriptors: Descriptors,
     max_bytes: usize,
 }
 
 impl MessageAdmission {
     /// For messages of at most so many bytes.
-    pub(in crate::server) fn new(max_bytes: usize) -> Result<Arc<Self>> {
+    pub(crate) fn new(max_bytes: usize) -> Result<Arc<Self>> {
         Ok(Arc::new(MessageAdmission { descriptors: Descriptors::new()?, max_bytes }))
     }
 
     /// Has `share` pay for each message of the request as it is read. Other requests pass as they are.
-    pub(in crate::server) fn guard(self: &Arc<Self>, request: Request, share: &Arc<ReceiveShare>) -> Request {
+    pub(crate) fn guard(self: &Arc<Self>, request: Request, share: &Arc<ReceiveShare>) -> Request {
         let Some(name) = self.descriptors.request(request.uri().path()) else { return request };
         let encoding = request.headers().get("grpc-encoding").cloned();
         let call = Call { admission: self.clone(), name: name.into(), encoding, share: share.clone() };

@@ -6,13 +6,17 @@ use embergrid_core::{
     binding::ScoreValue,
     catalog::{ElementKind, OutputSignature},
 };
-use embergrid_node::runtime::Grid;
+use embergrid_service::{Caller, Service};
 
 /// The most columns of a request's schemas together.
 const MAX_SCHEMA_COLUMNS: usize = 16_384;
 
-pub(super) async fn answer(grid: &Grid, request: v1::PredictRequest) -> Result<v1::PredictReply> {
-    let version = grid.catalog().select_model(&request.model)?.clone();
+pub(super) async fn answer(
+    service: &Service,
+    caller: &Caller,
+    request: v1::PredictRequest,
+) -> Result<v1::PredictReply> {
+    let version = service.model_to_predict(caller, &request.model)?;
     if request.schemas.iter().map(|schema| schema.columns.len()).sum::<usize>() > MAX_SCHEMA_COLUMNS {
         return Err(Error::invalid(format!(
             "the schema and its ancestors have over {MAX_SCHEMA_COLUMNS} columns"
@@ -21,7 +25,7 @@ pub(super) async fn answer(grid: &Grid, request: v1::PredictRequest) -> Result<v
     }
     let schema = present_schema(&request.schemas).map_err(|error| Error::invalid(error.message))?;
     let schema = schema.ok_or_else(|| Error::invalid("the request has no schema"))?;
-    let scored = grid.predict(&version, schema, request.rows, request.first_row).await?;
+    let scored = service.predict(caller, &version, schema, request.rows, request.first_row).await?;
     let mut outputs: Vec<_> = version.outputs.iter().map(empty).collect();
     for scores in &scored {
         let mut scores = scores.iter();

@@ -1,55 +1,37 @@
 //! gRPC query: pages of rows, as fast as the client reads them.
 
-use std::{future::pending, time::Duration};
+use std::time::Duration;
 
-use futures_util::stream::try_unfold;
+use futures_util::FutureExt;
 use tokio::time::sleep;
 use tonic::{codegen::BoxStream, metadata::MetadataMap};
 
-use super::streaming;
-use crate::server::{
-    access::Caller,
-    query::{DistributedScan, RowForm, Selection},
-    service::Service,
-};
+use super::{grid::open_map, streaming};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1;
+use embergrid_core::catalog::Action;
+use embergrid_service::{Caller, Query, RowForm, Service, stream};
 
 /// Starts a query. It ends when its stream is dropped, or at the client's deadline.
 pub(super) fn open(
     service: &Service,
-    caller: Caller,
+    caller: &Caller,
     request: v1::QueryRequest,
     timeout: Option<Duration>,
 ) -> Result<BoxStream<v1::QueryReply>> {
+    let map = open_map(service, caller, "Grid/Query", Action::Read, &request.map)?;
     let limit = if request.limit == 0 { u64::MAX } else { request.limit };
-    let now = service.grid.cluster_time();
     let form = match (request.only_keys, request.packed) {
         (true, _) => RowForm::Keys,
         (false, true) => RowForm::Packed,
         (false, false) => RowForm::Columns,
     };
-    let selection = Selection::new(service.map(&request.map)?, request.r#where, now, form)?;
-    let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;
-    let ended = async move {
-        tokio::select! {
-            error = caller.ended() => error,
-            () = expired(timeout) => Error::deadline("the query was not finished by the client's deadline"),
-        }
-    };
-    Ok(streaming(try_unfold(scan, next_page), ended))
-}
-
-async fn next_page(mut scan: DistributedScan) -> Result<Option<(v1::QueryReply, DistributedScan)>> {
-    let page = scan.next().await?;
-    Ok(page.map(|page| (page, scan)))
-}
-
-async fn expired(timeout: Option<Duration>) {
-    match timeout {
-        Some(timeout) => sleep(timeout).await,
-        None => pending().await,
-    }
+    let pages = service.query(caller, Query { map, condition: request.r#where, limit, form })?;
+    let expired = |()| Error::deadline("the query was not finished by the client's deadline");
+    Ok(streaming(match timeout {
+        Some(timeout) => stream::until(pages, sleep(timeout).map(expired)),
+        None => pages,
+    }))
 }
 
 /// The client's `grpc-timeout`. tonic applies it to the beginning of a stream alone.

@@ -1,42 +1,42 @@
-//! Responses of gRPC methods: a reply, or an error as the call's status.
+//! The two ends of every gRPC method: its caller, and its reply or status.
 
-use tonic::{Request, Response, Status};
+use tonic::{Extensions, Request, Response, Status};
 
-use crate::server::{
-    access::{Caller, Guarded},
-    service::Service,
-};
-use embergrid_base::types::Result;
+use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
+use embergrid_service::{Caller, Service};
 
 /// The result of a gRPC method.
 pub(super) type Reply<T> = std::result::Result<Response<T>, Status>;
 
-impl Service {
-    /// Carries out a call if its caller may make it, and responds with the result. Administrative acts are noted in the audit
-    /// log, and so are refusals.
-    pub(super) async fn respond<Q, T, F>(
-        &self,
-        request: Request<Q>,
-        work: impl FnOnce(Q, Caller) -> F,
-    ) -> Reply<T>
-    where
-        Q: Guarded,
-        F: Future<Output = Result<T>>,
-    {
-        let caller = Caller::of(request.extensions()).map_err(to_status)?;
-        let user = caller.user().cloned();
-        let responding = async {
-            let request = request.into_inner();
-            caller.admit(&request, &self.grid.catalog())?;
-            let act = request.act().map(|on| caller.begin(Q::CALL, on));
-            let outcome = work(request, caller).await;
-            if let Some(act) = act {
-                act.end(outcome.as_ref().err()).await;
-            }
-            outcome
-        };
-        let refuse = |error| to_status(self.grid.catalog().disclose(error, user.as_deref()));
-        responding.await.map(Response::new).map_err(refuse)
+/// Implements the gRPC services by calling the [`Service`].
+#[derive(Clone)]
+pub(super) struct Adapter {
+    pub(super) service: Service,
+}
+
+impl Adapter {
+    /// Turns a result into the response for `caller`.
+    pub(super) fn reply<T>(&self, caller: &Caller, result: Result<T>) -> Reply<T> {
+        match result {
+            Ok(message) => Ok(Response::new(message)),
+            Err(error) => Err(self.status_of(caller, error)),
+        }
     }
+
+    fn status_of(&self, caller: &Caller, error: Error) -> Status {
+        to_status(self.service.disclose(caller, error))
+    }
+}
+
+/// Splits a request into its caller and its message.
+pub(super) fn accept<Q>(request: Request<Q>) -> std::result::Result<(Caller, Q), Status> {
+    let (_, extensions, message) = request.into_parts();
+    Ok((caller(extensions)?, message))
+}
+
+fn caller(mut extensions: Extensions) -> std::result::Result<Caller, Status> {
+    extensions
+        .remove()
+        .ok_or_else(|| to_status(Error::internal("the caller of this request was not identified")))
 }

@@ -1,96 +1,70 @@
 //! Subscriptions: a feed's notices as messages.
 
-use std::sync::Arc;
-
-use futures_util::stream::try_unfold;
 use tonic::codegen::BoxStream;
 
-use super::streaming;
-use crate::server::{access::Caller, pipeline::stored, rows, service::Service};
+use super::{grid::open_map, streaming};
 use embergrid_base::types::{Key, Position, Result};
 use embergrid_client::wire::v1::{self, event};
 use embergrid_core::{
+    catalog::Action,
     feed::{Event, EventKind},
     partition::MapView,
 };
-use embergrid_node::{
-    runtime::{Notice, Subscription},
-    telemetry::Counter,
+use embergrid_node::runtime::{Notice, Subscription};
+use embergrid_service::{
+    Caller, Service, Subscribe,
+    rows::{self, stored},
 };
 
 /// Opens a subscription. It ends when its stream is dropped.
 pub(super) fn open(
     service: &Service,
-    caller: Caller,
-    request: v1::SubscribeRequest,
+    caller: &Caller,
+    request: &v1::SubscribeRequest,
 ) -> Result<BoxStream<v1::SubscribeReply>> {
-    let map = service.map(&request.map)?;
-    let condition = Some(request.r#where.as_str()).filter(|text| !text.trim().is_empty());
-    let kinds = rows::event_kinds(&request.kinds)?;
-    let subscription =
-        service.grid.subscribe(&request.map, condition, kinds, request.token.as_deref(), request.snapshot)?;
-    let metrics = service.grid.metrics();
-    let (events, overruns) = (metrics.events(&request.map), metrics.overruns(&request.map));
-    let form = Form { map, packed: request.packed, positions: request.positions, events, overruns };
-    Ok(streaming(
-        try_unfold(Feed { service: service.clone(), subscription, form }, Feed::next),
-        caller.ended(),
-    ))
-}
-
-/// What a subscriber reads.
-struct Feed {
-    service: Service,
-    subscription: Subscription,
-    form: Form,
-}
-
-impl Feed {
-    async fn next(mut self) -> Result<Option<(v1::SubscribeReply, Feed)>> {
-        let notice = self.subscription.next().await?;
-        // Schema and bindings change while a subscription lasts.
-        self.form.map = self.service.latest(&self.form.map);
-        let reply = self.form.reply(notice, &self.subscription)?;
-        Ok(Some((reply, self)))
-    }
+    let subscribe = Subscribe {
+        map: open_map(service, caller, "Grid/Subscribe", Action::Read, &request.map)?,
+        condition: Some(request.r#where.as_str()).filter(|text| !text.trim().is_empty()),
+        kinds: rows::event_kinds(&request.kinds)?,
+        from: request.token.as_deref(),
+        snapshot: request.snapshot,
+    };
+    let form = Form { packed: request.packed, positions: request.positions };
+    service
+        .subscribe(caller, subscribe, move |notice, map, subscription| form.reply(notice, map, subscription))
+        .map(streaming)
 }
 
 /// The form of the messages that a subscriber has asked for.
+#[derive(Clone, Copy)]
 struct Form {
-    map: Arc<MapView>,
     packed: bool,
     /// Events come with their position and without a token.
     positions: bool,
-    events: Arc<Counter>,
-    overruns: Arc<Counter>,
 }
 
 impl Form {
-    fn reply(&self, notice: Notice, subscription: &Subscription) -> Result<v1::SubscribeReply> {
+    fn reply(self, notice: Notice, map: &MapView, subscription: &Subscription) -> Result<v1::SubscribeReply> {
         let token = || subscription.token().unwrap_or_default();
         Ok(match notice {
-            Notice::Events { partition, events, upto } => {
-                self.events.add(events.len() as u64);
-                v1::SubscribeReply {
-                    partition: partition.0.into(),
-                    events: events.into_iter().map(|event| self.event(event)).collect::<Result<_>>()?,
-                    token: if upto.is_some() && !self.positions { token() } else { String::new() },
-                    position: upto.map(position),
-                    ..Default::default()
-                }
-            }
+            Notice::Events { partition, events, upto } => v1::SubscribeReply {
+                partition: partition.0.into(),
+                events: events.into_iter().map(|event| self.event(map, event)).collect::<Result<_>>()?,
+                token: if upto.is_some() && !self.positions { token() } else { String::new() },
+                position: upto.map(position),
+                ..Default::default()
+            },
             Notice::SnapshotEnd => {
                 v1::SubscribeReply { token: token(), snapshot_end: true, ..Default::default() }
             }
             Notice::Bookmark => v1::SubscribeReply { token: token(), ..Default::default() },
             Notice::Overrun { partition } => {
-                self.overruns.add(1);
                 v1::SubscribeReply { partition: partition.0.into(), overrun: true, ..Default::default() }
             }
         })
     }
 
-    fn event(&self, event: Event) -> Result<v1::Event> {
+    fn event(self, map: &MapView, event: Event) -> Result<v1::Event> {
         let kind = match event.kind {
             EventKind::Snapshot => v1::EventKind::Snapshot,
             EventKind::Added => v1::EventKind::Added,
@@ -103,12 +77,12 @@ impl Form {
         let old = event.old.as_ref();
         if self.packed {
             wire.key = Some(rows::packed_key(&event.row));
-            wire.row = row.map(|record| event::Row::Stored(stored(&self.map, record)));
-            wire.old = old.map(|record| event::Old::OldStored(stored(&self.map, record)));
+            wire.row = row.map(|record| event::Row::Stored(stored(map, record)));
+            wire.old = old.map(|record| event::Old::OldStored(stored(map, record)));
             return Ok(wire);
         }
         wire.key = Some(rows::wire_key(&Key::from_packed(event.row.key())?));
-        let view = |record| rows::view(&self.map, record);
+        let view = |record| rows::view(map, record);
         wire.row = row.map(view).transpose()?.map(event::Row::View);
         wire.old = old.map(view).transpose()?.map(event::Old::OldView);
         Ok(wire)

@@ -13,15 +13,10 @@ use super::{
     call::Call,
     decode,
     encode::{self, Page, Row, keyed},
-    error, lookup,
+    error,
     rows::{Written, put_options},
 };
-use crate::server::{
-    offload::offload,
-    pipeline::{ANSWER_BYTES, Bulk, Done, schema_to_update},
-    receive::{FREE_BYTES, charged},
-    service::no_row,
-};
+use crate::offload::offload;
 use embergrid_base::{
     row::{EmptyKeys, EventOrder, KeyLookup, Patcher, event_order},
     types::{Error, Key, Result},
@@ -29,6 +24,11 @@ use embergrid_base::{
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::{
+    ANSWER_BYTES, Bulk, Done, complete_key, no_row,
+    reservation::{FREE_BYTES, charged},
+    schema_to_update,
+};
 
 /// A batch with more malformed rows is refused whole: to explain a refusal costs more than to store a row.
 const MAX_MALFORMED: usize = 1_000;
@@ -197,7 +197,7 @@ impl Batch {
     ) -> Result<Self> {
         let map = call.map()?;
         let body = call.batch_body().await?;
-        let (view, budget) = (map.clone(), call.service.grid.receive_budget().clone());
+        let (view, budget) = (map.clone(), call.service.grid().receive_budget().clone());
         let decoding = offload(body.len(), move || {
             decode::batch(&body, |texts| {
                 Decoded::collect(
@@ -218,8 +218,8 @@ impl Batch {
         if schema_to_update(&self.map)?.affinity().is_none() && self.are_keys_complete().await? {
             return Ok(());
         }
-        lookup::scan(&self.call.service, &self.map, &mut found).await?;
-        self.decoded.map_keys(|key| lookup::complete(&found, &self.map, key));
+        self.call.service.find_keys(&self.call.caller, &self.map, &mut found).await?;
+        self.decoded.map_keys(|key| complete_key(&found, &self.map, key));
         Ok(())
     }
 

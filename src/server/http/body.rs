@@ -9,9 +9,10 @@ use axum::{
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 
-use crate::server::{inflate::inflate, receive::charged};
+use crate::inflate::inflate;
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::ReceiveBudget;
+use embergrid_service::reservation::charged;
 
 /// The longest body, and the setting that says so.
 #[derive(Clone, Copy)]

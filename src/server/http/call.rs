@@ -17,9 +17,9 @@ use super::{
     json::{Object, Short},
     route::{Need, Route},
 };
-use crate::server::access::{Caller, model_of};
 use embergrid_base::types::{Error, Result, shown_name};
 use embergrid_core::partition::MapView;
+use embergrid_service::{Caller, model_of};
 
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
@@ -93,12 +93,12 @@ impl Call {
 
     /// Reads a body that holds one row or definition.
     pub(super) async fn body(&self) -> Result<Bytes> {
-        self.read(BodyLimit { bytes: self.service.limits.frame_bytes, setting: "server.frame_bytes" }).await
+        self.read(BodyLimit { bytes: self.service.limits().frame_bytes, setting: "server.frame_bytes" }).await
     }
 
     /// Reads a body that holds many rows, or tensors.
     pub(super) async fn batch_body(&self) -> Result<Bytes> {
-        self.read(BodyLimit { bytes: self.service.limits.batch_bytes, setting: "server.batch_bytes" }).await
+        self.read(BodyLimit { bytes: self.service.limits().batch_bytes, setting: "server.batch_bytes" }).await
     }
 
     /// Reads a body that is a JSON object like `example`. An empty one is an empty object.
@@ -113,16 +113,9 @@ impl Call {
 
     async fn read(&self, limit: BodyLimit) -> Result<Bytes> {
         let body =
-            body::read(&self.headers, self.take_body(), limit, self.service.grid.receive_budget()).await?;
+            body::read(&self.headers, self.take_body(), limit, self.service.grid().receive_budget()).await?;
         // The token may have been revoked meanwhile.
         self.check(self.need).map(|()| body)
-    }
-
-    /// A gRPC request of the same caller.
-    pub(super) fn transcode<Q>(&self, message: Q) -> tonic::Request<Q> {
-        let mut request = tonic::Request::new(message);
-        request.extensions_mut().insert(self.caller.clone());
-        request
     }
 }
 

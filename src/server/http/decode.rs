@@ -15,7 +15,7 @@ use embergrid_client::wire::MAX_FRAME_BYTES;
 use embergrid_core::catalog::Map;
 
 /// The most rows or keys of one request.
-pub(in crate::server) const MAX_BATCH_ROWS: usize = 100_000;
+pub(crate) const MAX_BATCH_ROWS: usize = 100_000;
 
 const KEY: &str = "__key";
 const AFFINITY: &str = "__affinity";

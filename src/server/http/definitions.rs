@@ -1,4 +1,4 @@
-//! Maps and bindings. Changes are transcoded to the gRPC service `Admin`, which checks them and notes them in the audit log.
+//! Maps and bindings.
 
 use axum::{
     http::StatusCode,
@@ -11,43 +11,37 @@ use embergrid_base::{
     row::Column,
     types::{Error, MAX_DOCUMENT_BYTES, Result},
 };
-use embergrid_client::wire::{
-    from_status,
-    v1::{self, admin_server::Admin},
-};
 use embergrid_core::catalog::{Action, Binding, BindingFile, Catalog, Map};
 
 pub(super) async fn list_maps(call: Call) -> Result<Response> {
-    let catalog = call.service.grid.catalog();
+    let catalog = call.service.grid().catalog();
     let maps = catalog.maps().filter(|map| call.caller.may(Action::Describe(&map.name)));
     respond(&json!({ "maps": maps.map(|found| map(&catalog, found)).collect::<Value>() }))
 }
 
 pub(super) async fn get_map(call: Call) -> Result<Response> {
-    let catalog = call.service.grid.catalog();
+    let catalog = call.service.grid().catalog();
     respond(&map(&catalog, catalog.map(call.segment("map"))?))
 }
 
 pub(super) async fn create_map(call: Call) -> Result<Response> {
     let (name, body) = (call.segment("map"), call.body().await?);
     let schema = (!body.is_empty()).then(|| file(&body, &[("map", name)])).transpose()?;
-    let request = call.transcode(v1::CreateMapRequest { name: name.to_owned(), schema });
-    let reply = call.service.create_map(request).await.map_err(from_status)?.into_inner();
+    let reply = call.service.create_map(&call.caller, name, schema.as_deref()).await?;
     let outcome = reply.outcome().as_str_name().trim_start_matches("MAP_OUTCOME_").to_lowercase();
-    let catalog = call.service.grid.catalog();
+    let catalog = call.service.grid().catalog();
     let mut answer = map(&catalog, catalog.map(name)?);
     (answer["outcome"], answer["changes"]) = (outcome.into(), reply.changes.into());
     respond(&answer)
 }
 
 pub(super) async fn drop_map(call: Call) -> Result<Response> {
-    let request = call.transcode(v1::DropMapRequest { name: call.segment("map").to_owned() });
-    call.service.drop_map(request).await.map_err(from_status)?;
+    call.service.drop_map(&call.caller, call.segment("map")).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(super) async fn list_bindings(call: Call) -> Result<Response> {
-    let catalog = call.service.grid.catalog();
+    let catalog = call.service.grid().catalog();
     let bindings = catalog.bindings().filter(|binding| call.caller.may(Action::Describe(&binding.file.map)));
     respond(&json!({ "bindings": bindings.map(|found| binding(found)).collect::<Value>() }))
 }
@@ -63,20 +57,18 @@ pub(super) async fn apply_binding(call: Call) -> Result<Response> {
         ))
         .hint("the names in the body and in the path must agree"));
     }
-    let request = call.transcode(v1::ApplyBindingRequest { definition });
-    let unscored = call.service.apply_binding(request).await.map_err(from_status)?.into_inner().unscored;
-    respond(&json!({ "binding": binding(call.service.grid.catalog().binding(name)?), "unscored": unscored }))
+    let unscored = call.service.apply_binding(&call.caller, file).await?.unscored;
+    respond(
+        &json!({ "binding": binding(call.service.grid().catalog().binding(name)?), "unscored": unscored }),
+    )
 }
 
 pub(super) async fn delete_binding(call: Call) -> Result<Response> {
     let (map, name) = (&call.map()?.map, call.segment("binding").to_owned());
-    if call.service.grid.catalog().binding(&name)?.map != map.id {
+    if call.service.grid().catalog().binding(&name)?.map != map.id {
         return Err(Error::not_found(format!("the map `{}` has no binding `{name}`", map.name)));
     }
-    call.service
-        .delete_binding(call.transcode(v1::DeleteBindingRequest { name }))
-        .await
-        .map_err(from_status)?;
+    call.service.delete_binding(&call.caller, &name).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

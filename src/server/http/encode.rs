@@ -11,7 +11,6 @@ use axum::{
 use futures_util::{Stream, StreamExt, TryStreamExt, stream::once};
 use serde::{Serialize, Serializer, ser::Error as _};
 
-use crate::server::{access::Caller, pipeline::named_scores, rows::names, stream};
 use embergrid_base::{
     row::{RowRef, Scalar, scalar_to_json},
     types::{BindingId, Error, Key, KeyRef, Result, RowVersion},
@@ -19,6 +18,11 @@ use embergrid_base::{
 use embergrid_core::{
     partition::MapView,
     store::{Lineage, Record},
+};
+use embergrid_service::{
+    Caller,
+    rows::{names, score_values},
+    stream,
 };
 
 /// Room for the answer about a row of the usual size.
@@ -231,7 +235,7 @@ impl Serialize for Values<'_> {
         let Values(Row(map, record), id) = *self;
         let schema = map.map.schema().ok_or_else(|| S::Error::custom("a plain map has no scores"))?;
         let row = RowRef::trusted(schema, record.value()).map_err(S::Error::custom)?;
-        let values = named_scores(schema, row, map, id);
+        let values = score_values(schema, row, map, id);
         serializer.collect_map(values.map(|(name, value)| (name, Cell(value))))
     }
 }

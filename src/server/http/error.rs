@@ -14,7 +14,7 @@ const RETRY_AFTER_SECONDS: &str = "1";
 
 /// An error as an HTTP response: `{"error", "class", "hint"}`.
 #[derive(Debug)]
-pub(in crate::server) struct Refusal(pub(in crate::server) Error);
+pub(crate) struct Refusal(pub(crate) Error);
 
 /// The body of a refusal, and what stands for a row that failed in a batch.
 pub(super) fn to_json(error: &Error) -> Value {

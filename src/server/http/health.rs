@@ -17,19 +17,19 @@ use embergrid_node::{runtime::Grid, telemetry::ClusterState};
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
 
 /// Liveness: the process answers.
-pub(in crate::server) fn live() -> Response {
+pub(crate) fn live() -> Response {
     Json(json!({ "live": true })).into_response()
 }
 
 /// Readiness: the node answers for some partition at least, by itself or through another node.
 pub(super) fn ready(service: &Service) -> Response {
-    match why_not_ready(&service.grid) {
+    match why_not_ready(service.grid()) {
         None => Json(json!({ "ready": true })).into_response(),
         Some(reason) => not_ready(&reason),
     }
 }
 
-pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
+pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     let health = grid.health();
     if grid.adopted() == CatalogVersion::default() {
         return Some(NOT_LOADED.to_owned());
@@ -47,14 +47,14 @@ pub(in crate::server) fn why_not_ready(grid: &Grid) -> Option<String> {
     ))
 }
 
-pub(in crate::server) fn not_ready(reason: &str) -> Response {
+pub(crate) fn not_ready(reason: &str) -> Response {
     let body = Json(json!({ "ready": false, "reason": reason }));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
 /// The startup check: a rollout may go on to the next node.
 pub(super) fn started(service: &Service) -> Response {
-    match why_not_started(&service.grid) {
+    match why_not_started(service.grid()) {
         None => Json(json!({ "started": true })).into_response(),
         Some(reason) => not_started(&reason),
     }
@@ -103,7 +103,7 @@ fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
     })
 }
 
-pub(in crate::server) fn not_started(reason: &str) -> Response {
+pub(crate) fn not_started(reason: &str) -> Response {
     let body = Json(json!({ "started": false, "reason": reason }));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
@@ -111,8 +111,8 @@ pub(in crate::server) fn not_started(reason: &str) -> Response {
 /// Whether the node can be stopped in good order: every partition has an in-sync replica on another node that is up, and
 /// the others can go on without the node's vote.
 pub(super) fn safe_to_stop(service: &Service) -> Response {
-    let (catalog, health) = (service.grid.catalog(), service.grid.health());
-    let (me, has_leader) = (service.grid.me(), service.grid.leader().is_some());
+    let (catalog, health) = (service.grid().catalog(), service.grid().health());
+    let (me, has_leader) = (service.grid().me(), service.grid().leader().is_some());
     // A cluster of one node comes back with what its disk has, and has nobody to wait for.
     let is_kept = catalog.members().all(|member| member.node.id == me && member.is_durable());
     let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
@@ -161,15 +161,15 @@ fn held_alone(catalog: &Catalog, health: &ClusterHealth, node: NodeId) -> Vec<Pa
 }
 
 fn rows(service: &Service, partitions: &[PartitionId]) -> Result<u64> {
-    let view = service.grid.view();
+    let view = service.grid().view();
     let of = |partition: &PartitionId| {
-        view.maps.keys().map(|map| service.grid.size_of(*map, *partition)).sum::<Result<u64>>()
+        view.maps.keys().map(|map| service.grid().size_of(*map, *partition)).sum::<Result<u64>>()
     };
     partitions.iter().map(of).sum()
 }
 
 pub(super) async fn metrics(call: Call) -> Result<Response> {
-    let grid = &call.service.grid;
+    let grid = call.service.grid();
     let catalog = grid.catalog();
     // A map that cannot be counted now is left out rather than shown as empty.
     let maps = catalog

@@ -14,7 +14,6 @@ mod events;
 mod health;
 mod inference;
 mod json;
-mod lookup;
 mod models;
 mod openapi;
 mod predict;
@@ -45,17 +44,18 @@ pub(super) use self::{
     error::Refusal,
     health::{live, not_ready, not_started, why_not_ready},
 };
-use super::{access::Access, service::Service};
+use super::authentication::Authenticator;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
+use embergrid_service::Service;
 
 /// All paths but those of gRPC.
-pub(super) fn routes(service: &Service, access: &Access) -> Router {
-    let (service, access) = (Arc::new(service.clone()), Arc::new(access.clone()));
+pub(super) fn routes(authenticator: &Arc<Authenticator>) -> Router {
+    let service = Arc::new(authenticator.service.clone());
     table::table().iter().fold(Router::new(), |router, route| {
-        let (service, access) = (service.clone(), access.clone());
+        let (service, authenticator) = (service.clone(), authenticator.clone());
         let handler = move |request: Request| async move {
-            dispatch(route, service, &access, request).await.map_err(Refusal)
+            dispatch(route, service, &authenticator, request).await.map_err(Refusal)
         };
         router.route(route.path, on(route.method_filter(), handler))
     })
@@ -64,18 +64,16 @@ pub(super) fn routes(service: &Service, access: &Access) -> Router {
 async fn dispatch(
     route: &'static Route,
     service: Arc<Service>,
-    access: &Access,
+    authenticator: &Authenticator,
     request: Request,
 ) -> Result<Response> {
     match &route.handler {
         Handler::Open(answer) => Ok(answer(&service)),
         Handler::Guarded(need, answer) => {
             let (head, body) = request.into_parts();
-            let caller = access.caller(&head).await?;
-            let user = caller.user().cloned();
-            let answered =
-                answer(Call::admit((route, *need), service.clone(), caller, head, body).await?).await;
-            answered.map_err(|error| service.grid.catalog().disclose(error, user.as_deref()))
+            let caller = authenticator.caller(&head).await?;
+            let call = Call::admit((route, *need), service.clone(), caller.clone(), head, body).await?;
+            answer(call).await.map_err(|error| service.disclose(&caller, error))
         }
     }
 }

@@ -7,32 +7,27 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
+use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{call::Call, encode::respond, route::Need};
-use crate::server::access::Guarded;
 use embergrid_base::types::{Error, Result, check_name};
-use embergrid_client::wire::{
-    from_status,
-    v1::{self, admin_server::Admin},
-};
-use embergrid_core::catalog::{Action, InputSignature, Model, ModelVersion, OutputSignature};
+use embergrid_core::catalog::{InputSignature, Model, ModelVersion, OutputSignature};
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
 
 pub(super) async fn list(call: Call) -> Result<Response> {
-    let catalog = call.service.grid.catalog();
-    let models = catalog.models().iter().filter(|(name, _)| call.caller.may(Action::DescribeModel(name)));
-    respond(&json!({ "models": models.map(|(name, found)| model(name, found)).collect::<Value>() }))
+    let models = call.service.list_models(&call.caller)?;
+    respond(&json!({ "models": models.iter().map(|(name, found)| model(name, found)).collect::<Value>() }))
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let name = call.segment("model");
-    respond(&model(name, call.service.grid.catalog().model(name)?))
+    respond(&model(name, &call.service.describe_model(&call.caller, name)?))
 }
 
 pub(super) async fn set_alias(call: Call) -> Result<Response> {
@@ -42,28 +37,21 @@ pub(super) async fn set_alias(call: Call) -> Result<Response> {
         version: u32,
     }
     let Alias { version } = call.json(r#"{"version": 2}"#).await?;
-    let (model, alias) = (call.segment("model").to_owned(), call.segment("alias").to_owned());
-    call.service
-        .set_alias(call.transcode(v1::SetAliasRequest { model, alias, version }))
-        .await
-        .map_err(from_status)?;
-    get(call).await
+    let (name, alias) = (call.segment("model"), call.segment("alias"));
+    respond(&model(name, &call.service.set_alias(&call.caller, name, alias, version).await?))
 }
 
 /// Removes the version in the path, or else the whole model.
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let version = Some(call.segment("number")).filter(|text| !text.is_empty()).map(str::parse).transpose();
     let version = version.map_err(|error| Error::invalid(format!("the version is no number: {error}")))?;
-    let request = v1::RemoveModelRequest { name: call.segment("model").to_owned(), version };
-    call.service.remove_model(call.transcode(request)).await.map_err(from_status)?;
+    call.service.remove_model(&call.caller, call.segment("model"), version).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 pub(super) async fn deploy(call: Call) -> Result<Response> {
     check_name("model", call.segment("model"))?;
-    let act = call.caller.begin(v1::DeployHead::CALL, call.segment("model").to_owned());
-    let outcome = async { call.service.grid.deploy(package(&call).await?).await }.await;
-    act.end(outcome.as_ref().err()).await;
+    let outcome = call.service.deploy(&call.caller, call.segment("model"), package(&call).boxed()).await;
     let Deployed { name, version, digest, alias, nodes, inherited_from, changes } = outcome?;
     respond(&json!({
         "name": name,
@@ -98,7 +86,7 @@ async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
         |error: multer::Error| Error::invalid(format!("the upload cannot be read: {error}")).hint(UPLOAD);
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok());
     let boundary = multer::parse_boundary(content_type.unwrap_or_default()).map_err(refuse)?;
-    let limits = call.service.limits;
+    let limits = call.service.limits();
     let with_framing =
         SizeLimit::new().whole_stream(limits.model_bytes.saturating_add(limits.frame_bytes) as u64);
     let body = call.take_body().into_data_stream();

@@ -7,6 +7,9 @@ use serde_json::{Value, json};
 
 use super::{encode, route::Route, table::table};
 
+const DESCRIPTION: &str =
+    "An in-memory data grid that scores: feature maps in memory, trained models next to the rows.";
+
 pub(super) fn serve() -> Response {
     static TEXT: LazyLock<String> = LazyLock::new(|| description().to_string());
     encode::response(TEXT.as_str().into())
@@ -20,7 +23,7 @@ fn description() -> Value {
     }
     json!({
         "openapi": "3.1.0",
-        "info": { "title": "Embergrid", "version": env!("CARGO_PKG_VERSION"), "description": env!("CARGO_PKG_DESCRIPTION") },
+        "info": { "title": "Embergrid", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION },
         "paths": paths,
         "components": components,
     })

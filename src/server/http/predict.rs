@@ -15,8 +15,7 @@ use super::{
     encode::{self, Cell, Page},
     json::for_each_member,
 };
-use crate::server::receive::FREE_BYTES;
-use crate::server::{offload::offload, receive::charged};
+use crate::offload::offload;
 use embergrid_base::{
     row::{Column, Kind, Schema, integer_f64, read_json},
     types::{CategoryValues, Error, Result, SchemaId},
@@ -26,13 +25,14 @@ use embergrid_core::{
     catalog::{ElementKind, InputSignature, ModelVersion},
 };
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::reservation::{FREE_BYTES, charged};
 
 /// The most rows that are offered to one run.
 const RUN_ROWS: usize = 4_096;
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
-    let grid = &call.service.grid;
-    let model = grid.catalog().select_model(call.segment("model"))?.clone();
+    let grid = call.service.grid();
+    let model = call.service.model_to_predict(&call.caller, call.segment("model"))?;
     let (body, version, budget) = (call.batch_body().await?, model.clone(), grid.receive_budget().clone());
     let packing = offload(body.len(), move || {
         decode::batch(&body, |texts| pack(&version, texts, budget.share().with_allowance(FREE_BYTES)))
@@ -41,7 +41,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let (mut page, mut done) = (Page::default(), 0);
     while done < rows.len() {
         let part = rows[done..].iter().take(RUN_ROWS).cloned().collect();
-        let scored = grid.predict(&model, schema.clone(), part, done as u64).await?;
+        let scored = call.service.predict(&call.caller, &model, schema.clone(), part, done as u64).await?;
         done += scored.len();
         for scores in scored {
             let before = page.bytes();

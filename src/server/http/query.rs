@@ -1,33 +1,28 @@
 //! Queries and counts.
 
 use axum::response::Response;
-use futures_util::stream::try_unfold;
+use futures_util::StreamExt;
 use serde_json::json;
 
 use super::{
     call::Call,
     encode::{Page, Row, keyed, respond, stream_rows},
 };
-use crate::server::{
-    pipeline::record,
-    query::{DistributedScan, RowForm, Selection},
-    rows, size,
-};
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1::{self, keyed_row};
 use embergrid_core::partition::MapView;
+use embergrid_service::{
+    Query, RowForm,
+    rows::{self, record},
+};
 
 pub(super) async fn rows(call: Call) -> Result<Response> {
     let (map, limit) = (call.map()?, call.parse("limit")?.unwrap_or(u64::MAX));
-    let now = call.service.grid.cluster_time();
-    let selection =
-        Selection::new(map.clone(), call.condition().unwrap_or_default().to_owned(), now, RowForm::Packed)?;
+    let condition = call.condition().unwrap_or_default().to_owned();
     let Call { service, caller, .. } = call;
-    let scan = DistributedScan::new(service.grid.clone(), selection, limit, service.queries.begin())?;
-    let pages = try_unfold((scan, service, map), |(mut scan, service, map)| async {
-        let Some(reply) = scan.next().await? else { return Ok(None) };
-        Ok(Some((page(&service.latest(&map), reply)?, (scan, service, map))))
-    });
+    let replies =
+        service.query(&caller, Query { map: map.clone(), condition, limit, form: RowForm::Packed })?;
+    let pages = replies.map(move |reply| page(&service.latest(&map), reply?));
     stream_rows(pages, caller).await
 }
 
@@ -44,6 +39,6 @@ fn page(map: &MapView, reply: v1::QueryReply) -> Result<Page> {
 }
 
 pub(super) async fn count(call: Call) -> Result<Response> {
-    let count = size::count_where(&call.service.grid, &call.map()?.map, call.condition()).await?;
+    let count = call.service.count(&call.caller, &call.map()?.map, call.condition()).await?;
     respond(&json!({ "count": count }))
 }

@@ -8,13 +8,13 @@ use embergrid_base::types::Result;
 use embergrid_core::catalog::Action;
 
 /// One method of one path.
-pub(in crate::server) struct Route {
+pub(crate) struct Route {
     /// Method and resource, as `GET row`: its name in the audit log.
     pub(super) name: &'static str,
-    pub(in crate::server) path: &'static str,
+    pub(crate) path: &'static str,
     pub(super) handler: Handler,
     /// What it does, for the reference.
-    pub(in crate::server) says: &'static str,
+    pub(crate) says: &'static str,
     /// Its query parameters. These and the following are names in `components.json`.
     pub(super) parameters: &'static [&'static str],
     pub(super) request: Option<&'static str>,
@@ -96,7 +96,7 @@ impl Route {
         self
     }
 
-    pub(in crate::server) fn method(&self) -> &'static str {
+    pub(crate) fn method(&self) -> &'static str {
         self.name.split(' ').next().unwrap_or_default()
     }
 
@@ -106,7 +106,7 @@ impl Route {
     }
 
     /// The grant that it needs, in words; none if it is open to everybody.
-    pub(in crate::server) fn grant(&self) -> Option<&'static str> {
+    pub(crate) fn grant(&self) -> Option<&'static str> {
         let Handler::Guarded(need, _) = self.handler else { return None };
         Some(match need {
             Need::Connect => "any",

@@ -16,7 +16,7 @@ use super::{
     encode::{Old, Row, Score, Unscored, keyed, respond},
     route::Need,
 };
-use crate::server::{forget, offload::offload, service::no_row};
+use crate::offload::offload;
 use embergrid_base::{
     row::{RowRef, features_to_json},
     types::{Class, Error, Key, Result, RowVersion},
@@ -26,6 +26,7 @@ use embergrid_core::{
     partition::{MapView, Outcome},
     store::Record,
 };
+use embergrid_service::no_row;
 
 /// The result of a put.
 #[derive(Serialize)]
@@ -125,7 +126,8 @@ pub(super) async fn features(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn forget(call: Call) -> Result<Response> {
-    let forgotten = forget::entity(&call.service.grid, &call.map()?.map, call.segment("entity")).await?;
+    let forgotten =
+        call.service.forget_entity(&call.caller, &call.map()?.map, call.segment("entity")).await?;
     respond(&json!({ "forgotten": forgotten }))
 }
 
@@ -137,7 +139,7 @@ pub(super) async fn forget_idle(call: Call) -> Result<Response> {
     }
     let map = call.map()?;
     let Idle { idle_ms } = call.json(r#"{"idle_ms": 86400000}"#).await?;
-    respond(&json!({ "forgotten": forget::idle(&call.service.grid, &map.map, idle_ms).await? }))
+    respond(&json!({ "forgotten": call.service.forget_idle(&call.caller, &map.map, idle_ms).await? }))
 }
 
 /// The value in the body.

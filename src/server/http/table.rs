@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Every route.
-pub(in crate::server) fn table() -> &'static [Route] {
+pub(crate) fn table() -> &'static [Route] {
     static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let groups = [one_row, many_rows, maps, deployed_models, node, inference_server, inference_models];
         groups.iter().flat_map(|group| group()).collect()

@@ -6,7 +6,7 @@ use super::{
     Batch,
     plan::{Feature, Input, Plan},
 };
-use crate::cli::rows::{Cells, Record};
+use crate::rows::{Cells, Record};
 use embergrid_base::{
     row::{Kind, Scalar},
     types::{Error, Result},

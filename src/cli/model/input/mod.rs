@@ -13,7 +13,7 @@ use std::{
 use serde_json::{Map, Value};
 
 use super::local::Local;
-use crate::cli::rows::{Dialect, Format, Records, unreadable};
+use crate::rows::{Dialect, Format, Records, unreadable};
 use embergrid_base::{
     row::{Kind, parse_json},
     types::{Error, Result},
@@ -56,7 +56,7 @@ pub(super) fn read(path: &Path, local: &Local, dialect: &Dialect, expect: &[Stri
 }
 
 fn csv(file: File, local: &Local, dialect: &Dialect, expect: &[String]) -> Result<Batches> {
-    let (mut records, cells) = (Records::open(file, dialect)?, dialect.cells()?);
+    let (mut records, cells) = (Records::open(Box::new(file), dialect)?, dialect.cells()?);
     let expected = expect.iter().map(|name| plan::cell(name, &records.header)).collect::<Result<Vec<_>>>()?;
     expected.iter().for_each(|at| records.header[*at].clear());
     let plan = Plan::new(local, Some(&records.header))?;

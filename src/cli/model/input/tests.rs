@@ -4,14 +4,14 @@ use super::*;
 use embergrid_engine::{Backend, Data};
 
 fn breast_cancer() -> Local {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("models/breast-cancer/1");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1");
     Local::load(&folder, Backend::default()).expect("a bundled model")
 }
 
 /// The first two rows of the bundled data, written to a file of this name.
 fn rows(name: &str, write: impl FnOnce(&[&str], &[Vec<&str>]) -> Vec<u8>) -> Result<Vec<Batch>> {
     let local = breast_cancer();
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("models/breast-cancer/data.csv");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/data.csv");
     let text = fs::read_to_string(data).expect("the bundled data");
     let mut lines = text.lines().map(|line| line.split(',').collect::<Vec<_>>());
     let header = lines.next().expect("a header");

@@ -9,16 +9,14 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::server::{
-    http::{encode::Cell, json::unexpected_string},
-    inference::tensor::not_deployable,
-};
+use crate::http::{encode::Cell, json::unexpected_string};
 use embergrid_base::{
     row::{Scalar, special_float},
     types::{self, Error},
 };
 use embergrid_core::catalog::ElementKind;
 use embergrid_engine::Data;
+use embergrid_service::inference::tensor::not_deployable;
 
 /// Decodes elements. Null is NaN among floats; a number that the type cannot hold is refused.
 pub(super) fn decode(kind: ElementKind, shape: &[usize], json: &RawValue) -> types::Result<Data> {

@@ -4,61 +4,56 @@ mod data;
 mod request;
 mod response;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use axum::response::Response;
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
 use super::{call::Call, encode::respond};
-use crate::server::receive::FREE_BYTES;
-use crate::server::{
-    inference::{metadata, repository, run, select, tensor},
-    offload::offload,
-};
+use crate::offload::offload;
 use embergrid_base::types::Result;
-use embergrid_core::catalog::ModelVersion;
+use embergrid_service::{
+    inference::{server_metadata, tensor},
+    reservation::FREE_BYTES,
+};
 
 /// The length of the JSON in a body, where binary tensors follow it.
 const JSON_LENGTH: &str = "inference-header-content-length";
 
-fn selected(call: &Call) -> Result<Arc<ModelVersion>> {
-    select(&call.service.grid, call.segment("model"), call.segment("version"))
-}
-
 pub(super) async fn infer(call: Call) -> Result<Response> {
-    let model = selected(&call)?;
+    let model = call.service.model_to_infer(&call.caller, call.segment("model"), call.segment("version"))?;
     let mut binary = call.batch_body().await?;
     let (bytes, version) = (binary.len(), model.clone());
     let json = binary.split_to(request::json_length(&call.headers, bytes)?);
-    let memory = call.service.grid.receive_budget().share().with_allowance(FREE_BYTES);
+    let memory = call.service.grid().receive_budget().share().with_allowance(FREE_BYTES);
     let decode = move || Ok((request::decode(&version, &json, &binary, &memory)?, memory));
     let ((inputs, form), memory) = offload(bytes, decode).await?;
-    let outputs = run(&call.service.grid, &model, inputs).await?;
+    let outputs = call.service.infer(&call.caller, &model, inputs).await?;
     let bytes = tensor::size(&outputs);
     offload(bytes, move || response::encode(&model, &outputs, &form, &call.headers, memory)).await
 }
 
 pub(super) async fn server(_: Call) -> Result<Response> {
-    respond(&metadata::server())
+    respond(&server_metadata())
 }
 
 pub(super) async fn model(call: Call) -> Result<Response> {
-    respond(&metadata::model(&call.service.grid, &*selected(&call)?)?)
+    respond(&call.service.model_metadata(&call.caller, call.segment("model"), call.segment("version"))?)
 }
 
 pub(super) async fn config(call: Call) -> Result<Response> {
-    respond(&metadata::config(&call.service.grid, &*selected(&call)?)?)
+    respond(&call.service.model_config(&call.caller, call.segment("model"), call.segment("version"))?)
 }
 
 pub(super) async fn ready(call: Call) -> Result<Response> {
-    repository::check_ready(&call.service.grid, call.segment("model"), call.segment("version"))?;
+    call.service.check_model_ready(&call.caller, call.segment("model"), call.segment("version"))?;
     respond(&json!({ "name": call.segment("model"), "ready": true }))
 }
 
 pub(super) async fn statistics(call: Call) -> Result<Response> {
     let (name, version) = (call.segment("model"), call.segment("version"));
-    respond(&repository::statistics(&call.service.grid, &call.caller, name, version)?)
+    respond(&call.service.model_statistics(&call.caller, name, version)?)
 }
 
 pub(super) async fn index(call: Call) -> Result<Response> {
@@ -68,7 +63,7 @@ pub(super) async fn index(call: Call) -> Result<Response> {
         ready: bool,
     }
     let Index { ready } = call.json(r#"{"ready": true}"#).await?;
-    respond(&repository::index(&call.service.grid, &call.caller, ready))
+    respond(&call.service.model_index(&call.caller, ready)?)
 }
 
 pub(super) async fn load(call: Call) -> Result<Response> {
@@ -78,10 +73,11 @@ pub(super) async fn load(call: Call) -> Result<Response> {
         parameters: BTreeMap<String, IgnoredAny>,
     }
     let Load { parameters } = call.json("{}").await?;
-    repository::load(&call.service.grid, call.segment("model"), !parameters.is_empty())?;
+    call.service.load_model(&call.caller, call.segment("model"), !parameters.is_empty())?;
     respond(&json!({}))
 }
 
 pub(super) async fn unload(call: Call) -> Result<Response> {
-    Err(repository::refuse_unload(&call.service.grid, call.segment("model")))
+    let Err(refusal) = call.service.unload_model(&call.caller, call.segment("model"));
+    Err(refusal)
 }

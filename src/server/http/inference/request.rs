@@ -5,8 +5,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::{JSON_LENGTH, data, response::Form};
-use crate::server::http::json::{List, Object, Short};
-use crate::server::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
+use crate::http::json::{List, Object, Short};
 use embergrid_base::{
     row::with_bare_words,
     types::{Error, Result},
@@ -14,6 +13,7 @@ use embergrid_base::{
 use embergrid_core::catalog::{MAX_PORTS, ModelVersion};
 use embergrid_engine::Tensor;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::inference::{Inputs, MAX_RANK, requested_outputs, tensor, unsupported_output};
 
 #[derive(Deserialize)]
 struct Request<'a> {

@@ -13,11 +13,12 @@ use flate2::{Compression, bufread::GzEncoder};
 use serde::Serialize;
 
 use super::{JSON_LENGTH, data::Flat};
-use crate::server::{http::encode, inference::tensor, receive::charged};
+use crate::http::encode;
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::ModelVersion;
 use embergrid_engine::Tensor;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::{inference::tensor, reservation::charged};
 
 /// A shorter response fits into one packet as it is.
 const COMPRESS_BYTES: usize = 1 << 10;

@@ -1,0 +1,76 @@
+//! The reference of settings, written from their declarations, defaults and ranges.
+
+use std::fmt::Write as _;
+
+use expect_test::expect_file;
+use toml::{Table, Value};
+
+use super::{Config, ranges::ranges};
+
+/// Where the sections are declared.
+const SOURCES: &[&str] = &[include_str!("file.rs"), include_str!("../../node/telemetry/logging.rs")];
+
+const HEAD: &str = "\
+# Settings
+
+`embergrid node` reads its settings from a TOML file (`--config`), then from the environment (`EMBERGRID_NODE__DATA_DIR` is `data_dir` under
+`[node]`), then from its flags; later ones win. An unknown key is an error with a suggestion. `embergrid node --print-config` prints the
+settings in force.
+
+Secrets are no settings. The cluster's comes from `EMBERGRID_CLUSTER_SECRET`, or from the file that `EMBERGRID_CLUSTER_SECRET_FILE` names;
+while it is being changed, the one before from `EMBERGRID_PREVIOUS_SECRET` or `EMBERGRID_PREVIOUS_SECRET_FILE`; the first administrator's
+access token from the file that `EMBERGRID_ADMIN_TOKEN_FILE` names.
+";
+
+/// A field of a section, as the source declares it.
+struct Field {
+    name: String,
+    kind: String,
+    says: String,
+}
+
+/// The fields of a struct. The source is laid out by rustfmt, and every field is documented: lints see to both.
+fn fields(of: &str) -> Vec<Field> {
+    let head = format!("pub struct {of} {{");
+    let (_, body) = SOURCES.iter().find_map(|source| source.split_once(&head)).unwrap();
+    let (mut fields, mut says) = (Vec::new(), Vec::new());
+    for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
+        if let Some(text) = line.strip_prefix("/// ") {
+            says.push(text);
+        } else if let Some((name, kind)) = line.strip_prefix("pub ").and_then(|field| field.split_once(": "))
+        {
+            let says = std::mem::take(&mut says).join(" ");
+            fields.push(Field { name: name.to_owned(), kind: kind.trim_end_matches(',').to_owned(), says });
+        }
+    }
+    fields
+}
+
+/// A value with its unit, which the name ends with.
+fn shown(name: &str, value: &Value) -> String {
+    let number = value.as_integer().unwrap_or_default();
+    match name.rsplit('_').next() {
+        Some("ms") => format!("`{value}` ms"),
+        Some("us") => format!("`{value}` µs"),
+        Some("s") => format!("`{value}` s"),
+        Some("bytes") if number >= 1 << 20 => format!("`{value}` ({} MiB)", number >> 20),
+        _ => format!("`{value}`"),
+    }
+}
+
+#[test]
+fn reference_of_settings() {
+    let config = Config::default();
+    let (defaults, ranges) = (Table::try_from(&config).unwrap(), ranges(&config));
+    let mut page = HEAD.to_owned();
+    for Field { name: section, kind, says } in fields("Config") {
+        write!(page, "\n## `[{section}]`\n\n{says}\n\n| | default | range | |\n|---|---|---|---|\n").unwrap();
+        for Field { name, says, .. } in fields(kind.rsplit(':').next().unwrap()) {
+            let default = defaults[&section].get(&name).map(|value| shown(&name, value)).unwrap_or_default();
+            let range = ranges.iter().find(|range| range.key == format!("{section}.{name}"));
+            let range = range.map(ToString::to_string).unwrap_or_default();
+            writeln!(page, "| `{name}` | {default} | {range} | {says} |").unwrap();
+        }
+    }
+    expect_file!["../../docs/reference/settings.md"].assert_eq(&page);
+}

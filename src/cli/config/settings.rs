@@ -1,0 +1,206 @@
+//! Each component's options, composed.
+
+use std::{
+    ffi::OsString,
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use toml::Table;
+
+use super::{
+    Config, Exposure, Flags, environment,
+    file::{TlsMode, TlsSection},
+    ranges, safety, secret,
+};
+use embergrid_base::types::{AccessToken, Error, Result, read_toml};
+use embergrid_node::{runtime, telemetry};
+use embergrid_server::TlsOptions;
+use embergrid_service::Limits;
+
+/// Each component's options, and where to listen.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The settings they come from.
+    pub config: Config,
+    /// Where clients are listened to.
+    pub listen: String,
+    /// Who reaches them there.
+    pub exposure: Exposure,
+    /// How clients' connections are encrypted.
+    pub tls: TlsOptions,
+    /// Where administrative acts and refusals are noted; none: nowhere.
+    pub audit_file: Option<PathBuf>,
+    /// What the node is told.
+    pub node: runtime::Options,
+    /// What one client may take up.
+    pub server: Limits,
+    /// What is logged.
+    pub telemetry: telemetry::Options,
+}
+
+impl Settings {
+    /// Composes the settings of a process: file, environment, command line.
+    ///
+    /// Refuses an unknown key with the nearest one and its place, values out of range, and what is not safe without a
+    /// cluster secret.
+    pub fn load(flags: &Flags, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self> {
+        let environment = environment.into_iter().collect();
+        let mut table = match &flags.config {
+            Some(path) => read_file(path)?,
+            None => Table::new(),
+        };
+        environment::lay_over(&environment, &mut table)?;
+        flags.lay_over(&mut table);
+        let config: Config = read_toml("the settings", &table.to_string())?;
+        let secret = secret::read(&environment, secret::SECRET)?;
+        let mut settings = Settings::compose(config, secret, secret::administrator(&environment)?)?;
+        settings.node.previous_secret = secret::read(&environment, secret::PREVIOUS)?;
+        Ok(settings)
+    }
+
+    fn compose(config: Config, secret: Option<Vec<u8>>, administrator: Option<AccessToken>) -> Result<Self> {
+        safety::check(&config.node, secret.is_some())?;
+        ranges::check(&config)?;
+        let exposure = Exposure::of(&config.node);
+        let mut node = runtime::Options {
+            data_dir: config.node.data_dir.clone(),
+            durability: durability(&config)?,
+            retain: retain(&config.storage.retain)?,
+            retain_bytes: config.storage.retain_bytes as u64,
+            wait_for_copies: Duration::from_secs(config.storage.wait_for_copies_s),
+            name: config.node.name.clone(),
+            zone: zone(config.node.zone.as_deref())?,
+            advertise: config.node.advertise.clone().unwrap_or_else(|| config.node.listen.clone()),
+            peer_listen: config.node.peer_listen.clone(),
+            peer_advertise: config.node.peer_advertise.clone(),
+            partition_count: config.node.partitions,
+            backup_count: config.node.backup_count,
+            min_in_sync: config.node.min_in_sync,
+            failure_timeout: Duration::from_millis(config.node.failure_timeout_ms.into()),
+            restart_wait: Duration::from_secs(config.node.restart_wait_s.into()),
+            hold_rollout: config.node.hold_rollout,
+            seeds: config.node.seeds.0.clone(),
+            expect: config.node.expect,
+            memory_limit: config.node.memory_limit,
+            workers: config.node.workers,
+            score_threads: config.scoring.threads,
+            inline_us: config.scoring.inline_us,
+            subscriber_credits: config.server.subscriber_credits,
+            receive_bytes: config.server.receive_bytes,
+            secret: secret.unwrap_or_default(),
+            administrator: exposure.first_administrator(administrator),
+            ..runtime::Options::default()
+        };
+        node.engine.backend =
+            config.scoring.backend.parse().map_err(|error: Error| error.within("scoring.backend"))?;
+        let limits = &mut node.engine.limits;
+        limits.bytes = config.server.model_bytes;
+        limits.nodes = config.models.operators;
+        limits.depth = config.models.depth;
+        limits.parameters = config.models.parameters;
+        limits.elements = config.models.elements;
+        limits.steps = config.models.steps;
+        limits.memory = config.models.memory_bytes;
+        limits.work = config.models.work;
+        node.partition.ops = config.partition.operations;
+        node.partition.op_bytes = config.partition.operation_bytes;
+        node.partition.sessions = config.partition.sessions;
+        node.partition.log_entries = config.partition.retained_entries;
+        node.partition.log_bytes = config.partition.retained_bytes;
+        let server = Limits {
+            frame_bytes: config.server.frame_bytes,
+            batch_bytes: config.server.batch_bytes,
+            session_operations: config.server.session_operations,
+            session_bytes: config.server.session_bytes,
+            busy_poll_us: config.server.busy_poll_us,
+            model_bytes: config.server.model_bytes,
+            calls: config.server.calls,
+            connections: config.server.connections,
+        };
+        Ok(Settings {
+            listen: config.node.listen.clone(),
+            exposure,
+            tls: tls(&config.tls, exposure)?,
+            audit_file: config.node.audit_file.clone().or_else(|| {
+                let folder = config.node.data_dir.as_ref()?;
+                Some(folder.join("audit.log"))
+            }),
+            telemetry: config.telemetry.clone(),
+            node,
+            server,
+            config,
+        })
+    }
+
+    /// Takes note of the address that is listened at: with port 0 only the system knows it.
+    pub fn listening_at(&mut self, address: SocketAddr) {
+        if self.config.node.advertise.is_none() {
+            self.node.advertise = address.to_string();
+        }
+    }
+
+    /// The settings as a TOML file. The secret is none of them.
+    pub fn to_toml(&self) -> Result<String> {
+        toml::to_string(&self.config).map_err(|error| Error::internal(format!("the settings: {error}")))
+    }
+}
+
+fn durability(config: &Config) -> Result<runtime::Durability> {
+    match config.storage.durability {
+        Some(asked) if asked != runtime::Durability::Off && config.node.data_dir.is_none() => Err(
+            Error::invalid(format!("storage.durability is `{}`, and there is no data folder", asked.name()))
+                .hint("give one: `--data-dir DIR`"),
+        ),
+        asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
+    }
+}
+
+/// An empty zone is none, as a template leaves it where a machine has no label.
+fn zone(zone: Option<&str>) -> Result<Option<String>> {
+    const MAX_BYTES: usize = 128;
+    match zone {
+        Some(zone) if zone.len() > MAX_BYTES || zone.contains(char::is_control) => {
+            Err(Error::invalid(format!("node.zone = `{}` is no name of a zone", zone.escape_debug()))
+                .hint(format!("write one line of at most {MAX_BYTES} bytes")))
+        }
+        zone => Ok(zone.filter(|zone| !zone.is_empty()).map(str::to_owned)),
+    }
+}
+
+fn retain(text: &str) -> Result<Duration> {
+    let span = text
+        .parse::<jiff::Span>()
+        .and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()));
+    span.and_then(Duration::try_from).map_err(|_| {
+        Error::invalid(format!("storage.retain = `{text}` is no duration")).hint("write `90s`, `1h` or `7d`")
+    })
+}
+
+fn tls(section: &TlsSection, exposure: Exposure) -> Result<TlsOptions> {
+    let certificate = match (&section.certificate, &section.key) {
+        (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
+        (None, None) => None,
+        _ => {
+            return Err(
+                Error::invalid("only one of tls.certificate and tls.key is set").hint("set both, or none")
+            );
+        }
+    };
+    Ok(TlsOptions {
+        is_required: section.mode.map_or(exposure.requires_tls(), |mode| mode == TlsMode::Required),
+        certificate,
+        client_authority: section.client_ca.clone(),
+    })
+}
+
+fn read_file(path: &Path) -> Result<Table> {
+    let place = path.display().to_string();
+    let text = fs::read_to_string(path)
+        .map_err(|error| Error::invalid(format!("the settings file `{place}` cannot be read: {error}")))?;
+    // Checked alone first: only here has a key a line.
+    read_toml::<Config>(&place, &text)?;
+    read_toml(&place, &text)
+}

@@ -1,0 +1,148 @@
+//! Authentication of requests: TLS where it is required, and the bearer token.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
+
+use axum::{
+    extract::{Request, State},
+    http::{HeaderMap, header::AUTHORIZATION, request::Parts},
+    response::Response,
+};
+use prost::Message;
+use prost_types::FileDescriptorSet;
+
+use super::{connections::Connection, http};
+use embergrid_base::types::{AccessToken, Class, Error, Result};
+use embergrid_client::wire::DESCRIPTORS;
+use embergrid_service::{Caller, Service};
+
+/// The names of all gRPC methods, as `Admin/DropMap`.
+static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let files = FileDescriptorSet::decode(DESCRIPTORS).expect("the build has encoded the descriptors").file;
+    let services = files.iter().flat_map(|file| &file.service);
+    services
+        .flat_map(|service| {
+            service.method.iter().map(|method| format!("{}/{}", service.name(), method.name()))
+        })
+        .collect()
+});
+
+/// Finds the callers of requests.
+#[derive(Clone)]
+pub(super) struct Authenticator {
+    pub(super) service: Service,
+    /// Whether clients on other machines must use TLS.
+    pub(super) requires_tls: bool,
+}
+
+impl Authenticator {
+    /// Finds the caller of a request. A refusal is written to the audit log.
+    pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
+        let connection = request.extensions.get::<Connection>();
+        let (call, address) = (call_at(request.uri.path()), connection.and_then(|it| it.address));
+        if self.requires_tls {
+            check_private(connection)
+                .inspect_err(|error| self.service.audit_refusal(call, address, error))?;
+        }
+        self.service.authenticate(call, address, || bearer_token(&request.headers)).await
+    }
+}
+
+/// The name of the call at a path, for the audit log. HTTP has keys in its paths, which belong in no log.
+fn call_at(path: &str) -> &'static str {
+    let method = path.strip_prefix("/embergrid.v1.").or_else(|| path.strip_prefix("/inference."));
+    method.and_then(|method| METHODS.get(method)).map_or("HTTP", String::as_str)
+}
+
+/// Middleware that gives a gRPC call its caller. Without one, the request is refused in its own protocol.
+pub(super) async fn identify(
+    State(authenticator): State<Arc<Authenticator>>,
+    request: Request,
+) -> std::result::Result<Request, Response> {
+    let (mut head, body) = request.into_parts();
+    let caller = authenticator
+        .caller(&head)
+        .await
+        .map_err(|error| http::refusal(error, http::is_grpc(&head.headers)))?;
+    head.extensions.insert(caller);
+    Ok(Request::from_parts(head, body))
+}
+
+/// Refuses a request that others on the network can read, or change.
+fn check_private(connection: Option<&Connection>) -> Result<()> {
+    match connection {
+        Some(connection) if !connection.is_private() => {
+            Err(Error::new(Class::Denied, "this node takes no requests without TLS").hint(
+                "`embergrid cluster ca` prints the authority to trust, on the node's own machine; commands take the file by \
+                 `--ca` or EMBERGRID_CA, and HTTP clients call `https://`",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Result<AccessToken> {
+    const SCHEME: &str = "bearer ";
+    let refuse = |message: &'static str| {
+        Error::new(Class::Unauthenticated, message).hint(
+            "send `authorization: Bearer TOKEN`; the command line takes the token from EMBERGRID_TOKEN, or from \
+             the file that EMBERGRID_TOKEN_FILE names",
+        )
+    };
+    let header = headers.get(AUTHORIZATION).ok_or_else(|| refuse("this cluster asks for an access token"))?;
+    let token = header.to_str().ok().and_then(|text| {
+        let (scheme, token) = text.split_at_checked(SCHEME.len())?;
+        scheme.eq_ignore_ascii_case(SCHEME).then_some(token)?.trim().parse().ok()
+    });
+    token.ok_or_else(|| refuse("the `authorization` header holds no access token"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_grpc_methods_reach_the_audit_log() {
+        assert_eq!(call_at("/embergrid.v1.Admin/Status"), "Admin/Status");
+        assert_eq!(call_at("/inference.GRPCInferenceService/ModelInfer"), "GRPCInferenceService/ModelInfer");
+        for path in ["/embergrid.v1.Admin/4111", "/v1/maps/cards/rows/4111"] {
+            assert_eq!(call_at(path), "HTTP");
+        }
+    }
+
+    #[test]
+    fn without_tls_only_the_nodes_own_machine_is_heard() {
+        for (address, is_encrypted, is_heard) in [
+            ("127.0.0.1", false, true),
+            ("::1", false, true),
+            ("10.0.0.7", true, true),
+            ("10.0.0.7", false, false),
+            ("::ffff:10.0.0.7", false, false),
+        ] {
+            let connection = Connection::from(address.parse().unwrap(), is_encrypted);
+            assert_eq!(check_private(Some(&connection)).is_ok(), is_heard, "{address}");
+        }
+    }
+
+    #[test]
+    fn a_token_comes_as_a_bearer_token() {
+        let token = "0f".repeat(32);
+        let read = |value: &str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(AUTHORIZATION, value.parse().unwrap());
+            bearer_token(&headers)
+        };
+        for scheme in ["Bearer", "bearer", "BEARER "] {
+            assert_eq!(read(&format!("{scheme} {token}")), token.parse());
+        }
+        for wrong in ["", "Bearer", "Bearer ", &token, &format!("Basic {token}"), &format!("Bearer {token}0")]
+        {
+            let error = read(wrong).unwrap_err();
+            assert_eq!(error.class, Class::Unauthenticated, "{wrong}");
+            assert!(!error.to_string().contains(&token));
+        }
+        assert!(bearer_token(&HeaderMap::new()).unwrap_err().message.contains("asks for an access token"));
+    }
+}

@@ -1,0 +1,179 @@
+//! The client port: gRPC and HTTP.
+//!
+//! The path decides: `/embergrid.v1.*`, `/inference.*` and reflection are gRPC, everything else is HTTP. Both are adapters that
+//! translate requests into calls of the [`Service`], which checks grants and writes the audit log.
+//!
+//! Every request passes through one entry point, which bounds it before it is decoded, and is then authenticated. Connections
+//! are counted, and idle ones are closed to admit new ones.
+
+// The futures of axum and tonic nest deeper than the default limit.
+#![recursion_limit = "256"]
+
+mod authentication;
+mod connections;
+mod cross_site;
+mod entry;
+mod grpc;
+mod hosts;
+mod http;
+mod inflate;
+mod offload;
+mod receive;
+#[cfg(test)]
+mod reference;
+mod startup;
+mod tls;
+
+use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use axum::{Router, middleware::map_request_with_state};
+use futures_util::FutureExt;
+use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::server::Server as Transport;
+
+pub use tls::TlsOptions;
+
+use self::{
+    authentication::Authenticator,
+    connections::{ACCEPT_BACKLOG, Connections, accept, streams},
+    entry::Entry,
+    grpc::MessageAdmission,
+    hosts::Hosts,
+    tls::Tls,
+};
+use embergrid_base::types::{Error, Result};
+use embergrid_node::runtime::{Grid, Lanes};
+use embergrid_service::{Limits, Options, Service};
+
+/// HTTP/2 flow control: the bytes that a client may send ahead on one stream.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// The same for one connection.
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// A connection is pinged after so long without traffic, and closed if the answer takes as long.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// Graceful shutdown: the time limit for requests under way.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
+
+/// A port that listens for clients.
+#[derive(Debug)]
+pub struct Server {
+    listener: TcpListener,
+    /// Names by which clients may call the node, beside those that it advertises.
+    hosts: Vec<String>,
+    audit_file: Option<PathBuf>,
+    tls: TlsOptions,
+}
+
+impl Server {
+    /// Listens at `address`, as `host:port`.
+    pub async fn bind(address: &str) -> Result<Self> {
+        let listener = TcpListener::bind(address).await.map_err(|error| match error.kind() {
+            ErrorKind::AddrInUse => Error::conflict(format!("the address {address} is in use"))
+                .hint("does a node run there already? choose another with `--listen`"),
+            _ => Error::invalid(format!("cannot listen at {address}: {error}"))
+                .hint("addresses are written host:port"),
+        })?;
+        Ok(Server { listener, hosts: Vec::new(), audit_file: None, tls: TlsOptions::default() })
+    }
+
+    /// Answers to these names too, beside addresses, `localhost` and what the nodes advertise.
+    #[must_use]
+    pub fn called(self, hosts: Vec<String>) -> Self {
+        Server { hosts, ..self }
+    }
+
+    /// Has administrative acts and refusals noted in this file.
+    #[must_use]
+    pub fn audited_in(self, file: PathBuf) -> Self {
+        Server { audit_file: Some(file), ..self }
+    }
+
+    /// Encrypts connections so. Refuses files that are missing or damaged.
+    pub fn encrypted(self, tls: TlsOptions) -> Result<Self> {
+        tls.check()?;
+        Ok(Server { tls, ..self })
+    }
+
+    /// Whether clients on other machines must use TLS.
+    pub fn requires_tls(&self) -> bool {
+        self.tls.is_required
+    }
+
+    /// The address where it listens.
+    pub fn address(&self) -> Result<SocketAddr> {
+        self.listener.local_addr().map_err(|error| Error::internal(format!("the listening socket: {error}")))
+    }
+
+    /// The names and the address for the node's certificate, beside those that it knows itself.
+    fn names(&self) -> Result<Vec<String>> {
+        let address = self.address()?.ip();
+        let listening = Some(address).filter(|address| !address.is_unspecified());
+        Ok(self.hosts.iter().cloned().chain(listening.map(|address| address.to_string())).collect())
+    }
+
+    /// Serves a node until `stop` is ready. Then no connection is accepted, streams are ended, and requests under way may
+    /// finish within three seconds.
+    pub async fn serve(self, grid: Grid, limits: Limits, stop: impl Future<Output = ()>) -> Result<()> {
+        let has_operators_certificate = self.tls.certificate.is_some();
+        let options = Options { limits, audit_file: self.audit_file.clone(), has_operators_certificate };
+        let (service, mut background) = Service::start(grid.clone(), options)?;
+        let authenticator = Authenticator { service: service.clone(), requires_tls: self.tls.is_required };
+        let shutdown = CancellationToken::new();
+        let lanes = Lanes::start(grid.workers())?;
+        let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
+        let mut renewal = JoinSet::from_iter([renewing]);
+        let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
+        let grpc = grpc::routes(service.clone())?.into_axum_router();
+        let mut serving = JoinSet::new();
+        let mut threads = Vec::new();
+        for runtime in lanes.runtimes() {
+            let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
+            let accepted = streams(accepted, tls.clone());
+            // Each thread has its own, so that threads do not contend for reference counts.
+            let routes = routes(grpc.clone(), Arc::new(authenticator.clone()));
+            let messages = MessageAdmission::new(limits.frame_bytes)?;
+            let entry = Entry::new(hosts.clone(), grid.receive_budget().clone(), messages, routes);
+            let stopped = shutdown.clone().cancelled_owned();
+            serving
+                .spawn_on(transport(limits).serve_with_incoming_shutdown(entry, accepted, stopped), runtime);
+            threads.push(sender);
+        }
+        let connections = Connections::new(limits.connections);
+        let failed = |error: &dyn std::error::Error| Error::internal(format!("the server failed: {error}"));
+        let ended = tokio::select! {
+            () = accept(&self.listener, &connections, threads) => Err(Error::internal("the server failed")),
+            Some(served) = serving.join_next() => match served {
+                Ok(served) => served.map_err(|error| failed(&error)),
+                Err(panic) => Err(failed(&panic)),
+            },
+            error = background.failed() => Err(error),
+            Some(_) = renewal.join_next() => Err(Error::internal("the task that renews the certificate has ended")),
+            () = stop => {
+                background.end_streams();
+                shutdown.cancel();
+                // Requests that have not finished by then end with their thread.
+                let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving.join_all()).await;
+                Ok(())
+            }
+        };
+        background.stop().await;
+        ended
+    }
+}
+
+fn transport(limits: Limits) -> Transport {
+    Transport::builder()
+        .accept_http1(true)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(limits.calls)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE))
+}
+
+/// Both protocols on one port.
+fn routes(grpc: Router, authenticator: Arc<Authenticator>) -> Router {
+    let identify = map_request_with_state(authenticator.clone(), authentication::identify);
+    grpc.reset_fallback().layer(identify).merge(http::routes(&authenticator)).fallback(http::unknown)
+}

@@ -1,0 +1,120 @@
+//! Access control: who calls, and what they may do.
+//!
+//! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything else looks at it.
+//! - Each method of the service checks the grant that it needs, with [`Caller::check`].
+//! - Operations on rows are checked one by one, in the [pipeline](super::pipeline).
+//!
+//! A cluster without users lets every client do everything. Calls between nodes are not checked: the node that the client
+//! reached has done so.
+
+mod caller;
+mod logins;
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use tokio::{sync::watch, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+
+pub(super) use self::caller::Act;
+pub use self::caller::Caller;
+
+use self::logins::{Login, Logins};
+use super::{Service, audit::Audit};
+use embergrid_base::types::{AccessToken, Error, Result, Timestamp};
+use embergrid_node::runtime::Grid;
+
+/// The longest wait for a token to expire, as clocks may be set meanwhile.
+const EXPIRY_CHECK: Duration = Duration::from_secs(60);
+
+/// Finds callers by their access tokens.
+#[derive(Clone)]
+pub(super) struct Access {
+    grid: Grid,
+    logins: watch::Receiver<Arc<Logins>>,
+    audit: Audit,
+}
+
+impl Access {
+    /// Follows the users of the cluster for as long as the tasks live. All streams end at the shutdown.
+    pub(super) fn start(
+        grid: &Grid,
+        audit: Audit,
+        shutdown: CancellationToken,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
+        let first = Logins::default().renewed(&grid.catalog(), grid.time_of_day(), &shutdown);
+        let (sender, logins) = watch::channel(Arc::new(first));
+        tasks.spawn(follow(grid.clone(), sender, shutdown));
+        Access { grid: grid.clone(), logins, audit }
+    }
+
+    async fn login(&self, token: impl FnOnce() -> Result<AccessToken>) -> Result<Arc<Login>> {
+        let logins = self.logins.borrow().clone();
+        if let Some(anyone) = logins.anyone() {
+            return Ok(anyone.clone());
+        }
+        let token = token()?.digest();
+        if let Some(login) = logins.of(token) {
+            return Ok(login.clone());
+        }
+        // The node may have heard of the user a moment ago.
+        let version = self.grid.catalog().version;
+        let mut following = self.logins.clone();
+        let latest = following.wait_for(|logins| logins.version() >= version).await;
+        let latest = latest.map_err(|_| Error::unavailable("the node is shutting down"))?;
+        latest.of(token).cloned().ok_or_else(logins::invalid_token)
+    }
+}
+
+impl Service {
+    /// Identifies the client at `address`. `token` is called only if the cluster has users. A refusal is written to the audit
+    /// log under the name `call`.
+    ///
+    /// # Errors
+    /// That of `token`, or `unauthenticated` if the token is not valid.
+    pub async fn authenticate(
+        &self,
+        call: &'static str,
+        address: Option<IpAddr>,
+        token: impl FnOnce() -> Result<AccessToken>,
+    ) -> Result<Caller> {
+        let login = self.access.login(token).await;
+        let login = login.inspect_err(|error| self.audit_refusal(call, address, error))?;
+        Ok(Caller::new(login, address, self.access.audit.clone()))
+    }
+
+    /// Writes to the audit log that an adapter has refused a client before identifying it.
+    pub fn audit_refusal(&self, call: &'static str, address: Option<IpAddr>, error: &Error) {
+        self.access.audit.refuse(None, address, call, None, error);
+    }
+}
+
+/// The model's name in `name`, `name@alias` or `name@1`.
+pub fn model_of(reference: &str) -> &str {
+    reference.split('@').next().unwrap_or_default()
+}
+
+/// Keeps the logins in step with the catalog, and ends the streams of those that are no longer valid.
+async fn follow(grid: Grid, sender: watch::Sender<Arc<Logins>>, shutdown: CancellationToken) {
+    let mut catalog = grid.follow();
+    loop {
+        let latest = catalog.borrow_and_update().clone();
+        let now = grid.time_of_day();
+        let present = sender.borrow().clone();
+        if present.are_outdated(&latest, now) {
+            let renewed = Arc::new(present.renewed(&latest, now, &shutdown));
+            sender.send_replace(renewed.clone());
+            present.end_all_but(&renewed);
+        }
+        let expiry = sender.borrow().next_expiry();
+        tokio::select! {
+            changed = catalog.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(until(expiry, now)), if expiry.is_some() => {}
+        }
+    }
+}
+
+fn until(expiry: Option<Timestamp>, now: Timestamp) -> Duration {
+    let left_ms = expiry.map_or(i64::MAX, |expiry| expiry.0.saturating_sub(now.0)).max(0);
+    Duration::from_millis(left_ms.unsigned_abs()).min(EXPIRY_CHECK)
+}

@@ -1,0 +1,114 @@
+//! Jobs: how they are started and described.
+
+use futures_util::FutureExt;
+
+use crate::{Caller, Service, access::Act, size};
+use embergrid_base::types::{JobId, Result, Timestamp};
+use embergrid_client::wire::v1;
+use embergrid_core::catalog::{Action, Job, JobTask};
+
+impl Service {
+    /// Starts a job over the rows that the map has now. A condition takes `read`, as the progress tells how many rows match it.
+    pub async fn start_job(
+        &self,
+        caller: &Caller,
+        request: v1::StartJobRequest,
+    ) -> Result<v1::JobDescription> {
+        let act = caller.begin("Admin/StartJob", Action::Define(&request.map), &request.binding)?;
+        let job = self.perform(act, self.launch(caller, request).boxed()).await?;
+        self.job(caller, job)
+    }
+
+    async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
+        let v1::StartJobRequest { map, binding, r#where, backfill } = request;
+        if backfill {
+            let catalog = self.grid.catalog();
+            let map = catalog.map(&map)?;
+            let running = catalog
+                .jobs()
+                .find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over());
+            return match running {
+                Some(job) => Ok(job.id),
+                None => self.start_backfill(map, map.features_added(None)).await,
+            };
+        }
+        if r#where.is_some() {
+            caller.check("Admin/StartJob", Action::Read(&map))?;
+        }
+        let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
+        self.grid.start_job(&map, &binding, r#where.as_deref(), rows).await
+    }
+
+    /// The jobs that the cluster remembers, on maps that the caller may define.
+    pub fn list_jobs(&self, caller: &Caller) -> Result<Vec<v1::JobDescription>> {
+        caller.check("Admin/ListJobs", Action::Connect)?;
+        let (catalog, now) = (self.grid.catalog(), self.grid.time_of_day());
+        let jobs = catalog.jobs().filter(|job| caller.may(Action::Define(&job.map_name)));
+        Ok(jobs.map(|job| description(caller, job, now)).collect())
+    }
+
+    /// The state and progress of a job.
+    pub fn describe_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        caller
+            .check_indirect("Admin/DescribeJob", Action::Define(&self.grid.catalog().job(job)?.map_name))?;
+        self.job(caller, job)
+    }
+
+    /// Pauses a job.
+    pub async fn pause_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        let act = self.begin_on_job(caller, "Admin/PauseJob", job)?;
+        self.perform(act, self.grid.pause_job(job).boxed()).await?;
+        self.job(caller, job)
+    }
+
+    /// Resumes a paused job.
+    pub async fn resume_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        let act = self.begin_on_job(caller, "Admin/ResumeJob", job)?;
+        self.perform(act, self.grid.resume_job(job).boxed()).await?;
+        self.job(caller, job)
+    }
+
+    /// Cancels a job. The scores that it has written stay.
+    pub async fn cancel_job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        let act = self.begin_on_job(caller, "Admin/CancelJob", job)?;
+        self.perform(act, self.grid.cancel_job(job).boxed()).await?;
+        self.job(caller, job)
+    }
+
+    fn begin_on_job(&self, caller: &Caller, call: &'static str, job: JobId) -> Result<Act> {
+        caller.begin_indirect(
+            call,
+            Action::Define(&self.grid.catalog().job(job)?.map_name),
+            &job.0.to_string(),
+        )
+    }
+
+    fn job(&self, caller: &Caller, job: JobId) -> Result<v1::JobDescription> {
+        Ok(description(caller, self.grid.catalog().job(job)?, self.grid.time_of_day()))
+    }
+}
+
+/// What tells of rows is left out for a caller who may not read them.
+fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription {
+    let may_read = caller.may(Action::Read(&job.map_name));
+    let (binding, condition, features) = match job.task.clone() {
+        JobTask::Score { binding_name, condition, .. } => (binding_name, condition, Vec::new()),
+        JobTask::Backfill { features } => (String::new(), None, features),
+    };
+    let count = |rows: u64| if may_read { rows } else { 0 };
+    v1::JobDescription {
+        job: job.id.0,
+        map: job.map_name.clone(),
+        binding,
+        features,
+        r#where: condition.filter(|_| may_read),
+        state: job.state.to_string(),
+        total: count(job.total()),
+        done: count(job.tally.done),
+        refused: count(job.tally.refused),
+        counts_withheld: !may_read,
+        seconds: job.ran_ms(now) as f64 / 1e3,
+        reason: job.reason.clone(),
+        refusal: job.refusal.clone().filter(|_| may_read),
+    }
+}

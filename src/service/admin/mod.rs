@@ -1,0 +1,28 @@
+//! Administrative calls. Each checks its grant; those that change something are recorded in the audit log.
+
+mod cluster;
+mod definitions;
+pub mod describe;
+mod jobs;
+mod models;
+mod users;
+
+use futures_util::{FutureExt, future::BoxFuture};
+
+use crate::{Service, access::Act};
+use embergrid_base::types::Result;
+use embergrid_core::catalog::{Command, Response};
+
+impl Service {
+    /// Does the work of an act, and records its outcome. The work is boxed so that this is compiled once per result type.
+    pub(crate) async fn perform<T>(&self, mut act: Act, work: BoxFuture<'_, Result<T>>) -> Result<T> {
+        let outcome = work.await;
+        act.end(outcome.as_ref().err()).await;
+        outcome.map_err(|error| self.disclose(act.caller(), error))
+    }
+
+    /// Performs an act that consists of one change of the catalog.
+    pub(crate) async fn propose(&self, act: Act, command: Command) -> Result<Response> {
+        self.perform(act, self.grid.propose(command).boxed()).await
+    }
+}

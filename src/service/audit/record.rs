@@ -1,0 +1,87 @@
+//! PURE: one line of the audit log.
+
+use std::net::IpAddr;
+
+use serde_json::json;
+
+use embergrid_base::types::{Error, Timestamp};
+
+/// The longest text that a client chooses, in characters.
+const MAX_CHARS: usize = 256;
+
+/// What happened, but for the time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Record {
+    /// Who: none if the cluster has no users, or the client showed no valid token.
+    user: Option<String>,
+    from: Option<IpAddr>,
+    /// What: a call as `Admin/DropMap`, or an operation as `put`.
+    call: &'static str,
+    /// The map, model, binding, job, node or user that it was about.
+    on: Option<String>,
+    /// `done`, or the class of the error. Its message may hold keys or conditions.
+    outcome: &'static str,
+}
+
+impl Record {
+    pub(crate) fn new(
+        user: Option<&str>,
+        from: Option<IpAddr>,
+        call: &'static str,
+        on: Option<String>,
+        error: Option<&Error>,
+    ) -> Self {
+        Record {
+            user: user.map(str::to_owned),
+            from,
+            call,
+            on: on.map(|text| text.chars().take(MAX_CHARS).map(printable).collect()),
+            outcome: error.map_or("done", |error| error.class.name()),
+        }
+    }
+
+    /// Stands for this user's refusals with this outcome, when they are too many to tell apart.
+    pub(super) fn others(&self) -> Self {
+        Record { user: self.user.clone(), from: None, call: "others", on: None, outcome: self.outcome }
+    }
+
+    /// As JSON, with the end of the line; `count` says how many equal ones there were.
+    pub(super) fn line(&self, at: Timestamp, count: u64) -> String {
+        let Record { user, from, call, on, outcome } = self;
+        let line = json!({
+            "at": at.to_string(),
+            "user": user,
+            "from": from,
+            "call": call,
+            "on": on,
+            "outcome": outcome,
+            "count": count,
+        });
+        format!("{line}\n")
+    }
+}
+
+/// Names are ASCII. Anything else would take up to six bytes of a line.
+fn printable(c: char) -> char {
+    if c == ' ' || c.is_ascii_graphic() { c } else { '?' }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_one_line_of_json_whatever_a_client_calls_things() {
+        let error = Error::not_found("there is no map, and 4111 1111 is a key");
+        let on = format!("a\"\n{}", "x".repeat(1 << 20));
+        let record =
+            Record::new(Some("ops"), Some([10, 0, 0, 7].into()), "Admin/DropMap", Some(on), Some(&error));
+        let line = record.line(Timestamp(0), 3);
+        assert_eq!((line.lines().count(), line.len() < 500), (1, true));
+        let read: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let said = ["at", "user", "from", "call", "outcome"].map(|key| read[key].as_str().unwrap());
+        assert_eq!(said, ["1970-01-01T00:00:00Z", "ops", "10.0.0.7", "Admin/DropMap", "not_found"]);
+        assert_eq!(read["count"], 3);
+        assert!(read["on"].as_str().unwrap().starts_with("a\"?xx"));
+    }
+}

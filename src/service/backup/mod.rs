@@ -1,0 +1,101 @@
+//! Backup and restore of a running cluster. The client keeps the files, and reads only the lists in `metadata.json`:
+//!
+//! - `DIGEST.model`: the bytes of a model;
+//! - `PARTITION.rows`: blocks of rows and histories as of one log position, each behind its length (4);
+//! - `metadata.json`: see [`Summary`].
+
+mod read;
+mod restore;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use embergrid_base::types::{MapId, PartitionId, Result, Seq};
+use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
+use embergrid_core::catalog::{Action, Command, Metadata, RestoreStep};
+use embergrid_node::{net::Net, runtime::Grid};
+use futures_util::{
+    FutureExt,
+    stream::{BoxStream, try_unfold},
+};
+use serde::{Deserialize, Serialize};
+
+use self::{read::Backup, restore::Restore};
+use super::{Caller, Service, access::Act, gather, stream};
+
+const METADATA: &str = "metadata.json";
+/// The format of all these files.
+const FORMAT: u32 = 2;
+
+/// The content of `metadata.json`.
+#[derive(Serialize, Deserialize)]
+struct Summary<M = Metadata> {
+    format: u32,
+    /// Random. An interrupted restore goes on with the same backup only.
+    id: u64,
+    /// No row has a later version.
+    seq: Seq,
+    /// The rows and histories in all files, by which a restore knows that it is complete.
+    records: u64,
+    /// The XXH3 checksum of each of the other files.
+    files: BTreeMap<String, u64>,
+    /// The partitions that were left out.
+    skipped_partitions: Vec<PartitionId>,
+    /// The model versions whose files were left out, as `name@1`.
+    skipped_models: Vec<String>,
+    /// The names of the maps whose features await a backfill.
+    awaiting_backfill: BTreeSet<String>,
+    /// For each of these maps, the number of series that are ready in all partitions.
+    ready_series: BTreeMap<MapId, usize>,
+    metadata: M,
+}
+
+impl Service {
+    /// Streams the files of a backup, as fast as they are read. With `skip_lost` it leaves out lost partitions and models
+    /// instead of failing. The audit log records the backup when the stream ends.
+    pub async fn backup(
+        &self,
+        caller: &Caller,
+        skip_lost: bool,
+    ) -> Result<BoxStream<'static, Result<BackupPiece>>> {
+        let mut act = caller.begin("Admin/Backup", Action::Operate, "all maps")?;
+        match Backup::begin(self.grid.clone(), skip_lost) {
+            Ok(backup) => Ok(stream::until(try_unfold((backup, act), next_piece), caller.clone().ended())),
+            Err(error) => {
+                act.end(Some(&error)).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Restores a backup from its files. An interrupted restore can be repeated with the same backup, or aborted.
+    pub async fn restore(
+        &self,
+        caller: &Caller,
+        pieces: BoxStream<'static, Result<BackupPiece>>,
+    ) -> Result<RestoreReply> {
+        let act = caller.begin("Admin/Restore", Action::Operate, "all maps")?;
+        self.perform(act, Restore::new(self.grid.clone(), self.limits.model_bytes).run(pieces).boxed()).await
+    }
+
+    /// Aborts the restore that is open.
+    pub async fn abort_restore(&self, caller: &Caller) -> Result<()> {
+        let act = caller.begin("Admin/AbortRestore", Action::Operate, "all maps")?;
+        self.propose(act, Command::Restore(RestoreStep::Abort)).await.map(drop)
+    }
+}
+
+/// The next piece of a backup, whose act ends with the last one.
+async fn next_piece((backup, mut act): (Backup, Act)) -> Result<Option<(BackupPiece, (Backup, Act))>> {
+    let next = backup.next().await;
+    if let Ok(Some((piece, backup))) = next {
+        return Ok(Some((piece, (backup, act))));
+    }
+    act.end(next.as_ref().err()).await;
+    next.map(|_| None)
+}
+
+/// Answers other nodes from now on.
+pub(super) fn serve(grid: &Grid, net: &Net) {
+    gather::serve::<read::ReadPage>(grid, net);
+    gather::serve::<restore::StoreBlock>(grid, net);
+}

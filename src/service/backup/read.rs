@@ -1,0 +1,192 @@
+//! Takes a backup: one partition after the other, as fast as the client reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
+use embergrid_client::wire::v1::BackupPiece;
+use embergrid_node::{
+    net::codec,
+    runtime::{BackupCursor, BackupPage, Grid},
+};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{FORMAT, METADATA, Summary};
+use crate::gather::{PartitionRequest, Parts, gather};
+
+const PIECE_BYTES: usize = 1 << 20;
+const SKIP_LOST: &str = "`embergrid backup --skip-lost` saves all the rest";
+
+/// Asks a primary for a page of its snapshot.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct ReadPage(Option<BackupCursor>);
+
+impl PartitionRequest for ReadPage {
+    const NAME: &'static str = "server.backup";
+    type Part = BackupPage;
+
+    async fn answer(&self, grid: &Grid, partitions: Vec<PartitionId>) -> Parts<BackupPage> {
+        let mut parts = Vec::new();
+        for partition in partitions {
+            parts.push((partition, grid.backup_page(partition, self.0).await));
+        }
+        parts
+    }
+}
+
+/// A backup under way.
+pub(crate) struct Backup {
+    grid: Grid,
+    skips_lost: bool,
+    summary: Summary,
+    /// Those that are left.
+    models: BTreeSet<Digest>,
+    /// The partition that is being read, how far that is, and its records so far.
+    partition: PartitionId,
+    cursor: Option<BackupCursor>,
+    records: u64,
+    /// What is read and not sent.
+    rest: BackupPiece,
+    /// Of what was sent of that file.
+    checksum: Box<Xxh3>,
+}
+
+impl Backup {
+    pub(crate) fn begin(grid: Grid, skips_lost: bool) -> Result<Self> {
+        let catalog = grid.catalog();
+        if catalog.restoring.is_some() {
+            return Err(
+                Error::conflict("a backup is being restored").hint("finish `embergrid restore` first")
+            );
+        }
+        let summary = Summary {
+            format: FORMAT,
+            id: fastrand::u64(..),
+            seq: Seq(0),
+            records: 0,
+            files: BTreeMap::new(),
+            skipped_partitions: Vec::new(),
+            skipped_models: Vec::new(),
+            awaiting_backfill: BTreeSet::new(),
+            ready_series: BTreeMap::new(),
+            metadata: catalog.metadata(),
+        };
+        let models = catalog.model_versions().map(|version| version.digest).collect();
+        Ok(Backup {
+            grid,
+            skips_lost,
+            summary,
+            models,
+            partition: PartitionId(0),
+            cursor: None,
+            records: 0,
+            rest: BackupPiece::default(),
+            checksum: Box::default(),
+        })
+    }
+
+    /// The next piece; none after the last.
+    pub(crate) async fn next(mut self) -> Result<Option<(BackupPiece, Self)>> {
+        while self.rest.data.is_empty() && !self.rest.first {
+            let read = match self.models.pop_first() {
+                Some(digest) => self.read_model(digest).await?,
+                None if self.partition.0 < self.grid.partition_count() => self.read_partition().await?,
+                None if self.rest.file == METADATA => return Ok(None),
+                None => Some(self.summarize()?),
+            };
+            self.rest = read.unwrap_or_default();
+        }
+        let data = self.rest.data.split_to(self.rest.data.len().min(PIECE_BYTES));
+        let piece =
+            BackupPiece { file: self.rest.file.clone(), first: std::mem::take(&mut self.rest.first), data };
+        if piece.first {
+            self.checksum.reset();
+        }
+        self.checksum.update(&piece.data);
+        self.summary.files.insert(piece.file.clone(), self.checksum.digest());
+        Ok(Some((piece, self)))
+    }
+
+    /// The file of a model; none if it is left out.
+    async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupPiece>> {
+        let error = match self.grid.model_bytes(digest).await {
+            Ok(bytes) => return Ok(Some(whole(format!("{digest}.model"), bytes))),
+            Err(error) => error,
+        };
+        let catalog = self.grid.catalog();
+        let versions = catalog.model_versions().filter(|version| version.digest == digest);
+        let names: Vec<_> = versions.map(|version| format!("{}@{}", version.name, version.version)).collect();
+        if !self.skips_lost {
+            let error = error.within(format_args!("model {}", names.join(", ")));
+            return Err(error.hint(format!("deploy the same file again; or {SKIP_LOST}")));
+        }
+        self.summary.skipped_models.extend(names);
+        Ok(None)
+    }
+
+    /// The next page of the present partition; none if the partition is left out.
+    async fn read_partition(&mut self) -> Result<Option<BackupPiece>> {
+        let (catalog, partition) = (self.grid.catalog(), self.partition);
+        let primary = catalog.configuration(partition).and_then(|held| held.primary_node());
+        if self.cursor.is_some() || primary.is_some_and(|node| catalog.is_up(node)) {
+            return self.read_rows().await.map(Some);
+        }
+        if !self.skips_lost {
+            let lost = format!("partition {partition} is lost, or the nodes that have its rows are down");
+            return Err(Error::unavailable(lost).hint(SKIP_LOST));
+        }
+        self.summary.skipped_partitions.push(partition);
+        self.partition.0 += 1;
+        Ok(None)
+    }
+
+    /// Notes the features that are not ready in a partition. A restore mixes partitions, so the least ready one counts.
+    fn note_ready_series(&mut self, ready_series: BTreeMap<MapId, usize>) {
+        let view = self.grid.view();
+        for (id, ready) in ready_series {
+            let Some((map, layout)) = view.maps.get(&id).zip(view.layouts.get(&id)) else { continue };
+            if ready < layout.series() {
+                let least = self.summary.ready_series.entry(id).or_insert(ready);
+                *least = ready.min(*least);
+                self.summary.awaiting_backfill.insert(map.map.name.clone());
+            }
+        }
+    }
+
+    async fn read_rows(&mut self) -> Result<BackupPiece> {
+        let (mut found, mut data, partition) = (None, Vec::new(), self.partition);
+        gather(&self.grid, &ReadPage(self.cursor.take()), [partition], |_, page| found = Some(page)).await?;
+        let BackupPage { is_first, seq, ready_series, next } =
+            found.ok_or_else(|| Error::internal("a partition has not answered"))?;
+        if is_first {
+            self.records = 0;
+            self.note_ready_series(ready_series);
+        }
+        if let Some((block, cursor)) = next {
+            let encoded = codec::encode(&block)?;
+            data = [&(encoded.len() as u32).to_le_bytes()[..], &encoded].concat();
+            self.records += block.rows.len() as u64;
+            self.cursor = Some(cursor);
+        } else {
+            self.summary.seq = self.summary.seq.max(seq);
+            self.summary.records += self.records;
+            self.partition.0 += 1;
+        }
+        Ok(BackupPiece { file: format!("{:04}.rows", partition.0), first: is_first, data: data.into() })
+    }
+
+    fn summarize(&self) -> Result<BackupPiece> {
+        if self.grid.catalog().metadata() != self.summary.metadata {
+            return Err(Error::conflict("maps, models, bindings or jobs have changed during the backup")
+                .hint("take it again"));
+        }
+        let json = serde_json::to_vec(&self.summary)
+            .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
+        Ok(whole(METADATA.to_owned(), json.into()))
+    }
+}
+
+fn whole(file: String, data: Bytes) -> BackupPiece {
+    BackupPiece { file, first: true, data }
+}

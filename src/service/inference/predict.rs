@@ -1,0 +1,34 @@
+//! Scores of rows that are not stored.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::{Caller, Service, model_of};
+use embergrid_base::{row::Schema, types::Result};
+use embergrid_core::{
+    binding::Scores,
+    catalog::{Action, ModelVersion},
+};
+
+impl Service {
+    /// Selects a version for [`predict`](Self::predict) by `name`, `name@alias` or `name@1`.
+    pub fn model_to_predict(&self, caller: &Caller, reference: &str) -> Result<Arc<ModelVersion>> {
+        caller.check("Grid/Predict", Action::Predict(model_of(reference)))?;
+        self.grid.catalog().select_model(reference).cloned()
+    }
+
+    /// Scores rows that are packed by `schema`. It may score only the first of them: call it again with the rest. Errors
+    /// number the rows from `first_row`.
+    pub async fn predict(
+        &self,
+        caller: &Caller,
+        model: &Arc<ModelVersion>,
+        schema: Arc<Schema>,
+        rows: Vec<Bytes>,
+        first_row: u64,
+    ) -> Result<Vec<Scores>> {
+        caller.check("Grid/Predict", Action::Predict(&model.name))?;
+        self.grid.predict(model, schema, rows, first_row).await
+    }
+}

@@ -1,0 +1,64 @@
+//! The service layer: everything that a client can ask of a node, independent of any protocol.
+//!
+//! [`Service::start`] builds it over a [`Grid`](embergrid_node::runtime::Grid). An adapter (gRPC, HTTP, a connector) obtains a
+//! [`Caller`] from [`Service::authenticate`] and passes it to each method. The methods check the caller's grants, and write
+//! administrative calls and refusals to the audit log.
+//!
+//! | subject | entry points |
+//! |---|---|
+//! | one row | [`Service::get`], [`Service::put`], [`Service::remove`], [`Service::execute`] |
+//! | many rows | [`Bulk`], [`Service::open_session`] |
+//! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
+//! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
+//! | administration | [`Service::status`], [`Service::start_job`], [`Service::add_user`], [`Service::backup`] and others |
+//! | rows in messages and files | [`rows`], [`row_files`] |
+//!
+//! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
+//!
+//! # Errors
+//! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with `unauthenticated` if its
+//! token has been revoked. The audit log names a call as gRPC does (`Admin/DropMap`), whichever protocol it came by.
+
+// The futures of the pipeline nest deeper than the default limit.
+#![recursion_limit = "256"]
+
+mod access;
+mod admin;
+mod audit;
+mod backfill;
+mod backup;
+mod busy_poll;
+mod forget;
+mod gather;
+pub mod inference;
+mod limits;
+mod memory;
+mod peers;
+mod pipeline;
+mod query;
+mod replication;
+pub mod reservation;
+pub mod row_files;
+pub mod rows;
+mod scan;
+mod service;
+mod session;
+mod size;
+mod start;
+pub mod stream;
+mod subscription;
+mod topology;
+mod trial;
+mod turn;
+
+pub use self::{
+    access::{Caller, model_of},
+    admin::describe,
+    limits::Limits,
+    pipeline::{ANSWER_BYTES, Bulk, Done, schema_to_update},
+    query::{Query, RowForm, complete_key},
+    service::{Service, no_row},
+    session::{Frames, Session},
+    start::{Background, Options},
+    subscription::Subscribe,
+};

@@ -1,0 +1,80 @@
+//! Answers of the pipeline, and the sink that takes them in the form that its protocol sends.
+
+use super::encoding;
+use embergrid_base::types::{CallError, Error, Result};
+use embergrid_client::wire::{
+    Element, Packed, TAG,
+    v1::{self, reply},
+};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+
+/// The answer to one operation.
+#[derive(Debug)]
+pub(crate) enum Answer<'a> {
+    /// The result of a read on this node.
+    Read { found: Result<Option<Record>>, map: &'a MapView, only_version: bool },
+    /// The result of a write on this node.
+    Written { outcome: Result<Outcome>, map: &'a MapView, has_row: bool },
+    /// Another node's reply, as it was received.
+    Forwarded(Element<'a>),
+    /// The operation was refused, and not executed.
+    Refused(Error),
+    /// The node that leads the partition has not answered.
+    Unanswered(CallError),
+}
+
+/// Takes answers, each under the tag of its operation.
+pub(crate) trait AnswerSink {
+    /// Takes one answer.
+    fn push(&mut self, tag: u32, answer: Answer<'_>);
+
+    /// The size of the answers that have not been sent, in bytes.
+    fn bytes(&self) -> usize;
+
+    /// Whether the answer to a put needs the row, where it holds what the client has not sent.
+    fn needs_rows(&self) -> bool;
+}
+
+/// Answers encoded in protobuf, for the frames of a session and for other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct EncodedReplies {
+    ready: Packed<2>,
+    needs_rows: bool,
+}
+
+impl EncodedReplies {
+    pub(super) fn with_rows(needs_rows: bool) -> Self {
+        EncodedReplies { ready: Packed::default(), needs_rows }
+    }
+
+    /// Takes the first replies, about as many as fit into `bytes`.
+    pub(crate) fn take(&mut self, bytes: usize) -> Packed<2> {
+        self.ready.take(bytes)
+    }
+}
+
+impl AnswerSink for EncodedReplies {
+    fn push(&mut self, tag: u32, answer: Answer<'_>) {
+        let answer = match answer {
+            Answer::Forwarded(reply) => return self.ready.push_with(reply, &[(TAG, tag)]),
+            Answer::Read { found, map, only_version } => encoding::read(map, found, only_version),
+            Answer::Written { outcome, map, has_row } => {
+                encoding::written(map, outcome, has_row || self.needs_rows)
+            }
+            Answer::Refused(error) => reply::Answer::Error(error.into()),
+            Answer::Unanswered(error) => reply::Answer::Error(Error::from(error).into()),
+        };
+        self.ready.push(&v1::Reply { tag, answer: Some(answer) });
+    }
+
+    fn bytes(&self) -> usize {
+        self.ready.len()
+    }
+
+    fn needs_rows(&self) -> bool {
+        self.needs_rows
+    }
+}

@@ -1,0 +1,166 @@
+//! Protobuf encoding of answers, and the decoding of those that another node has sent.
+
+use bytes::Bytes;
+
+use embergrid_base::{
+    row::{RowRef, Scalar, Schema},
+    types::{BindingId, Key, Result, RowVersion},
+};
+use embergrid_client::wire::v1::{self, reply, score_value::Value};
+use embergrid_core::{
+    partition::{Cause, MapView, Outcome},
+    store::{self, Parts, Record},
+};
+
+/// Encodes the result of a write. `with_row` adds the row: the SDK knows it after a put, but not after an update.
+pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -> reply::Answer {
+    let outcome = match outcome {
+        Ok(outcome) => outcome,
+        Err(error) => return reply::Answer::Error(error.into()),
+    };
+    let (mut scores, mut unscored, mut row) = (Vec::new(), Vec::new(), None);
+    if let Some(record) = &outcome.record {
+        scores = self::scores(map, record);
+        unscored = self::unscored(map, record);
+        row = with_row.then(|| Box::new(stored(map, record)));
+    }
+    reply::Answer::Written(v1::Written {
+        skipped: !outcome.applied,
+        version: outcome.version.map_or(0, |version| version.0),
+        old: outcome.old.as_ref().map(|old| Box::new(stored(map, old))),
+        scores,
+        row,
+        unscored,
+        too_late: outcome.too_late,
+        overwrote: outcome.overwrote,
+    })
+}
+
+/// Encodes the result of a read.
+pub(super) fn read(map: &MapView, found: Result<Option<Record>>, only_version: bool) -> reply::Answer {
+    match found {
+        Ok(Some(record)) if only_version => {
+            let version = record.row_version().0;
+            reply::Answer::Stored(v1::Stored { version, ..Default::default() })
+        }
+        Ok(Some(record)) => reply::Answer::Stored(stored(map, &record)),
+        Ok(None) => reply::Answer::Absent(v1::Absent {}),
+        Err(error) => reply::Answer::Error(error.into()),
+    }
+}
+
+/// Encodes a row as it is stored.
+pub fn stored(map: &MapView, record: &Record) -> v1::Stored {
+    let version = record.row_version().0;
+    let lineage = record
+        .lineage()
+        .map(|from| v1::Lineage {
+            binding: from.binding.0,
+            model_version: from.model_version,
+            row_version: from.kept_from.map_or(version, |scored| scored.0),
+        })
+        .collect();
+    v1::Stored {
+        value: Bytes::copy_from_slice(record.value()),
+        version,
+        lineage,
+        unscored: unscored(map, record),
+    }
+}
+
+/// Encodes why scores of a row are null.
+pub fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
+    let encoded = map.unscored(record).map(|unscored| {
+        let cause = match unscored.cause {
+            Cause::Pending => v1::UnscoredCause::Pending,
+            Cause::Refused(_) => v1::UnscoredCause::Refused,
+            Cause::BeforeBinding => v1::UnscoredCause::BeforeBinding,
+        };
+        v1::Unscored {
+            binding: unscored.binding.name.to_string(),
+            binding_id: unscored.binding.id.0,
+            columns: map.null_columns(unscored.binding, record).map(str::to_owned).collect(),
+            cause: cause.into(),
+            reason: unscored.cause.reason().to_owned(),
+        }
+    });
+    encoded.collect()
+}
+
+/// Decodes a row of another node; its value is checked against the schema.
+pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
+    if let Some(schema) = map.map.schema() {
+        RowRef::new(schema, &stored.value)?;
+    }
+    let lineage = stored.lineage.iter().map(|from| match from.model_version {
+        store::Lineage::REFUSED => {
+            let unscored = stored.unscored.iter().find(|unscored| unscored.binding_id == from.binding);
+            store::Lineage::refused(BindingId(from.binding), unscored.map_or("", |unscored| &unscored.reason))
+        }
+        version => store::Lineage {
+            kept_from: (from.row_version != stored.version).then_some(RowVersion(from.row_version)),
+            ..store::Lineage::scored(BindingId(from.binding), version)
+        },
+    });
+    Ok(Record::new(&Parts {
+        key: key.packed(),
+        value: &stored.value,
+        row_version: RowVersion(stored.version),
+        expires_at: None,
+        unscored: stored.unscored.iter().any(|unscored| unscored.cause() == v1::UnscoredCause::Pending),
+        lineage: lineage.collect(),
+    }))
+}
+
+/// Decodes the result of a write, with its rows.
+pub(super) fn outcome(map: &MapView, key: &Key, written: v1::Written) -> Result<Outcome> {
+    let record = |stored: Option<Box<v1::Stored>>| stored.map(|stored| record(map, key, &stored)).transpose();
+    Ok(Outcome {
+        applied: !written.skipped,
+        version: (written.version > 0).then_some(RowVersion(written.version)),
+        old: record(written.old)?,
+        record: record(written.row)?,
+        too_late: written.too_late,
+        overwrote: written.overwrote,
+    })
+}
+
+/// The scores in the record, by binding.
+fn scores(map: &MapView, record: &Record) -> Vec<v1::Score> {
+    let Some(schema) = map.map.schema() else { return Vec::new() };
+    let Ok(row) = RowRef::trusted(schema, record.value()) else { return Vec::new() };
+    record
+        .lineage()
+        .map(|from| {
+            let columns =
+                map.owner(from.binding).into_iter().flat_map(|owner| owner.columns_under(from.binding));
+            let values = columns.map(|column| score_value(row, column)).collect();
+            v1::Score { binding: from.binding.0, model_version: from.model_version, values }
+        })
+        .collect()
+}
+
+fn score_value(row: RowRef<'_>, column: usize) -> v1::ScoreValue {
+    let value = match row.value(column) {
+        Scalar::F32(value) => Some(Value::F32(value)),
+        Scalar::F64(value) => Some(Value::F64(value)),
+        Scalar::I32(value) => Some(Value::Int(value.into())),
+        Scalar::I64(value) => Some(Value::Int(value)),
+        Scalar::Bool(value) => Some(Value::Bool(value)),
+        Scalar::Str(value) => Some(Value::Str(value.to_string())),
+        // No score column holds these.
+        Scalar::Null | Scalar::Bytes(_) | Scalar::Timestamp(_) | Scalar::Vector(_) => None,
+    };
+    v1::ScoreValue { column: column as u32, value }
+}
+
+/// The score columns of a binding: their names, and their values in the row. A deleted binding has none.
+pub fn named_scores<'a>(
+    schema: &'a Schema,
+    row: RowRef<'a>,
+    map: &'a MapView,
+    binding: BindingId,
+) -> impl Iterator<Item = (&'a str, Scalar<'a>)> {
+    let columns = map.owner(binding).into_iter().flat_map(move |owner| owner.columns_under(binding));
+    columns.filter_map(move |at| Some((schema.columns().get(at)?.name.as_str(), row.value(at))))
+}

@@ -1,0 +1,81 @@
+//! Batches that other nodes forward to this one.
+
+use std::future::poll_fn;
+
+use super::{ForwardedBatch, REPLY_BYTES};
+use crate::pipeline::{
+    answer::{Answer, AnswerSink, EncodedReplies},
+    local::LocalExecutor,
+    operation::{BatchContext, Operation},
+};
+use embergrid_base::types::{Error, Result};
+use embergrid_client::wire::Elements;
+use embergrid_node::{
+    net::Raw,
+    runtime::{Grid, Primaries},
+};
+
+/// The field of operations in a frame.
+const OPS: u32 = 3;
+
+/// Executes a batch and returns all replies. Nothing is forwarded a second time.
+pub(super) async fn execute(grid: Grid, batch: ForwardedBatch) -> Result<Raw> {
+    let _under_way = grid.delay_goodbye();
+    // The sender may know a map that this node has not seen yet.
+    grid.adopt(batch.catalog).await?;
+    let mut replies = EncodedReplies::with_rows(batch.needs_rows);
+    let mut executor = LocalExecutor::open(grid.clone());
+    push_all(&grid, &mut executor, batch, &mut replies)?;
+    executor.submit();
+    while executor.under_way() > 0 {
+        poll_fn(|cx| executor.poll_answers(cx, &mut replies)).await;
+    }
+    Ok(Raw(replies.take(usize::MAX).into_bytes()))
+}
+
+/// Decodes the operations in their order. Writes are submitted only after all are decoded, so that a malformed batch
+/// changes nothing.
+fn push_all(
+    grid: &Grid,
+    executor: &mut LocalExecutor,
+    batch: ForwardedBatch,
+    replies: &mut EncodedReplies,
+) -> Result<()> {
+    let (view, primaries) = (grid.view(), grid.primaries());
+    let context = BatchContext {
+        grid,
+        view: &view,
+        session: batch.session,
+        acknowledged_below: batch.acknowledged_below,
+        now_us: grid.mono_us().saturating_sub(batch.waited_us),
+    };
+    let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is cut off"))?;
+    while let Some(element) = ops.read_next() {
+        let (tag, operation) = Operation::decode(element).map_err(malformed)?;
+        let accepted = operation.and_then(|operation| {
+            if replies.bytes() + executor.bytes() >= REPLY_BYTES {
+                let error =
+                    Error::overloaded("the replies to operations that were sent together are too long");
+                return Err(error.hint("ask for fewer rows at a time"));
+            }
+            let partition = grid.partition_of(&operation.key);
+            match primaries.node(partition) {
+                Some(node) if node == grid.me() => Ok((partition, operation)),
+                elsewhere => Err(Primaries::elsewhere(partition, elsewhere)),
+            }
+        });
+        match accepted {
+            Ok((partition, operation)) => executor.push(&context, partition, operation, replies),
+            Err(error) => replies.push(tag, Answer::Refused(error)),
+        }
+        if executor.has_full_group() {
+            executor.read(&view, usize::MAX, replies);
+        }
+    }
+    executor.read(&view, usize::MAX, replies);
+    Ok(())
+}
+
+fn malformed(why: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("a batch of another node is malformed: {why}"))
+}

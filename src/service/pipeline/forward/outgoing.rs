@@ -1,0 +1,313 @@
+//! Forwarder: sends operations to the nodes that lead their partitions.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use slab::Slab;
+
+use super::{BATCH_BYTES, ForwardedBatch};
+use crate::pipeline::{
+    answer::{Answer, AnswerSink},
+    operation::Operation,
+};
+use embergrid_base::types::{CallError, Class, Error, NodeId, Result, SessionId};
+use embergrid_client::wire::{Elements, Packed, TAG, v1};
+use embergrid_node::{
+    net::{Call, Raw},
+    runtime::Grid,
+};
+
+/// The most concurrent calls to one node. Operations that come meanwhile join the next batch.
+const CALLS_PER_NODE: usize = 4;
+/// The field `deadline_ms` of an operation.
+const DEADLINE: u32 = 5;
+/// The field of replies in a frame.
+const REPLIES: u32 = 2;
+
+/// Sends operations to the nodes that lead their partitions, in batches.
+///
+/// Batches for one node leave in order, but the node may execute a later one first. Request numbers make that safe; a client
+/// that needs one write before another waits for its reply.
+pub(in crate::pipeline) struct Forwarder {
+    grid: Grid,
+    session: SessionId,
+    needs_rows: bool,
+    nodes: BTreeMap<NodeId, Outbox>,
+    /// Operations without a reply, those in waiting batches included.
+    under_way: Slab<Forwarded>,
+    /// The bytes of the operations under way.
+    bytes: usize,
+    /// Polled by the pipeline's own task, and so only while the client takes its replies.
+    calls: Vec<Pin<Box<dyn Future<Output = Returned> + Send>>>,
+    last_batch: u64,
+}
+
+/// Batches for one node.
+#[derive(Default)]
+struct Outbox {
+    waiting: VecDeque<PendingBatch>,
+    calls: usize,
+}
+
+/// Operations that leave together.
+struct PendingBatch {
+    number: u64,
+    since_us: u64,
+    ops: Packed<3>,
+    slots: Vec<usize>,
+}
+
+/// An operation without a reply.
+struct Forwarded {
+    tag: u32,
+    bytes: usize,
+    batch: u64,
+}
+
+/// A batch whose call has ended.
+struct Returned {
+    node: NodeId,
+    number: u64,
+    slots: Vec<usize>,
+    replies: std::result::Result<Raw, CallError>,
+}
+
+impl PendingBatch {
+    fn new(number: u64, since_us: u64) -> Self {
+        PendingBatch { number, since_us, ops: Packed::default(), slots: Vec::new() }
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        self.ops.is_empty() || self.ops.len() + bytes <= BATCH_BYTES
+    }
+
+    fn push(&mut self, operation: Operation<'_>, slot: usize, now_us: u64) {
+        self.slots.push(slot);
+        // Fewer than 2^32 operations are under way.
+        let tag = slot as u32;
+        let deadline_ms = self.deadline_ms(operation.deadline_ms, now_us);
+        match operation.encoded {
+            Some(encoded) if deadline_ms == operation.deadline_ms => {
+                self.ops.push_with(encoded, &[(TAG, tag)])
+            }
+            Some(encoded) => self.ops.push_with(encoded, &[(TAG, tag), (DEADLINE, deadline_ms)]),
+            None => self.ops.push(&v1::Op {
+                tag,
+                number: operation.number,
+                map: operation.map.0,
+                key: Bytes::copy_from_slice(operation.key.packed()),
+                deadline_ms,
+                verb: Some(operation.verb),
+            }),
+        }
+    }
+
+    /// A deadline of now, counted from when the batch was begun.
+    fn deadline_ms(&self, deadline_ms: u32, now_us: u64) -> u32 {
+        let late_ms = now_us.saturating_sub(self.since_us) / 1_000;
+        match deadline_ms {
+            0 => 0,
+            _ => u32::try_from(u64::from(deadline_ms) + late_ms).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+impl Forwarder {
+    pub(in crate::pipeline) fn new(grid: Grid, session: SessionId, needs_rows: bool) -> Self {
+        Forwarder {
+            grid,
+            session,
+            needs_rows,
+            nodes: BTreeMap::new(),
+            under_way: Slab::new(),
+            bytes: 0,
+            calls: Vec::new(),
+            last_batch: 0,
+        }
+    }
+
+    /// The number of operations under way.
+    pub(in crate::pipeline) fn under_way(&self) -> usize {
+        self.under_way.len()
+    }
+
+    /// The bytes of the operations under way.
+    pub(in crate::pipeline) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Takes an operation for another node.
+    pub(in crate::pipeline) fn push(&mut self, node: NodeId, operation: Operation<'_>, now_us: u64) {
+        let (tag, bytes) = (operation.tag, operation.size());
+        let outbox = self.nodes.entry(node).or_default();
+        if outbox.waiting.back().is_none_or(|batch| !batch.has_room(bytes)) {
+            self.last_batch += 1;
+            outbox.waiting.push_back(PendingBatch::new(self.last_batch, now_us));
+        }
+        let Some(batch) = outbox.waiting.back_mut() else { return };
+        let slot = self.under_way.insert(Forwarded { tag, bytes, batch: batch.number });
+        self.bytes += bytes;
+        batch.push(operation, slot, now_us);
+    }
+
+    /// Sends the batches that wait, as far as calls may be under way.
+    pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
+        for (&node, outbox) in &mut self.nodes {
+            while outbox.calls < CALLS_PER_NODE
+                && let Some(PendingBatch { number, since_us, ops, slots }) = outbox.waiting.pop_front()
+            {
+                outbox.calls += 1;
+                let batch = ForwardedBatch {
+                    session: self.session,
+                    acknowledged_below,
+                    catalog: self.grid.view().version,
+                    waited_us: self.grid.mono_us().saturating_sub(since_us),
+                    needs_rows: self.needs_rows,
+                    ops: Raw(ops.into_bytes()),
+                };
+                let call = send(self.grid.clone(), node, batch, timeout);
+                self.calls
+                    .push(Box::pin(async move { Returned { node, number, slots, replies: call.await } }));
+            }
+        }
+    }
+
+    /// Passes on the replies of other nodes. Without any, the next one wakes the task.
+    pub(in crate::pipeline) fn poll_answers(
+        &mut self,
+        cx: &mut Context<'_>,
+        answers: &mut impl AnswerSink,
+    ) -> Poll<()> {
+        let mut returned = Vec::new();
+        self.calls.retain_mut(|call| match call.as_mut().poll(cx) {
+            Poll::Ready(batch) => {
+                returned.push(batch);
+                false
+            }
+            Poll::Pending => true,
+        });
+        if returned.is_empty() {
+            return Poll::Pending;
+        }
+        for batch in returned {
+            self.finish(batch, answers);
+        }
+        Poll::Ready(())
+    }
+
+    /// Answers every operation of a batch.
+    fn finish(&mut self, batch: Returned, answers: &mut impl AnswerSink) {
+        let Returned { node, number, slots, replies } = batch;
+        if let Some(outbox) = self.nodes.get_mut(&node) {
+            outbox.calls = outbox.calls.saturating_sub(1);
+        }
+        let passed_on =
+            replies.and_then(|replies| self.pass_on(number, replies, answers).map_err(CallError::Unknown));
+        let error = match passed_on {
+            Ok(()) => {
+                CallError::Unknown(Error::internal(format!("node {node} has not answered every operation")))
+            }
+            Err(CallError::NotDone(error)) => CallError::NotDone(unanswered(node, error)),
+            Err(CallError::Unknown(error)) => CallError::Unknown(unanswered(node, error)),
+        };
+        for slot in slots {
+            if let Some(forwarded) = self.remove(slot, number) {
+                answers.push(forwarded.tag, Answer::Unanswered(error.clone()));
+            }
+        }
+    }
+
+    fn pass_on(&mut self, batch: u64, Raw(replies): Raw, answers: &mut impl AnswerSink) -> Result<()> {
+        let malformed = || Error::internal("its reply is malformed");
+        let mut replies = Elements::read(replies, REPLIES).ok_or_else(malformed)?;
+        while let Some(reply) = replies.read_next() {
+            let slot = reply.tag().map_err(|_| malformed())?;
+            if let Some(forwarded) = self.remove(slot as usize, batch) {
+                answers.push(forwarded.tag, Answer::Forwarded(reply));
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes an operation out if it belongs to the batch: its slot may have been given to another one since.
+    fn remove(&mut self, slot: usize, batch: u64) -> Option<Forwarded> {
+        self.under_way.get(slot).filter(|forwarded| forwarded.batch == batch)?;
+        let forwarded = self.under_way.try_remove(slot)?;
+        self.bytes -= forwarded.bytes;
+        Some(forwarded)
+    }
+}
+
+/// The encoded replies to a batch. Only what was never sent is certainly not executed.
+async fn send(
+    grid: Grid,
+    node: NodeId,
+    batch: ForwardedBatch,
+    timeout: Duration,
+) -> std::result::Result<Raw, CallError> {
+    // The call to a node that is down would be given up as soon as it has left.
+    if !grid.catalog().is_up(node) || !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
+        return Err(CallError::NotDone(Error::unavailable("the node is not connected")));
+    }
+    grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)
+}
+
+/// Always transient: a session retries under the same request numbers.
+fn unanswered(node: NodeId, error: Error) -> Error {
+    Error { class: Class::Unavailable, ..error.within(format_args!("forwarded to node {node}")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::{Key, MapId};
+
+    fn operation(tag: u32, deadline_ms: u32) -> Operation<'static> {
+        let verb = v1::op::Verb::Get(v1::GetOp::default());
+        Operation { tag, number: 0, map: MapId(5), key: Key::from(1), deadline_ms, verb, encoded: None }
+    }
+
+    /// The operations of a batch that was begun after a second, as the other node decodes them.
+    fn decoded(batch: PendingBatch) -> Vec<v1::Op> {
+        let mut elements = Elements::read(batch.ops.into_bytes(), 3).unwrap();
+        let mut ops = Vec::new();
+        while let Some(element) = elements.read_next() {
+            ops.push(element.decode().unwrap());
+        }
+        ops
+    }
+
+    #[test]
+    fn operations_leave_under_their_slots_and_deadlines_count_from_the_start_of_the_batch() {
+        let cases = [(0, 1_000_000), (50, 1_000_000), (50, 1_030_500), (0, 1_030_500)];
+        let (mut built, mut received) = (PendingBatch::new(1, 1_000_000), PendingBatch::new(1, 1_000_000));
+        for (slot, (deadline_ms, now_us)) in cases.into_iter().enumerate() {
+            built.push(operation(77, deadline_ms), slot + 10, now_us);
+            let mut packed = Packed::<3>::default();
+            packed.push(&v1::Op { tag: 77, map: 5, deadline_ms, ..Default::default() });
+            let mut elements = packed.elements();
+            let encoded = elements.read_next();
+            received.push(Operation { encoded, ..operation(77, deadline_ms) }, slot + 10, now_us);
+        }
+        for batch in [built, received] {
+            assert_eq!(batch.slots, [10, 11, 12, 13]);
+            let seen: Vec<_> = decoded(batch).iter().map(|op| (op.tag, op.deadline_ms, op.map)).collect();
+            assert_eq!(seen, [(10, 0, 5), (11, 50, 5), (12, 80, 5), (13, 0, 5)]);
+        }
+    }
+
+    #[test]
+    fn an_unanswered_operation_may_be_retried_and_names_the_node() {
+        let error = unanswered(NodeId(7), Error::deadline("it did not answer").hint("wait"));
+        assert_eq!(
+            error,
+            Error::unavailable("forwarded to node 0000000000000007: it did not answer").hint("wait")
+        );
+    }
+}

@@ -1,0 +1,213 @@
+//! The way of every operation on a row, whichever protocol it came by.
+//!
+//! A protocol decodes [`Operation`]s and pushes them in batches; the pipeline bounds what is under way, finds the node that
+//! leads each partition, and executes the operation here ([`local`]) or forwards it there ([`forward`]). Answers come back in
+//! any order, under the tags of their operations, into the protocol's [`AnswerSink`].
+//!
+//! Everything runs in the protocol's own task. A session that is not polled, because its client does not read, takes up no
+//! more than its credit (protocol rule 12).
+
+mod answer;
+mod bulk;
+mod encoding;
+mod forward;
+mod local;
+mod operation;
+mod permissions;
+mod single;
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+pub(super) use self::{
+    answer::{Answer, AnswerSink, EncodedReplies},
+    forward::serve,
+    operation::{Operation, no_map},
+    single::{read_row, write_row},
+};
+pub use self::{
+    bulk::Bulk,
+    encoding::{named_scores, record, stored, unscored},
+    operation::schema_to_update,
+    single::Done,
+};
+
+use self::{forward::Forwarder, local::LocalExecutor, operation::BatchContext, permissions::Permissions};
+use super::{Limits, access::Caller, peers::CALL_TIMEOUT};
+use embergrid_base::types::{Error, SessionId};
+use embergrid_core::partition::View;
+use embergrid_node::runtime::{Grid, Primaries};
+
+/// Bytes of answers past which no further operation is executed until some have left.
+pub const ANSWER_BYTES: usize = 256 << 10;
+
+/// Executes the operations of one client.
+pub(super) struct Pipeline<S> {
+    grid: Grid,
+    limits: Limits,
+    session: SessionId,
+    permissions: Permissions,
+    /// The client has the answers to all requests with lower numbers.
+    acknowledged_below: u64,
+    view: Arc<View>,
+    primaries: Arc<Primaries>,
+    local: LocalExecutor,
+    forwarder: Forwarder,
+    forward_timeout: Duration,
+    answers: S,
+}
+
+/// Operations that are executed together.
+#[must_use = "operations are executed when the batch is submitted"]
+pub(super) struct Batch<'a, S> {
+    pipeline: &'a mut Pipeline<S>,
+    now_us: u64,
+}
+
+impl<S: AnswerSink> Pipeline<S> {
+    /// A pipeline for the operations of a session; the default session has no request numbers.
+    pub(super) fn open(grid: Grid, limits: Limits, session: SessionId, caller: &Caller, answers: S) -> Self {
+        Pipeline {
+            limits,
+            session,
+            permissions: Permissions::of(caller),
+            acknowledged_below: 0,
+            view: grid.view(),
+            primaries: grid.primaries(),
+            local: LocalExecutor::open(grid.clone()),
+            forwarder: Forwarder::new(grid.clone(), session, answers.needs_rows()),
+            forward_timeout: CALL_TIMEOUT,
+            answers,
+            grid,
+        }
+    }
+
+    /// Goes by the latest catalog and placement from here on.
+    pub(super) fn refresh(&mut self) {
+        self.view = self.grid.view();
+        self.primaries = self.grid.primaries();
+    }
+
+    /// The client has the answers to all requests with numbers below this one.
+    pub(super) fn acknowledge(&mut self, below: u64) {
+        self.acknowledged_below = self.acknowledged_below.max(below);
+    }
+
+    /// Begins a batch of operations.
+    pub(super) fn begin(&mut self) -> Batch<'_, S> {
+        let now_us = self.grid.mono_us();
+        Batch { pipeline: self, now_us }
+    }
+
+    /// Moves everything under way on. Without any new answer, the next one wakes the task.
+    pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.forwarder.send(self.acknowledged_below, self.forward_timeout);
+        // Both are polled, so that either wakes the task.
+        let local = self.local.poll_answers(cx, &mut self.answers);
+        let forwarded = self.forwarder.poll_answers(cx, &mut self.answers);
+        if local.is_ready() { local } else { forwarded }
+    }
+
+    /// The answers that have not left yet.
+    pub(super) fn answers(&mut self) -> &mut S {
+        self.local.flush_metrics();
+        &mut self.answers
+    }
+
+    /// Whether there are answers that have not left yet.
+    pub(super) fn has_answers(&self) -> bool {
+        self.answers.bytes() > 0
+    }
+
+    /// Whether the client may have more operations and bytes under way.
+    pub(super) fn has_credit(&self) -> bool {
+        self.under_way() < self.limits.session_operations && self.bytes() < self.limits.session_bytes
+    }
+
+    /// The bytes of the operations without an answer.
+    pub(super) fn bytes(&self) -> usize {
+        self.local.bytes() + self.forwarder.bytes()
+    }
+
+    /// The number of operations without an answer.
+    pub(super) fn under_way(&self) -> usize {
+        self.local.under_way() + self.forwarder.under_way()
+    }
+
+    /// Whether operations wait for room for their answers.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.local.has_reads()
+    }
+}
+
+impl<S: AnswerSink> Batch<'_, S> {
+    /// Whether there is credit for another operation, and room for its answer.
+    pub(super) fn has_room(&self) -> bool {
+        self.pipeline.answers.bytes() < ANSWER_BYTES && self.pipeline.has_credit()
+    }
+
+    /// Takes an operation. Every operation of every client passes here.
+    pub(super) fn push(&mut self, mut operation: Operation<'_>) {
+        let Pipeline {
+            grid,
+            session,
+            permissions,
+            acknowledged_below,
+            view,
+            primaries,
+            local,
+            forwarder,
+            answers,
+            ..
+        } = &mut *self.pipeline;
+        if let Err(error) = view.check_not_restoring() {
+            return local.refuse(operation.tag, operation.kind(), error, answers);
+        }
+        if permissions.are_limited()
+            && let Err(error) = permissions.restrict(grid, view, &mut operation)
+        {
+            return local.refuse(operation.tag, operation.kind(), error, answers);
+        }
+        if let Err(error) = operation.add_affinity(view) {
+            return local.refuse(operation.tag, operation.kind(), error, answers);
+        }
+        let partition = grid.partition_of(&operation.key);
+        match primaries.node(partition) {
+            Some(node) if node == grid.me() => {
+                let context = BatchContext {
+                    grid,
+                    view,
+                    session: *session,
+                    acknowledged_below: *acknowledged_below,
+                    now_us: self.now_us,
+                };
+                local.push(&context, partition, operation, answers);
+                if local.has_full_group() {
+                    local.read(view, ANSWER_BYTES, answers);
+                }
+            }
+            Some(node) => forwarder.push(node, operation, self.now_us),
+            None => answers.push(operation.tag, Answer::Refused(Primaries::elsewhere(partition, None))),
+        }
+    }
+
+    /// Refuses an operation that could not be decoded.
+    pub(super) fn refuse(&mut self, tag: u32, error: Error) {
+        self.pipeline.answers.push(tag, Answer::Refused(error));
+    }
+
+    /// Executes what was pushed.
+    pub(super) fn submit(self) {
+        self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
+        self.pipeline.local.submit();
+    }
+
+    /// Executes what was pushed, together with the writes of other requests that have reached this thread.
+    async fn submit_grouped(self) {
+        self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
+        self.pipeline.local.submit_grouped().await;
+    }
+}

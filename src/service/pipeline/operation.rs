@@ -1,0 +1,255 @@
+//! Operations on one row: decoded, and checked against their map before anything is executed.
+
+use std::sync::Arc;
+
+use prost::DecodeError;
+
+use embergrid_base::{
+    row::{self, MAX_ROW_BYTES, Patch, RowRef, Schema, Writer},
+    types::{Error, Key, KeyKind, MapId, Precedence, RequestId, Result, RowVersion, SessionId, Timestamp},
+};
+use embergrid_client::wire::{
+    Element, OpRef,
+    v1::{self, op::Verb},
+};
+use embergrid_core::{
+    expr::Update,
+    partition::{MapView, Op, Origin, PutMode, Request, Ttl, View},
+};
+use embergrid_node::{runtime::Grid, telemetry::Kind};
+
+/// The memory that an update takes up once it is parsed, for each byte of its text.
+const PARSED_BYTES: usize = 16;
+
+/// A decoded operation on one row: the form in which every protocol hands it to the [pipeline](super::Pipeline).
+#[derive(Debug)]
+pub(crate) struct Operation<'a> {
+    /// Chosen by the protocol; comes back with the answer.
+    pub(crate) tag: u32,
+    /// The number of a write within its session, under which a retry finds the first answer; 0: none.
+    pub(crate) number: u64,
+    pub(crate) map: MapId,
+    pub(crate) key: Key,
+    /// The deadline, counted from now; 0: none.
+    pub(crate) deadline_ms: u32,
+    pub(crate) verb: Verb,
+    /// The operation as it was received, if that was in protobuf: it is forwarded without encoding it again.
+    pub(crate) encoded: Option<Element<'a>>,
+}
+
+impl<'a> Operation<'a> {
+    /// Decodes a protobuf operation: its tag, and why it is refused if its key or verb is of no use.
+    pub(crate) fn decode(element: Element<'a>) -> std::result::Result<(u32, Result<Self>), DecodeError> {
+        let op = OpRef::read(element)?;
+        let tag = op.tag;
+        let key = match Key::from_packed(op.key) {
+            Ok(key) => key,
+            Err(error) => return Ok((tag, Err(error.into()))),
+        };
+        let Some(verb) = op.verb else {
+            let error =
+                Error::invalid("the operation has no verb").hint("is the client newer than the node?");
+            return Ok((tag, Err(error)));
+        };
+        let (number, map, deadline_ms) = (op.number, MapId(op.map), op.deadline_ms);
+        let encoded = Some(element);
+        Ok((tag, Ok(Operation { tag, number, map, key, deadline_ms, verb, encoded })))
+    }
+
+    /// Completes the key of a put with the affinity in its row. The SDK does so itself, to find the partition.
+    pub(super) fn add_affinity(&mut self, view: &View) -> Result<()> {
+        if let (Verb::Put(put), None) = (&self.verb, &self.encoded)
+            && let Some(schema) = view.maps.get(&self.map).and_then(|map| map.map.schema())
+            && schema.affinity().is_some()
+        {
+            self.key = row::with_affinity(self.key.clone(), RowRef::trusted(schema, &put.value)?)?;
+        }
+        Ok(())
+    }
+
+    /// The memory that the operation takes up while it is under way, in bytes.
+    pub(super) fn size(&self) -> usize {
+        let payload = match &self.verb {
+            Verb::Put(put) => put.value.len(),
+            Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
+            Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
+            Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Features(_) => 0,
+        };
+        self.key.packed().len() + payload
+    }
+
+    /// The text that has to be parsed before the operation is executed, in bytes.
+    pub(crate) fn text_bytes(&self) -> usize {
+        if let Verb::Execute(execute) = &self.verb { execute.update.len() } else { 0 }
+    }
+
+    /// The kind under which metrics count the operation.
+    pub(super) fn kind(&self) -> Kind {
+        match self.verb {
+            Verb::Get(_) | Verb::Features(_) => Kind::Get,
+            Verb::Put(_) if self.verb.is_read() => Kind::Get,
+            Verb::Put(_) => Kind::Put,
+            Verb::Remove(_) => Kind::Remove,
+            Verb::SetTtl(_) => Kind::SetTtl,
+            Verb::Execute(_) | Verb::Patch(_) => Kind::Execute,
+        }
+    }
+}
+
+/// The context that the operations of one batch share.
+#[derive(Clone, Copy)]
+pub(super) struct BatchContext<'a> {
+    pub(super) grid: &'a Grid,
+    pub(super) view: &'a View,
+    pub(super) session: SessionId,
+    /// The client has the answers to all requests with lower numbers.
+    pub(super) acknowledged_below: u64,
+    pub(super) now_us: u64,
+}
+
+/// An operation that fits its map.
+#[derive(Debug)]
+pub(super) enum Checked<'a> {
+    Read { map: MapId, key: Key, only_version: bool },
+    Write { map: &'a Arc<MapView>, request: Box<Request> },
+}
+
+impl<'a> BatchContext<'a> {
+    /// Checks an operation against its map; `slot` comes back with the answer of a write.
+    pub(super) fn check(&self, operation: Operation<'_>, slot: usize) -> Result<Checked<'a>> {
+        let Operation { number, map: id, key, deadline_ms, verb, .. } = operation;
+        let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
+        // Of the key that names an entity only the affinity counts.
+        if !matches!(verb, Verb::Features(_)) {
+            check_key(map, &key)?;
+        }
+        if let Some(schema) = map.map.schema() {
+            row::require_affinity(schema, &key)?;
+        }
+        let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
+        let op = match verb {
+            Verb::Get(get) => {
+                // The node that has forwarded it may not know of the restore yet.
+                self.view.check_not_restoring()?;
+                return Ok(Checked::Read { map: id, key, only_version: get.only_version });
+            }
+            Verb::Put(put) => {
+                check_value(map, &key, &put.value)?;
+                let mode = put_mode(put.mode, put.expected_version)?;
+                Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
+            }
+            Verb::Remove(op) => remove(op)?,
+            Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
+            Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
+            Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
+            Verb::Patch(op) => patch(map, op.into())?,
+        };
+        let request = Box::new(Request {
+            origin: Origin { connection: 0, tag: slot as u64 },
+            id: (number > 0 && !op.is_read()).then_some(RequestId { session: self.session, number }),
+            acknowledged_below: self.acknowledged_below,
+            map: id,
+            key,
+            op,
+            deadline_us: (deadline_ms > 0).then(|| self.now_us + u64::from(deadline_ms) * 1_000),
+            precedence,
+        });
+        Ok(Checked::Write { map, request })
+    }
+}
+
+/// The error for a map id that this node does not know. Ids are assigned in ascending order: one above all that this
+/// node has seen may belong to a map that another node has just created.
+pub(crate) fn no_map(grid: &Grid, id: MapId) -> Error {
+    let catalog = grid.catalog();
+    if catalog.has_named(id) && catalog.map_by_id(id).is_none() {
+        return Error::not_found(format!("there is no map with the id {id}"))
+            .hint("it was dropped: open the map by its name again");
+    }
+    Error::unavailable(format!("there is no map with the id {id} here yet"))
+        .hint("retry in a moment, or open the map by its name again")
+}
+
+/// Refuses a key of another type than the map's.
+fn check_key(map: &MapView, key: &Key) -> Result<()> {
+    let kind = key.payload().kind();
+    match map.map.key_kind {
+        Some(expected) if expected != kind => {
+            let name = |kind| match kind {
+                KeyKind::I64 => "i64",
+                KeyKind::Str => "str",
+                KeyKind::Bytes => "bytes",
+            };
+            Err(Error::invalid(format!("the key {key} is of type {}", name(kind))).hint(format!(
+                "the keys of the map `{}` are of type {}",
+                map.map.name,
+                name(expected)
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_value(map: &MapView, key: &Key, value: &[u8]) -> Result<()> {
+    match map.map.schema() {
+        Some(schema) => {
+            let row = RowRef::new(schema, value)?;
+            if schema.affinity().is_some() {
+                row::with_affinity(key.clone(), row)?;
+            }
+            row::check(schema, row, Writer::Client)
+        }
+        None if value.len() > MAX_ROW_BYTES => Err(Error::invalid(format!(
+            "the value has {} bytes, more than the limit of {MAX_ROW_BYTES}",
+            value.len()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn remove(op: v1::RemoveOp) -> Result<Op> {
+    match (op.expected_version.map(RowVersion), op.expected_value_hash) {
+        (expected, None) => Ok(Op::Remove { expected, want_old: op.want_old }),
+        (Some(version), Some(value_hash)) => Ok(Op::RemoveUnchanged { version, value_hash }),
+        (None, Some(_)) => {
+            Err(Error::invalid("a removal with `expected_value_hash` needs `expected_version`"))
+        }
+    }
+}
+
+/// The schema of a map whose rows are to be updated.
+pub fn schema_to_update(map: &MapView) -> Result<&Arc<Schema>> {
+    map.map.schema().ok_or_else(|| {
+        Error::invalid(format!("the map `{}` is plain: its values have no columns to update", map.map.name))
+    })
+}
+
+/// An update that fits the map's schema.
+fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
+    Ok(Op::Update(Arc::new(Update::parse(text, schema_to_update(map)?, map.map.key_kind, now)?)))
+}
+
+/// A patch that fits the map's schema.
+fn patch(map: &MapView, patch: Patch) -> Result<Op> {
+    patch.check(schema_to_update(map)?)?;
+    Ok(Op::Patch(patch))
+}
+
+/// The mode of a put. An unknown one is refused: it is the condition of a newer client, and must not be ignored.
+fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
+    match v1::PutMode::try_from(mode) {
+        Ok(v1::PutMode::Always) => Ok(PutMode::Always),
+        Ok(v1::PutMode::IfAbsent) => Ok(PutMode::IfAbsent),
+        Ok(v1::PutMode::IfPresent) => Ok(PutMode::IfPresent),
+        Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
+        Ok(v1::PutMode::Rescore) => Ok(PutMode::Rescore),
+        Ok(v1::PutMode::DryRun) => Ok(PutMode::DryRun),
+        Err(_) => Err(Error::invalid(format!("this node does not know the put mode {mode}"))
+            .hint("is the client newer than the node?")),
+    }
+}
+
+/// The time to live; 0 means none.
+fn ttl(ms: u64) -> Option<Ttl> {
+    (ms > 0).then_some(Ttl { ms })
+}

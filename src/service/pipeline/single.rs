@@ -1,0 +1,261 @@
+//! Single operations, as unary calls and HTTP send them: one pipeline each, with retries where these are safe.
+
+use std::{future::poll_fn, task::Poll, time::Duration};
+
+use super::{Answer, AnswerSink, Operation, Pipeline, encoding};
+use crate::{Limits, access::Caller, peers::CALL_TIMEOUT};
+use embergrid_base::types::{CallError, Class, Error, Key, Result, SessionId};
+use embergrid_client::wire::v1::{self, op::Verb, reply};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+use embergrid_node::runtime::{Grid, RetryBudget};
+
+/// Time limit for the retries of an operation without a deadline.
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);
+
+/// The result of an operation.
+#[derive(Debug)]
+pub enum Done {
+    /// The row, if there is one.
+    Read(Option<Record>),
+    /// The outcome of a write.
+    Written(Outcome),
+}
+
+impl Done {
+    /// The result of a read.
+    pub fn read(self) -> Result<Option<Record>> {
+        if let Done::Read(found) = self { Ok(found) } else { Err(unexpected()) }
+    }
+
+    /// The result of a write.
+    pub fn written(self) -> Result<Outcome> {
+        if let Done::Written(outcome) = self { Ok(outcome) } else { Err(unexpected()) }
+    }
+}
+
+/// What a failed attempt means for a retry.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The operation changed nothing, and another attempt may succeed.
+    Transient(Error),
+    /// A write may have taken effect.
+    Unknown(Error),
+    /// The error is the answer.
+    Final(Error),
+}
+
+/// Reads one row.
+pub(crate) async fn read_row(
+    grid: &Grid,
+    limits: Limits,
+    caller: &Caller,
+    map: &MapView,
+    key: &Key,
+) -> Result<Option<Record>> {
+    execute(grid, limits, caller, (map, key), Verb::Get(v1::GetOp::default()), 0).await?.read()
+}
+
+/// Executes a write on one row.
+pub(crate) async fn write_row(
+    grid: &Grid,
+    limits: Limits,
+    caller: &Caller,
+    (map, key): (&MapView, &Key),
+    verb: Verb,
+    deadline_ms: u32,
+) -> Result<Outcome> {
+    execute(grid, limits, caller, (map, key), verb, deadline_ms).await?.written()
+}
+
+/// Executes one operation. It is retried while it certainly has not taken effect, and a read in any case.
+async fn execute(
+    grid: &Grid,
+    limits: Limits,
+    caller: &Caller,
+    (map, key): (&MapView, &Key),
+    verb: Verb,
+    deadline_ms: u32,
+) -> Result<Done> {
+    let start_us = grid.mono_us();
+    let time = if deadline_ms > 0 { Duration::from_millis(deadline_ms.into()) } else { RETRY_FOR };
+    let mut budget = RetryBudget::until(start_us + time.as_micros() as u64);
+    let answer = SingleAnswer::new(map, key, &verb);
+    let is_read = answer.is_read;
+    let mut pipeline = Pipeline::open(grid.clone(), limits, SessionId::default(), caller, answer);
+    loop {
+        let left = budget.left(grid.mono_us());
+        let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
+        // The reply to a write without a deadline may take longer than retries do.
+        pipeline.forward_timeout = if is_read || deadline_ms > 0 { left } else { CALL_TIMEOUT };
+        let operation = Operation {
+            tag: 0,
+            number: 0,
+            map: map.map.id,
+            key: key.clone(),
+            deadline_ms: if deadline_ms > 0 { left_ms } else { 0 },
+            verb: verb.clone(),
+            encoded: None,
+        };
+        let error = match attempt(&mut pipeline, operation).await {
+            Ok(done) => return Ok(done),
+            Err(Failure::Transient(error)) => error,
+            Err(Failure::Unknown(error)) => {
+                let is_late = deadline_ms > 0 && budget.left(grid.mono_us()).is_zero();
+                let class = if is_late { Class::Deadline } else { Class::Unavailable };
+                return Err(unknown_outcome(class, error));
+            }
+            Err(Failure::Final(error)) => return Err(error),
+        };
+        tokio::time::sleep(budget.next_pause(error, grid.mono_us(), fastrand::u64(..))?).await;
+        pipeline.refresh();
+    }
+}
+
+async fn attempt(
+    pipeline: &mut Pipeline<SingleAnswer<'_>>,
+    operation: Operation<'_>,
+) -> std::result::Result<Done, Failure> {
+    let mut batch = pipeline.begin();
+    batch.push(operation);
+    batch.submit_grouped().await;
+    poll_fn(|cx| {
+        loop {
+            if let Some(result) = pipeline.answers().result.take() {
+                return Poll::Ready(result);
+            }
+            if pipeline.poll_answers(cx).is_pending() {
+                return Poll::Pending;
+            }
+        }
+    })
+    .await
+}
+
+/// The answer to a single operation.
+pub(super) struct SingleAnswer<'a> {
+    map: &'a MapView,
+    key: &'a Key,
+    is_read: bool,
+    pub(super) result: Option<std::result::Result<Done, Failure>>,
+}
+
+impl AnswerSink for SingleAnswer<'_> {
+    fn push(&mut self, _tag: u32, answer: Answer<'_>) {
+        self.result = Some(match answer {
+            Answer::Read { found, .. } => found.map(Done::Read).map_err(|error| self.failure(error)),
+            Answer::Written { outcome, .. } => {
+                outcome.map(Done::Written).map_err(|error| self.failure(error))
+            }
+            Answer::Forwarded(reply) => match reply.decode::<v1::Reply>() {
+                Ok(v1::Reply { answer: Some(answer), .. }) => self.decode(answer),
+                _ => Err(self.unanswered(unexpected())),
+            },
+            Answer::Refused(error) => Err(Failure::Final(error)),
+            Answer::Unanswered(CallError::NotDone(error)) => Err(Failure::Transient(error)),
+            Answer::Unanswered(CallError::Unknown(error)) => Err(self.unanswered(error)),
+        });
+    }
+
+    fn bytes(&self) -> usize {
+        0
+    }
+
+    fn needs_rows(&self) -> bool {
+        true
+    }
+}
+
+impl<'a> SingleAnswer<'a> {
+    pub(super) fn new(map: &'a MapView, key: &'a Key, verb: &Verb) -> Self {
+        SingleAnswer { map, key, is_read: verb.is_read(), result: None }
+    }
+
+    fn decode(&self, answer: reply::Answer) -> std::result::Result<Done, Failure> {
+        match answer {
+            reply::Answer::Error(error) => Err(self.failure(error.into())),
+            reply::Answer::Absent(_) if self.is_read => Ok(Done::Read(None)),
+            reply::Answer::Stored(stored) if self.is_read => encoding::record(self.map, self.key, &stored)
+                .map(|record| Done::Read(Some(record)))
+                .map_err(Failure::Final),
+            reply::Answer::Written(written) => {
+                encoding::outcome(self.map, self.key, written).map(Done::Written).map_err(Failure::Final)
+            }
+            _ => Err(Failure::Final(unexpected())),
+        }
+    }
+
+    /// Classifies the error of a node. A write that its primary refuses for now may have taken effect.
+    fn failure(&self, error: Error) -> Failure {
+        match error.class {
+            Class::NotPrimary => Failure::Transient(error),
+            Class::Unavailable if self.is_read => Failure::Transient(error),
+            _ => Failure::Final(error),
+        }
+    }
+
+    fn unanswered(&self, error: Error) -> Failure {
+        if self.is_read { Failure::Transient(error) } else { Failure::Unknown(error) }
+    }
+}
+
+pub(super) fn unknown_outcome(class: Class, error: Error) -> Error {
+    Error { class, ..error }.hint("it is unknown whether the write took effect: read the row")
+}
+
+pub(super) fn unexpected() -> Error {
+    Error::internal("unexpected kind of reply")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::NodeId;
+    use embergrid_core::{
+        catalog::{Catalog, Command, Founding, MapFile, Node},
+        partition::View,
+    };
+
+    fn view() -> View {
+        let address = String::from("127.0.0.1:1");
+        let node = Node {
+            id: NodeId(1),
+            name: "a".into(),
+            address: address.clone(),
+            peer_address: address,
+            ..Node::default()
+        };
+        let mut catalog = Catalog::default();
+        for command in [Command::Found(Founding::alone(9, 3, node)), Command::CreateMap(MapFile::plain("m"))]
+        {
+            catalog.apply(&command).unwrap();
+        }
+        View::compile(&catalog).unwrap()
+    }
+
+    #[test]
+    fn only_reads_and_operations_that_changed_nothing_are_retried() {
+        let view = view();
+        let (map, key) = (view.maps.values().next().unwrap(), Key::from(1));
+        let failure = |is_read: bool, answer: Answer<'_>| {
+            let mut sink = SingleAnswer { map, key: &key, is_read, result: None };
+            sink.push(0, answer);
+            sink.result.unwrap().unwrap_err()
+        };
+        let error = |class| Error::new(class, "it failed");
+        let not_sent = Answer::Unanswered(CallError::NotDone(error(Class::Deadline)));
+        let unanswered = || Answer::Unanswered(CallError::Unknown(error(Class::Deadline)));
+        let read = |class| Answer::Read { found: Err(error(class)), map, only_version: false };
+        let written = |class| Answer::Written { outcome: Err(error(class)), map, has_row: false };
+        assert_eq!(failure(false, not_sent), Failure::Transient(error(Class::Deadline)));
+        assert_eq!(failure(false, unanswered()), Failure::Unknown(error(Class::Deadline)));
+        assert_eq!(failure(true, unanswered()), Failure::Transient(error(Class::Deadline)));
+        assert_eq!(failure(true, read(Class::Unavailable)), Failure::Transient(error(Class::Unavailable)));
+        assert_eq!(failure(false, written(Class::NotPrimary)), Failure::Transient(error(Class::NotPrimary)));
+        assert_eq!(failure(false, written(Class::Unavailable)), Failure::Final(error(Class::Unavailable)));
+        let refused = Answer::Refused(error(Class::Unavailable));
+        assert_eq!(failure(true, refused), Failure::Final(error(Class::Unavailable)));
+    }
+}

@@ -1,0 +1,43 @@
+//! Finds the rows of keys that lack their affinity.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Query, RowForm};
+use crate::{Caller, Service, no_row, rows};
+use embergrid_base::{
+    row::{Found, KeyLookup},
+    types::{Error, Key, Result},
+};
+use embergrid_core::partition::MapView;
+
+/// The timeout of a lookup that waits for others to end.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+impl Service {
+    /// Scans the map, and offers every key to the lookup.
+    ///
+    /// # Errors
+    /// `overloaded` if it has waited too long for other lookups.
+    pub async fn find_keys(&self, caller: &Caller, map: &Arc<MapView>, lookup: &mut KeyLookup) -> Result<()> {
+        let _permit = self.lookups.admit(MAX_WAIT).await?;
+        let query =
+            Query { map: map.clone(), condition: String::new(), limit: u64::MAX, form: RowForm::Keys };
+        let mut scan = self.scan(caller, query)?;
+        while let Some(page) = scan.next().await? {
+            page.rows.into_iter().try_for_each(|row| lookup.offer(rows::key(row.key)?))?;
+        }
+        Ok(())
+    }
+}
+
+/// The key with its affinity, after [`Service::find_keys`]: `not_found` if no row has the id, a conflict if several have.
+pub fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key> {
+    match lookup.find(key) {
+        Found::One(key) => Ok(key),
+        Found::Absent => Err(no_row(map, key)),
+        Found::Ambiguous => {
+            Err(Error::conflict(format!("several rows have the key {key}, and none was changed"))
+                .hint("give its affinity"))
+        }
+    }
+}

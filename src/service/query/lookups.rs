@@ -1,0 +1,56 @@
+//! Admission of key lookups: the scans that HTTP updates need for keys without their affinity.
+//!
+//! A query is asked for, and goes as fast as its client reads. A lookup comes with a write, however small, and nothing slows it.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
+
+use embergrid_base::types::{Error, Result};
+
+/// The most lookups that a node runs at once.
+const MAX_RUNNING: usize = 2;
+
+/// The lookups that run at this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Lookups(Arc<Semaphore>);
+
+impl Default for Lookups {
+    fn default() -> Self {
+        Lookups(Arc::new(Semaphore::new(MAX_RUNNING)))
+    }
+}
+
+impl Lookups {
+    /// Admits another one, in the order of arrival. It counts until the permit is dropped.
+    ///
+    /// # Errors
+    /// `overloaded` if it has waited for `max_wait`.
+    pub(crate) async fn admit(&self, max_wait: Duration) -> Result<SemaphorePermit<'_>> {
+        // Nobody closes the semaphore.
+        timeout(max_wait, self.0.acquire()).await.ok().and_then(|permit| permit.ok()).ok_or_else(|| {
+            Error::overloaded("too many updates wait for a scan that finds the rows of their keys")
+                .hint("retry with fewer and larger batches, or give each key its affinity")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use embergrid_base::types::Class;
+
+    #[tokio::test]
+    async fn a_lookup_beyond_the_limit_waits_or_is_refused() {
+        let (lookups, mut running) = (Lookups::default(), Vec::new());
+        for _ in 0..MAX_RUNNING {
+            running.push(lookups.admit(Duration::ZERO).await.unwrap());
+        }
+        assert_eq!(lookups.admit(Duration::ZERO).await.unwrap_err().class, Class::Overloaded);
+        let (admitted, ()) = tokio::join!(lookups.admit(Duration::from_secs(60)), async { running.clear() });
+        assert!(admitted.is_ok());
+    }
+}

@@ -1,0 +1,57 @@
+//! Queries: the rows of a map that satisfy a condition, from all partitions.
+//!
+//! Each partition is read at its primary, page by page, and the condition is evaluated there. The next page is read when the
+//! client has taken the last.
+
+mod distributed;
+mod keys;
+mod lookups;
+mod open;
+mod page;
+mod selection;
+
+use std::sync::Arc;
+
+use futures_util::stream::{BoxStream, try_unfold};
+
+pub use self::{keys::complete_key, selection::RowForm};
+pub(super) use self::{lookups::Lookups, open::OpenQueries, page::serve};
+
+use self::{distributed::DistributedScan, selection::Selection};
+use crate::{Caller, Service, stream};
+use embergrid_base::types::Result;
+use embergrid_client::wire::v1;
+use embergrid_core::{catalog::Action, partition::MapView};
+
+/// The parameters of [`Service::query`].
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// The map to scan.
+    pub map: Arc<MapView>,
+    /// A SQL condition; all rows if it is blank.
+    pub condition: String,
+    /// The maximum number of rows.
+    pub limit: u64,
+    /// The form of the rows.
+    pub form: RowForm,
+}
+
+impl Service {
+    /// Streams pages of rows, in no order. A page is read when the stream is polled; the result is no snapshot.
+    ///
+    /// # Errors
+    /// `invalid` if the condition does not compile. The stream ends with an error if a partition moves while it is read, the
+    /// caller's token is revoked, or the node shuts down.
+    pub fn query(&self, caller: &Caller, query: Query) -> Result<BoxStream<'static, Result<v1::QueryReply>>> {
+        let pages = try_unfold(self.scan(caller, query)?, |mut scan| async move {
+            Ok(scan.next().await?.map(|page| (page, scan)))
+        });
+        Ok(stream::until(pages, caller.clone().ended()))
+    }
+
+    fn scan(&self, caller: &Caller, Query { map, condition, limit, form }: Query) -> Result<DistributedScan> {
+        caller.check("Grid/Query", Action::Read(&map.map.name))?;
+        let selection = Selection::new(map, condition, self.grid.cluster_time(), form)?;
+        DistributedScan::new(self.grid.clone(), selection, limit, self.queries.begin())
+    }
+}

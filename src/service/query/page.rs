@@ -1,0 +1,184 @@
+//! Pages: rows of partitions that one node leads, read there for a query at this node or another.
+
+use prost::Message;
+use serde::{Deserialize, Serialize};
+
+use super::{RowForm, Selection};
+use crate::{
+    pipeline::no_map,
+    scan::{Order, PartitionScan, ScanPosition},
+    turn::Turns,
+};
+use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
+use embergrid_client::wire::v1;
+use embergrid_core::expr::StepBudget;
+use embergrid_node::{
+    net::{Call, Net, Raw},
+    runtime::Grid,
+};
+
+/// The most turns for one page. Whoever asked for it may have gone, and another node hears of that after the page.
+const PAGE_TURNS: usize = 10;
+/// The steps to encode a byte of a selected row.
+const ENCODE_STEPS: u64 = 4;
+/// The steps to read a shard, which takes time where it is empty, too.
+const SHARD_STEPS: u64 = 100;
+
+/// Where a page ends.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct PageSize {
+    /// The most rows.
+    pub(super) rows: u64,
+    /// About how many bytes.
+    pub(super) bytes: usize,
+}
+
+/// Asks another node for the next rows of partitions that it leads, read in this order.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct PageRequest {
+    /// The catalog version that the sender knows.
+    pub(super) catalog: CatalogVersion,
+    pub(super) map: MapId,
+    pub(super) condition: String,
+    pub(super) now: Timestamp,
+    pub(super) form: RowForm,
+    pub(super) size: PageSize,
+    pub(super) partitions: Vec<PartitionId>,
+    /// Where the first of them continues; none: at its beginning.
+    pub(super) from: Option<ScanPosition>,
+}
+
+impl Call for PageRequest {
+    const NAME: &'static str = "server.query";
+    /// The rows are a [`v1::QueryReply`].
+    type Answer = (Raw, Progress<ScanPosition>);
+}
+
+/// How far a page has read its partitions.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Progress<P> {
+    /// The number of partitions that were read to their end.
+    pub(super) finished: usize,
+    /// Where the partition after them continues; none if it was not begun, or cannot be read here.
+    pub(super) next: Option<P>,
+    /// Whether the page has rows of that partition.
+    pub(super) has_rows: bool,
+    /// Why that partition cannot be read here.
+    pub(super) error: Option<Error>,
+}
+
+impl<P> Progress<P> {
+    /// The same progress, with another form of the place where it continues.
+    pub(super) fn try_map<Q>(self, form: impl FnOnce(P) -> Result<Q>) -> Result<Progress<Q>> {
+        let Progress { finished, next, has_rows, error } = self;
+        Ok(Progress { finished, next: next.map(form).transpose()?, has_rows, error })
+    }
+}
+
+/// A page that is being filled.
+struct Page {
+    size: PageSize,
+    reply: v1::QueryReply,
+    bytes: usize,
+}
+
+/// Reads pages for other nodes from now on.
+pub(crate) fn serve(grid: &Grid, net: &Net) {
+    let grid = grid.downgrade();
+    net.answer(move |_, request: PageRequest| {
+        let grid = grid.upgrade();
+        async move { answer(&grid?, request).await }
+    });
+}
+
+async fn answer(grid: &Grid, request: PageRequest) -> Result<(Raw, Progress<ScanPosition>)> {
+    grid.adopt(request.catalog).await?;
+    let map = grid.view().maps.get(&request.map).cloned().ok_or_else(|| no_map(grid, request.map))?;
+    let selection = Selection::new(map, request.condition, request.now, request.form)?;
+    let scan = match (request.from, request.partitions.first()) {
+        (Some(position), Some(first)) => match PartitionScan::resume(grid, request.map, *first, &position) {
+            Ok(scan) => Some(scan),
+            Err(error) => {
+                let progress = Progress { finished: 0, next: None, has_rows: false, error: Some(error) };
+                return Ok((Raw::default(), progress));
+            }
+        },
+        _ => None,
+    };
+    let (reply, progress) =
+        read(grid, &selection, request.size, &request.partitions, scan, Order::ByKey).await;
+    Ok((Raw(reply.encode_to_vec().into()), progress.try_map(|scan| scan.position())?))
+}
+
+/// Reads partitions that this node leads, in their order, until the page is full. `scan` continues the first of them.
+pub(super) async fn read(
+    grid: &Grid,
+    selection: &Selection,
+    size: PageSize,
+    partitions: &[PartitionId],
+    mut scan: Option<PartitionScan>,
+    order: Order,
+) -> (v1::QueryReply, Progress<PartitionScan>) {
+    let mut page = Page { size, reply: v1::QueryReply::default(), bytes: 0 };
+    let mut progress = Progress { finished: 0, next: None, has_rows: false, error: None };
+    let mut turns = Turns::begin().await;
+    for partition in partitions {
+        if page.is_full(&turns) {
+            break;
+        }
+        let rows_before = page.reply.rows.len();
+        let mut scan = scan.take().unwrap_or_else(|| PartitionScan::begin(*partition, order));
+        match page.fill(grid, selection, &mut scan, &mut turns).await {
+            Ok(true) => {
+                progress.finished += 1;
+                continue;
+            }
+            Ok(false) => progress.next = Some(scan),
+            Err(error) => {
+                // The partition has moved between two of its shards: without these rows, it can be read again at its new primary.
+                page.reply.rows.truncate(rows_before);
+                progress.error = Some(error);
+            }
+        }
+        progress.has_rows = page.reply.rows.len() > rows_before;
+        break;
+    }
+    (page.reply, progress)
+}
+
+impl Page {
+    fn is_full(&self, turns: &Turns) -> bool {
+        self.bytes >= self.size.bytes
+            || turns.count() > PAGE_TURNS
+            || self.reply.rows.len() as u64 >= self.size.rows
+    }
+
+    /// Reads a partition to its end, or until the page is full: then the result is false.
+    async fn fill(
+        &mut self,
+        grid: &Grid,
+        selection: &Selection,
+        scan: &mut PartitionScan,
+        turns: &mut Turns,
+    ) -> Result<bool> {
+        loop {
+            while let Some(record) = scan.next_record() {
+                let steps = StepBudget::for_row();
+                if let Some(row) = selection.row(record, &steps)? {
+                    let bytes = row.encoded_len();
+                    steps.spend(ENCODE_STEPS * bytes as u64);
+                    self.bytes += bytes;
+                    self.reply.rows.push(row);
+                }
+                turns.spend(steps.spent()).await;
+                if self.is_full(turns) && !scan.is_over() {
+                    return Ok(false);
+                }
+            }
+            turns.spend(SHARD_STEPS).await;
+            if !scan.next_shard(grid, selection.map.map.id)? {
+                return Ok(true);
+            }
+        }
+    }
+}

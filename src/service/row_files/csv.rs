@@ -1,0 +1,252 @@
+//! Comma-separated rows under a header.
+
+use std::collections::BTreeSet;
+
+use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, Source, WORDS, export};
+use embergrid_base::{
+    row::{
+        Builder, EmptyKeys, Kind, Scalar, Schema, Writer, require_inputs,
+        text::{set_elements, set_text},
+    },
+    types::{Error, Key, Result, nearest},
+};
+
+/// The rows of a CSV file.
+pub(super) struct Lines {
+    records: Records<'static>,
+    shape: Shape,
+    plan: Plan,
+    cells: Cells,
+    empty_keys: EmptyKeys,
+    /// The usual words for a missing value that earlier lines had as their key.
+    word_keys: BTreeSet<&'static str>,
+}
+
+/// Which cells of a line become what.
+#[derive(Debug, PartialEq)]
+struct Plan {
+    key: usize,
+    affinity: Option<usize>,
+    /// Whether `map export` wrote the file.
+    is_export: bool,
+    /// (cell, column)
+    cells: Vec<(usize, usize)>,
+    /// (cells of the elements in order, column)
+    vectors: Vec<(Vec<usize>, usize)>,
+}
+
+impl Lines {
+    pub(super) fn new(source: Source<'static>, shape: &Shape) -> Result<Self> {
+        let records = Records::open(source, &shape.dialect)?;
+        let plan = Plan::new(&records.header, shape)?;
+        Ok(Lines {
+            records,
+            shape: shape.clone(),
+            plan,
+            cells: shape.dialect.cells()?,
+            empty_keys: EmptyKeys::default(),
+            word_keys: BTreeSet::new(),
+        })
+    }
+
+    /// The columns that the header names, by index.
+    pub(super) fn columns(&self) -> Vec<usize> {
+        let vectors = self.plan.vectors.iter().map(|(_, column)| *column);
+        self.plan.cells.iter().map(|(_, column)| *column).chain(vectors).collect()
+    }
+
+    fn key(&mut self, cell: Cell<'_>) -> Result<Key> {
+        // An export quotes the empty key, and has no key twice.
+        let text = if self.plan.is_export { cell.text } else { cell.text.trim() };
+        if text.is_empty() && !cell.is_quoted {
+            return Err(Error::invalid("the key is missing: its cell is empty"));
+        }
+        let key = Key::parse(cell.text, self.shape.key_kind, None)?;
+        if !self.plan.is_export {
+            self.empty_keys.check(&key)?;
+            self.check_null_word(cell)?;
+        }
+        Ok(key)
+    }
+
+    /// Refuses a key that is a word of `--null`. Other words for a missing value may be a key, but only once: `NA` is Namibia.
+    fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
+        let (text, column) = (cell.text.trim(), &self.shape.key);
+        if cell.is_quoted || self.shape.dialect.verbatim.contains(column) {
+            return Ok(());
+        }
+        let why = if self.cells.is_null(text) {
+            "stands for null"
+        } else if WORDS.into_iter().any(|word| word == text && !self.word_keys.insert(word)) {
+            "usually stands for null, and an earlier row has it, too"
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!("the key is missing: `{text}` {why}"))
+            .hint(format!("give each row its key; if this is one, add `--verbatim {column}`")))
+    }
+
+    fn line(&mut self, record: &Record) -> Result<Line> {
+        let key = self
+            .key(record.cell(self.plan.key))
+            .map_err(|error| error.within(format_args!("column `{}`", self.shape.key)))?;
+        let key = export::with_affinity(key, self.plan.affinity.map_or("", |at| record.cell(at).text))?;
+        let mut builder = self.shape.builder();
+        for (from, to) in &self.plan.cells {
+            self.set(&mut builder, *to, record.cell(*from))?;
+        }
+        for (from, to) in &self.plan.vectors {
+            let elements = from
+                .iter()
+                .map(|at| self.cells.read(record.cell(*at).text, Kind::F32))
+                .collect::<Result<Vec<_>>>()?;
+            set_elements(&mut builder, *to, elements.iter().map(|element| &**element))?;
+        }
+        Ok(Line { number: record.line, key, row: builder.finish()? })
+    }
+
+    fn set(&self, builder: &mut Builder<'_>, at: usize, cell: Cell<'_>) -> Result<()> {
+        let column = &self.shape.schema.columns()[at];
+        // Other writers, pandas among them, also quote the empty cell of a missing value.
+        let is_empty_value = cell.is_quoted && cell.text.is_empty() && self.plan.is_export;
+        match column.kind {
+            Kind::Str if is_empty_value => builder.set(at, Scalar::Str("")),
+            Kind::Bytes if is_empty_value => builder.set(at, Scalar::Bytes(&[])),
+            Kind::Str => set_text(builder, at, self.cells.text(cell, &column.name)),
+            kind => {
+                let text = self
+                    .cells
+                    .read(cell.text, kind)
+                    .map_err(|error| error.within(format_args!("column `{}`", column.name)))?;
+                set_text(builder, at, &text).map_err(|error| self.cells.explain(error, cell.text))
+            }
+        }
+    }
+}
+
+impl Iterator for Lines {
+    type Item = Parsed;
+
+    fn next(&mut self) -> Option<Parsed> {
+        let record = self.records.find(|record| !record.as_ref().is_ok_and(Record::is_blank))?;
+        Some(
+            record.and_then(|record| {
+                self.line(&record).map_err(|error| Fault::Line(error).at_line(record.line))
+            }),
+        )
+    }
+}
+
+impl Plan {
+    fn new(header: &[String], shape: &Shape) -> Result<Self> {
+        let key = header.iter().position(|name| *name == shape.key).ok_or_else(|| {
+            let error = Error::invalid(format!("the header has no column `{}` for the key", shape.key));
+            match nearest(&shape.key, header.iter().map(String::as_str)) {
+                Some(near) => error.hint(format!("did you mean `--key {near}`?")),
+                None => error.hint(format!("its columns are {}", header.join(", "))),
+            }
+        })?;
+        let mut plan = Plan {
+            key,
+            affinity: None,
+            is_export: header.iter().any(|name| name == export::VERSION),
+            cells: Vec::new(),
+            vectors: Vec::new(),
+        };
+        for (at, name) in header.iter().enumerate() {
+            if !shape.skips(name, plan.is_export) {
+                plan.add(at, name, shape)?;
+            }
+        }
+        plan.vectors.iter().try_for_each(|(cells, column)| complete(cells, *column, &shape.schema))?;
+        plan.nothing_missing(shape)?;
+        Ok(plan)
+    }
+
+    /// Finds out what the column `name` of the file means.
+    fn add(&mut self, at: usize, name: &str, shape: &Shape) -> Result<()> {
+        let schema = &shape.schema;
+        if let Some(column) = schema.column(name) {
+            return match &schema.columns()[column] {
+                described if described.is_computed() && shape.writer == Writer::Client => {
+                    let what = if described.is_score { "a score" } else { "a rolling feature" };
+                    Err(Error::invalid(format!("the column `{name}` is {what}: only the grid writes it"))
+                        .hint(format!("leave it out with `--ignore-columns {name}`")))
+                }
+                _ => {
+                    self.cells.push((at, column));
+                    Ok(())
+                }
+            };
+        }
+        if name == export::AFFINITY {
+            self.affinity = Some(at);
+            return Ok(());
+        }
+        if at == self.key {
+            return Ok(());
+        }
+        match element(name, schema) {
+            Some((column, index)) => self.add_element(at, column, index, name),
+            None => Err(unknown(name, schema)),
+        }
+    }
+
+    fn add_element(&mut self, at: usize, column: usize, index: usize, name: &str) -> Result<()> {
+        let found = self.vectors.iter().position(|(_, other)| *other == column).unwrap_or_else(|| {
+            self.vectors.push((Vec::new(), column));
+            self.vectors.len() - 1
+        });
+        let (cells, _) = &mut self.vectors[found];
+        if cells.len() != index {
+            return Err(Error::invalid(format!("the column `{name}` is out of order"))
+                .hint("the elements of a vector stand in order, from _0"));
+        }
+        cells.push(at);
+        Ok(())
+    }
+
+    /// A column without which no line can be stored or scored is told now, not once a line.
+    fn nothing_missing(&self, shape: &Shape) -> Result<()> {
+        let schema = &shape.schema;
+        let given = |column: usize| {
+            self.cells.iter().any(|(_, to)| *to == column) || self.vectors.iter().any(|(_, to)| *to == column)
+        };
+        let mut missing = schema.columns().iter().enumerate().filter(|(at, c)| !c.nullable && !given(*at));
+        match missing.next() {
+            None => require_inputs(schema, &shape.model_inputs, |at, _| given(at)),
+            Some((_, column)) => Err(Error::invalid(format!("the header has no column `{}`", column.name))
+                .hint("the map's schema requires it; `nullable = true` would make it optional")),
+        }
+    }
+}
+
+/// The vector column and the element that `name_0` means.
+fn element(name: &str, schema: &Schema) -> Option<(usize, usize)> {
+    let (base, index) = name.rsplit_once('_')?;
+    let column = schema.column(base)?;
+    let index = index.parse().ok()?;
+    matches!(schema.columns()[column].kind, Kind::Vector(_)).then_some((column, index))
+}
+
+fn complete(cells: &[usize], column: usize, schema: &Schema) -> Result<()> {
+    let column = &schema.columns()[column];
+    match column.kind {
+        Kind::Vector(elements) if elements as usize != cells.len() => Err(Error::invalid(format!(
+            "the header has {} elements of the column `{}`, which is {}",
+            cells.len(),
+            column.name,
+            column.kind
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn unknown(name: &str, schema: &Schema) -> Error {
+    let error = Error::invalid(format!("the map has no column `{name}`"));
+    let leave = format!("leave it out with `--ignore-columns {name}`");
+    match nearest(name, schema.columns().iter().map(|column| column.name.as_str())) {
+        Some(near) => error.hint(format!("did you mean `{near}`? Or {leave}")),
+        None => error.hint(leave),
+    }
+}

@@ -1,0 +1,112 @@
+//! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind each binding's scores.
+//!
+//! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is loaded, `""` is an
+//! empty text and not null, and what the grid computes is passed over.
+
+use std::sync::Arc;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+
+use super::{Cell, Format, csv_line};
+use embergrid_base::{
+    row::{Scalar, Schema, scalar_to_json},
+    types::{Error, Key, Result},
+};
+use embergrid_client::{Description, Lineage, Row};
+
+pub(super) const AFFINITY: &str = "__affinity";
+/// The column of a row's version, which marks a file as an export.
+pub const VERSION: &str = "__version";
+/// Before the name of a binding.
+const MODEL: &str = "__model.";
+/// Before the name of a binding, in the result of a Python query.
+const UNSCORED: &str = "__unscored.";
+/// Before an affinity that is not written as text.
+const BASE64: &str = "base64:";
+
+/// Writes the rows of one map as lines.
+pub struct ExportLayout {
+    format: Format,
+    names: Vec<String>,
+    schema: Arc<Schema>,
+    bindings: Vec<String>,
+}
+
+impl ExportLayout {
+    /// Fails for a plain map.
+    pub fn new(map: &Description, format: Format) -> Result<Self> {
+        let schema = map.require_schema()?.clone();
+        let bindings: Vec<String> = map.bindings.iter().map(|binding| binding.name.clone()).collect();
+        let mut names = vec![map.key_name.as_deref().unwrap_or("__key").to_owned(), AFFINITY.to_owned()];
+        names.extend(schema.columns().iter().map(|column| column.name.clone()));
+        names.push(VERSION.to_owned());
+        names.extend(bindings.iter().map(|name| format!("{MODEL}{name}")));
+        Ok(ExportLayout { format, names, schema, bindings })
+    }
+
+    /// The first line, if the format has one.
+    pub fn header(&self) -> Option<String> {
+        (self.format == Format::Csv).then(|| csv_line(self.names.iter().map(|name| Cell::bare(name)), b','))
+    }
+
+    /// One row, without the end of the line. Floats are the shortest decimals that read back as the same bits.
+    pub fn line(&self, key: &Key, row: &Row) -> Result<String> {
+        let values = self.values(key, row)?;
+        if self.format == Format::Jsonl {
+            let fields =
+                self.names.iter().zip(&values).map(|(name, value)| format!("{}:{value}", json!(name)));
+            return Ok(format!("{{{}}}", fields.collect::<Vec<_>>().join(",")));
+        }
+        let texts: Vec<Option<String>> = values
+            .into_iter()
+            .map(|value| match value {
+                Value::Null => None,
+                Value::String(text) => Some(text),
+                other => Some(other.to_string()),
+            })
+            .collect();
+        let cells = texts.iter().map(|text| {
+            text.as_ref().map_or(Cell::default(), |text| Cell { text, is_quoted: text.is_empty() })
+        });
+        Ok(csv_line(cells, b','))
+    }
+
+    fn values(&self, key: &Key, row: &Row) -> Result<Vec<Value>> {
+        let stored = row.columns()?;
+        let mut values = vec![json!(key.payload()), key.affinity().map(affinity_text).into()];
+        // By name: the schema may gain columns meanwhile.
+        let places = self.schema.columns().iter().map(|column| stored.schema().column(&column.name));
+        values.extend(places.map(|at| scalar_to_json(at.map_or(Scalar::Null, |at| stored.value(at)))));
+        values.push(row.version.0.into());
+        for name in &self.bindings {
+            let lineage = row.lineage.iter().find(|from| from.binding.name == *name);
+            values.push(lineage.and_then(Lineage::model).into());
+        }
+        Ok(values)
+    }
+}
+
+/// Whether this column of an export or a query describes the row, and is none of the map's.
+pub(super) fn is_metadata(name: &str) -> bool {
+    name == VERSION || name.starts_with(MODEL) || name.starts_with(UNSCORED)
+}
+
+fn affinity_text(affinity: &[u8]) -> String {
+    match std::str::from_utf8(affinity) {
+        Ok(text) if !text.is_empty() && !text.starts_with(BASE64) => text.to_owned(),
+        _ => format!("{BASE64}{}", STANDARD.encode(affinity)),
+    }
+}
+
+/// The key with the affinity that a file gives it; an empty text is none.
+pub(super) fn with_affinity(key: Key, text: &str) -> Result<Key> {
+    let affinity = match text.strip_prefix(BASE64) {
+        Some(encoded) => STANDARD
+            .decode(encoded)
+            .map_err(|error| Error::invalid(format!("`{AFFINITY}` is not base64: {error}")))?,
+        None if text.is_empty() => return Ok(key),
+        None => text.into(),
+    };
+    Ok(Key::new(key.payload(), Some(&affinity))?)
+}

@@ -1,0 +1,64 @@
+//! Files of partial updates: each line has a key and some columns.
+
+use std::iter;
+
+use super::{Fault, Format, Line, Parsed, Shape, Source, csv, jsonl};
+use embergrid_base::{
+    row::{Patch, Patcher},
+    types::{Error, Key, Result},
+};
+
+/// One update of a file.
+#[derive(Debug)]
+pub struct PatchLine {
+    /// Counted from 1, the header included.
+    pub number: u64,
+    /// The key of the row to update.
+    pub key: Key,
+    /// The columns to set, and their values.
+    pub patch: Patch,
+}
+
+/// What one line came to.
+pub type ParsedPatch = std::result::Result<PatchLine, Fault>;
+
+/// The lines of a file.
+pub type Patches = Box<dyn Iterator<Item = ParsedPatch> + Send>;
+
+/// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The shape has the
+/// [schema of the patcher](Patcher::schema), which does not mark the map's `affinity` column.
+pub fn read_patches(
+    source: Source<'static>,
+    format: Format,
+    shape: &Shape,
+    patcher: Patcher,
+    affinity: Option<usize>,
+) -> Result<Patches> {
+    Ok(match format {
+        Format::Csv => {
+            let lines = csv::Lines::new(source, shape)?;
+            let columns = lines.columns();
+            Box::new(lines.map(move |line| patch(&patcher, affinity, line, &columns)))
+        }
+        Format::Jsonl => {
+            let mut lines = jsonl::Lines::new(source, shape);
+            Box::new(iter::from_fn(move || Some(patch(&patcher, affinity, lines.next()?, &lines.columns()))))
+        }
+    })
+}
+
+fn patch(patcher: &Patcher, affinity: Option<usize>, line: Parsed, columns: &[usize]) -> ParsedPatch {
+    let Line { number, key, row } = line?;
+    if let Some(at) = affinity
+        && columns == [at]
+    {
+        let name = &patcher.schema().columns()[at].name;
+        let error = Error::invalid(format!("line {number}: the update sets no column")).hint(format!(
+            "`{name}` is the affinity, which is part of the key: give at least one other column"
+        ));
+        return Err(error.into());
+    }
+    let (key, patch) =
+        patcher.patch(key, columns, row).map_err(|error| error.within(format_args!("line {number}")))?;
+    Ok(PatchLine { number, key, patch })
+}

@@ -1,0 +1,230 @@
+//! The lines of a file in the [order of their events](embergrid_base::row::event_order), in bounded memory.
+
+mod external;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Write},
+};
+
+use super::{Fault, Line, Parsed};
+use embergrid_base::{
+    row::{EventOrder, SortKey},
+    types::{Error, Key, Timestamp},
+};
+use external::{Sorted, Sorter, Spill};
+
+/// The memory for the rows of one sort, in bytes. Two are under way at a time.
+const RUN_BYTES: usize = 64 << 20;
+/// A file with more entities at one time is sorted rather than checked.
+const MAX_TIED_ENTITIES: usize = 1 << 16;
+
+/// Finds out whether a file needs sorting: it does not if times never decrease, and nor do an entity's keys at one time.
+pub struct OrderCheck {
+    order: EventOrder,
+    time: Timestamp,
+    /// The last key of each entity at that time, by the entity's hash.
+    tied: BTreeMap<u64, Key>,
+    is_sorted: bool,
+}
+
+impl OrderCheck {
+    /// Begins the check of a file against this order.
+    pub fn new(order: EventOrder) -> Self {
+        OrderCheck { order, time: Timestamp(i64::MIN), tied: BTreeMap::new(), is_sorted: true }
+    }
+
+    /// Takes the next line.
+    pub fn push(&mut self, line: &Line) {
+        self.is_sorted = self.is_sorted && self.follows(self.order.sort_key(&line.key, &line.row));
+    }
+
+    fn follows(&mut self, SortKey { time, key }: SortKey) -> bool {
+        if time > self.time {
+            self.tied.clear();
+        }
+        let before = self.tied.insert(key.placement_hash(), key.clone());
+        std::mem::replace(&mut self.time, time) <= time
+            && before.is_none_or(|before| before <= key)
+            && self.tied.len() <= MAX_TIED_ENTITIES
+    }
+
+    /// The same lines, read once more, in order. If they have to be sorted, broken lines come first.
+    ///
+    /// A failure of the temporary file is a [`Fault::File`].
+    pub fn sort(
+        self,
+        lines: Box<dyn Iterator<Item = Parsed> + Send>,
+    ) -> Box<dyn Iterator<Item = Parsed> + Send> {
+        if self.is_sorted { lines } else { Box::new(Sorting::new(lines, self.order, RUN_BYTES)) }
+    }
+}
+
+/// Sorts when it is first read, and so on the thread of its reader.
+struct Sorting {
+    lines: Box<dyn Iterator<Item = Parsed> + Send>,
+    order: EventOrder,
+    run_bytes: usize,
+    /// None once all lines are read.
+    by_key: Option<Sorter<ByKey>>,
+    sorted: Sorted<ByTime>,
+}
+
+impl Sorting {
+    fn new(lines: Box<dyn Iterator<Item = Parsed> + Send>, order: EventOrder, run_bytes: usize) -> Self {
+        Sorting {
+            lines,
+            order,
+            run_bytes,
+            by_key: Some(Sorter::new(run_bytes)),
+            sorted: Box::new(std::iter::empty()),
+        }
+    }
+
+    fn try_next(&mut self) -> io::Result<Option<Parsed>> {
+        if let Some(mut by_key) = self.by_key.take() {
+            for line in &mut self.lines {
+                let Ok(Line { number, key, row }) = line else {
+                    self.by_key = Some(by_key);
+                    return Ok(Some(line));
+                };
+                let SortKey { time, key } = self.order.sort_key(&key, &row);
+                by_key.push(ByKey { key, number, time, row })?;
+            }
+            self.sorted = by_time(by_key.finish()?, self.run_bytes)?;
+        }
+        let line = |ByTime(_, ByKey { key, number, row, .. })| Ok(Line { number, key, row });
+        Ok(self.sorted.next().transpose()?.map(line))
+    }
+}
+
+impl Iterator for Sorting {
+    type Item = Parsed;
+
+    fn next(&mut self) -> Option<Parsed> {
+        self.try_next().unwrap_or_else(|error| {
+            let folder = std::env::temp_dir();
+            let error =
+                Error::internal(format!("the rows cannot be sorted in {}: {error}", folder.display()));
+            let hint =
+                "set TMPDIR to a folder with room for twice the rows, or sort the file by time and key";
+            Some(Err(Fault::File(error.hint(hint))))
+        })
+    }
+}
+
+/// Sorts by time. No line comes before an earlier one of its key, so the last still wins.
+fn by_time(by_key: Sorted<ByKey>, run_bytes: usize) -> io::Result<Sorted<ByTime>> {
+    let (mut sorter, mut before) = (Sorter::new(run_bytes), None::<SortKey>);
+    for line in by_key {
+        let mut line = line?;
+        if let Some(before) = before.filter(|before| before.key == line.key) {
+            line.time = line.time.max(before.time);
+        }
+        before = Some(SortKey { time: line.time, key: line.key.clone() });
+        sorter.push(ByTime(line.time, line))?;
+    }
+    sorter.finish()
+}
+
+/// A line, ordered by its key and its number.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ByKey {
+    key: Key,
+    number: u64,
+    time: Timestamp,
+    row: Vec<u8>,
+}
+
+/// A line, ordered by its time first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ByTime(Timestamp, ByKey);
+
+impl Spill for ByKey {
+    fn bytes(&self) -> usize {
+        size_of::<ByTime>() + self.key.packed().len() + self.row.capacity()
+    }
+
+    fn write(&self, to: &mut impl Write) -> io::Result<()> {
+        let key = self.key.packed();
+        let head = [self.number, self.time.0.cast_unsigned(), key.len() as u64, self.row.len() as u64];
+        [head.map(u64::to_le_bytes).as_flattened(), key, &self.row]
+            .iter()
+            .try_for_each(|part| to.write_all(part))
+    }
+
+    fn read(from: &mut impl Read) -> io::Result<Self> {
+        let mut head = [[0; 8]; 4];
+        from.read_exact(head.as_flattened_mut())?;
+        let [number, time, key_bytes, row_bytes] = head.map(u64::from_le_bytes);
+        let mut take = |bytes: u64| {
+            let mut part = vec![0; bytes as usize];
+            from.read_exact(&mut part).map(|()| part)
+        };
+        let key = Key::from_packed(&take(key_bytes)?).map_err(io::Error::other)?;
+        Ok(ByKey { key, number, time: Timestamp(time.cast_signed()), row: take(row_bytes)? })
+    }
+}
+
+impl Spill for ByTime {
+    fn bytes(&self) -> usize {
+        self.1.bytes()
+    }
+
+    fn write(&self, to: &mut impl Write) -> io::Result<()> {
+        self.1.write(to)
+    }
+
+    fn read(from: &mut impl Read) -> io::Result<Self> {
+        ByKey::read(from).map(|line| ByTime(line.time, line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use embergrid_base::{
+        row::{Builder, Column, Kind, Scalar, Schema, event_order},
+        types::SchemaId,
+    };
+
+    use super::*;
+
+    /// Lines of these times and keys, numbered from 0.
+    fn lines(rows: impl IntoIterator<Item = (i64, i64)>) -> (EventOrder, Vec<Line>) {
+        let schema = Arc::new(Schema::new(SchemaId(1), vec![Column::new("at", Kind::Timestamp)]).unwrap());
+        let line = |(number, (time, key))| {
+            let mut row = Builder::new(&schema);
+            row.set(0, Scalar::Timestamp(Timestamp(time))).unwrap();
+            Line { number, key: Key::from(key), row: row.finish().unwrap() }
+        };
+        (EventOrder::new(&schema, "at").unwrap(), (0..).zip(rows).map(line).collect())
+    }
+
+    #[test]
+    fn any_amount_of_memory_gives_the_order_of_events() {
+        let mut random = fastrand::Rng::with_seed(7);
+        let (order, lines) = lines((0..1_000).map(|_| (random.i64(-50..50), random.i64(0..700))));
+        let sort_keys: Vec<_> = lines.iter().map(|line| order.sort_key(&line.key, &line.row)).collect();
+        let broken = || Err(Fault::Line(Error::invalid("broken")));
+        let sorted = event_order(&sort_keys).into_iter().map(|at| Ok(lines[at].clone()));
+        let expected: Vec<Parsed> = [broken()].into_iter().chain(sorted).collect();
+        let mut given: Vec<Parsed> = lines.iter().cloned().map(Ok).collect();
+        given.insert(500, broken());
+        for run_bytes in [1, 10_000, RUN_BYTES] {
+            let sorting = Sorting::new(Box::new(given.clone().into_iter()), order.clone(), run_bytes);
+            assert!(sorting.eq(expected.iter().cloned()), "{run_bytes}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_sorted_only_if_it_has_to_be() {
+        for (rows, is_sorted) in [([(1, 9), (2, 5), (2, 4)], true), ([(2, 1), (1, 2), (3, 3)], false)] {
+            let (order, lines) = lines(rows);
+            let mut check = OrderCheck::new(order);
+            lines.iter().for_each(|line| check.push(line));
+            assert_eq!(check.is_sorted, is_sorted, "{rows:?}");
+        }
+    }
+}

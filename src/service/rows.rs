@@ -1,0 +1,178 @@
+//! Conversions between stored rows and the messages of the wire format.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+pub use super::pipeline::{named_scores as score_values, record, stored, unscored};
+use embergrid_base::{
+    row::{Builder, RowRef, Scalar, Schema, VectorRef},
+    types::{BindingId, Error, Key, KeyRef, Result, Timestamp},
+};
+use embergrid_client::wire::v1::{self, key::Payload, row::Form, value::Kind};
+use embergrid_core::{
+    feed::{EventKind, EventKinds},
+    partition::MapView,
+    store::{Lineage, Record},
+};
+
+/// Decodes the key of a request.
+pub fn key(wire: Option<v1::Key>) -> Result<Key> {
+    let wire = wire.unwrap_or_default();
+    let affinity = wire.affinity.as_deref();
+    let payload = wire.payload.as_ref().ok_or_else(|| {
+        Error::invalid("the request has no key").hint("give `key` one of `i64`, `str`, `bytes`, `packed`")
+    })?;
+    let payload = match payload {
+        Payload::Packed(_) if affinity.is_some() => {
+            return Err(
+                Error::invalid("a packed key holds its affinity already").hint("leave `affinity` out")
+            );
+        }
+        Payload::Packed(packed) => return Ok(Key::from_packed(packed)?),
+        Payload::I64(number) => KeyRef::I64(*number),
+        Payload::Str(text) => KeyRef::Str(text),
+        Payload::Bytes(bytes) => KeyRef::Bytes(bytes),
+    };
+    Ok(Key::new(payload, affinity)?)
+}
+
+/// Encodes a key by its type, for unary calls and events.
+pub fn wire_key(key: &Key) -> v1::Key {
+    let payload = match key.payload() {
+        KeyRef::I64(number) => Payload::I64(number),
+        KeyRef::Str(text) => Payload::Str(text.to_string()),
+        KeyRef::Bytes(bytes) => Payload::Bytes(Bytes::copy_from_slice(bytes)),
+    };
+    v1::Key { payload: Some(payload), affinity: key.affinity().map(Bytes::copy_from_slice) }
+}
+
+/// The value to store: as the client has packed it, or packed here by the map's schema.
+pub fn value(map: &MapView, wire: Option<v1::Row>) -> Result<Bytes> {
+    match wire.and_then(|row| row.form) {
+        Some(Form::Packed(packed)) => Ok(packed),
+        Some(Form::Columns(columns)) => {
+            let schema = map.map.schema().ok_or_else(|| {
+                Error::invalid(format!("the map `{}` is plain: its values are bytes", map.map.name))
+                    .hint("give the value as `row.packed`")
+            })?;
+            pack(schema, &columns.values)
+        }
+        None => Err(Error::invalid("the request has no row").hint("give `row` one of `columns`, `packed`")),
+    }
+}
+
+fn pack(schema: &Schema, values: &HashMap<String, v1::Value>) -> Result<Bytes> {
+    let mut builder = Builder::new(schema);
+    for (name, value) in values {
+        let column = schema.require(name)?;
+        let vector;
+        let scalar = match value.kind.as_ref() {
+            // Not null: it may be of a kind that only newer clients know.
+            None => {
+                let column = &schema.columns()[column].name;
+                return Err(Error::invalid(format!("the value of the column `{column}` has no known kind"))
+                    .hint("give `null` for no value; is the client newer than the node?"));
+            }
+            Some(Kind::Null(_)) => Scalar::Null,
+            Some(Kind::Bool(value)) => Scalar::Bool(*value),
+            Some(Kind::Int(value)) => Scalar::I64(*value),
+            Some(Kind::Float(value)) => Scalar::F64(*value),
+            Some(Kind::Str(text)) => Scalar::Str(text),
+            Some(Kind::Bytes(bytes)) => Scalar::Bytes(bytes),
+            Some(Kind::TimestampMs(ms)) if Timestamp(*ms).is_in_range() => Scalar::Timestamp(Timestamp(*ms)),
+            // As a bare number it is refused with its likely unit.
+            Some(Kind::TimestampMs(ms)) => Scalar::I64(*ms),
+            Some(Kind::Vector(elements)) => {
+                vector =
+                    elements.elements.iter().flat_map(|element| element.to_le_bytes()).collect::<Vec<u8>>();
+                Scalar::Vector(VectorRef::from_le_bytes(&vector))
+            }
+        };
+        builder.set(column, scalar)?;
+    }
+    Ok(builder.finish()?.into())
+}
+
+/// Encodes a stored row by column names.
+pub fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
+    let mut view = v1::RowView { version: record.row_version().0, ..Default::default() };
+    match map.map.schema() {
+        Some(schema) => view.columns = Some(columns(RowRef::trusted(schema, record.value())?)),
+        None => view.value = Some(Bytes::copy_from_slice(record.value())),
+    }
+    let named = |from: Lineage<'_>| {
+        let (binding, model) = names(map, from.binding);
+        let row_version = from.kept_from.unwrap_or(record.row_version()).0;
+        v1::NamedLineage { binding, model, model_version: from.model_version, row_version }
+    };
+    view.lineage = record.lineage().map(named).collect();
+    view.unscored = unscored(map, record);
+    Ok(view)
+}
+
+fn columns(row: RowRef<'_>) -> v1::Columns {
+    let names = row.schema().columns().iter().map(|column| column.name.clone());
+    v1::Columns { values: names.zip(row.values().map(wire_value)).collect() }
+}
+
+fn wire_value(scalar: Scalar<'_>) -> v1::Value {
+    let kind = match scalar {
+        Scalar::Null => Kind::Null(true),
+        Scalar::Bool(value) => Kind::Bool(value),
+        Scalar::I32(value) => Kind::Int(value.into()),
+        Scalar::I64(value) => Kind::Int(value),
+        Scalar::F32(value) => Kind::Float(value.into()),
+        Scalar::F64(value) => Kind::Float(value),
+        Scalar::Str(text) => Kind::Str(text.to_string()),
+        Scalar::Bytes(bytes) => Kind::Bytes(Bytes::copy_from_slice(bytes)),
+        Scalar::Timestamp(at) => Kind::TimestampMs(at.0),
+        Scalar::Vector(vector) => Kind::Vector(v1::Vector { elements: vector.iter().collect() }),
+    };
+    v1::Value { kind: Some(kind) }
+}
+
+/// The scores in a row, by names.
+pub fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::NamedScore>> {
+    let Some(schema) = map.map.schema() else { return Ok(Vec::new()) };
+    let row = RowRef::trusted(schema, record.value())?;
+    let named = |from: Lineage<'_>| {
+        let values = score_values(schema, row, map, from.binding);
+        let (binding, model) = names(map, from.binding);
+        v1::NamedScore {
+            binding,
+            values: values.map(|(name, value)| (name.to_string(), wire_value(value))).collect(),
+            model,
+            model_version: from.model_version,
+        }
+    };
+    Ok(record.lineage().map(named).collect())
+}
+
+/// The names of a binding and its model; for a binding that was deleted, its number.
+pub fn names(map: &MapView, id: BindingId) -> (String, String) {
+    match map.owner(id) {
+        Some(binding) => (binding.name.to_string(), binding.model_under(id).to_owned()),
+        None => (format!("#{id}"), String::new()),
+    }
+}
+
+/// Encodes a stored row's key as the SDK reads it.
+pub fn packed_key(record: &Record) -> v1::Key {
+    v1::Key { payload: Some(Payload::Packed(Bytes::copy_from_slice(record.key()))), affinity: None }
+}
+
+/// Decodes the kinds of events that a subscriber asks for; all if it names none.
+pub fn event_kinds(wire: &[i32]) -> Result<EventKinds> {
+    let kind = |number: &i32| match v1::EventKind::try_from(*number).unwrap_or_default() {
+        v1::EventKind::Snapshot => Ok(EventKind::Snapshot),
+        v1::EventKind::Added => Ok(EventKind::Added),
+        v1::EventKind::Updated => Ok(EventKind::Updated),
+        v1::EventKind::Removed => Ok(EventKind::Removed),
+        v1::EventKind::Unspecified => {
+            Err(Error::invalid(format!("this node does not know the kind of event {number}"))
+                .hint("is the client newer than the node?"))
+        }
+    };
+    if wire.is_empty() { Ok(EventKinds::ALL) } else { wire.iter().map(kind).collect() }
+}

@@ -1,0 +1,140 @@
+//! The handle of the service, and its operations on single rows.
+
+use std::sync::Arc;
+
+use super::{
+    Limits,
+    access::{Access, Caller},
+    pipeline::{read_row, write_row},
+    query::{Lookups, OpenQueries},
+};
+use embergrid_base::types::{Error, Key, Result, Timestamp};
+use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+use embergrid_node::runtime::Grid;
+
+/// A handle to the service of one node. Clones share all state.
+#[derive(Clone)]
+pub struct Service {
+    pub(super) grid: Grid,
+    pub(super) limits: Limits,
+    pub(super) access: Access,
+    pub(super) queries: OpenQueries,
+    pub(super) lookups: Lookups,
+    /// Whether clients are shown a certificate that the cluster's authority has not signed.
+    pub(super) has_operators_certificate: bool,
+}
+
+impl Service {
+    /// The node, for health checks, metrics and memory budgets. Its methods check no grants.
+    pub fn grid(&self) -> &Grid {
+        &self.grid
+    }
+
+    /// The limits for clients.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Prepares an error for the caller: suggests names that it may see, and hides bindings that it may not.
+    pub fn disclose(&self, caller: &Caller, error: Error) -> Error {
+        self.grid.catalog().disclose(error, caller.user().map(|user| &**user))
+    }
+
+    /// The map of this name, as the partitions have it. It checks no grant: call [`Caller::check`] first if the
+    /// caller must not learn whether the map exists.
+    ///
+    /// # Errors
+    /// `not_found` if there is none. It also fails while the map is being created, and during a restore.
+    pub fn map(&self, name: &str) -> Result<Arc<MapView>> {
+        let id = self.grid.catalog().map(name)?.id;
+        let view = self.grid.view();
+        view.check_not_restoring()?;
+        view.maps.get(&id).cloned().ok_or_else(|| {
+            Error::unavailable(format!("the map `{name}` is being created")).hint("retry in a moment")
+        })
+    }
+
+    /// The map as it is now: rows that were written since `map` was looked up may have a later schema, or other bindings.
+    pub fn latest(&self, map: &Arc<MapView>) -> Arc<MapView> {
+        self.grid.view().maps.get(&map.map.id).unwrap_or(map).clone()
+    }
+
+    /// Reads one row; none is an error.
+    pub async fn get(&self, caller: &Caller, map: &MapView, key: &Key) -> Result<Record> {
+        read_row(&self.grid, self.limits, caller, map, key).await?.ok_or_else(|| no_row(map, key))
+    }
+
+    /// Stores one row; the outcome has the old one, if the caller may read. Here and below, a `deadline_ms` of 0 is none.
+    pub async fn put(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        key: &Key,
+        put: v1::PutOp,
+        deadline_ms: u32,
+    ) -> Result<Outcome> {
+        self.write(caller, (map, key), Verb::Put(v1::PutOp { want_old: true, ..put }), deadline_ms).await
+    }
+
+    /// Removes one row; the outcome has it, if the caller may read.
+    pub async fn remove(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        key: &Key,
+        expected_version: Option<u64>,
+        deadline_ms: u32,
+    ) -> Result<Outcome> {
+        let verb = Verb::Remove(v1::RemoveOp { expected_version, want_old: true, ..Default::default() });
+        self.write(caller, (map, key), verb, deadline_ms).await
+    }
+
+    /// Runs an update on one row; the outcome has the new one.
+    pub async fn execute(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        key: &Key,
+        update: String,
+        deadline_ms: u32,
+    ) -> Result<Outcome> {
+        self.write(caller, (map, key), Verb::Execute(v1::ExecuteOp { update }), deadline_ms).await
+    }
+
+    /// Gives one row a new time to live, 0 for none; no row is an error.
+    pub async fn set_ttl(&self, caller: &Caller, map: &MapView, key: &Key, ttl_ms: u64) -> Result<Outcome> {
+        let outcome = self.write(caller, (map, key), Verb::SetTtl(v1::TtlOp { ttl_ms }), 0).await?;
+        if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
+    }
+
+    /// The rolling features of an entity at a time, or now, as a row.
+    pub async fn features(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        entity: &str,
+        at: Option<Timestamp>,
+    ) -> Result<Outcome> {
+        let verb = Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) });
+        self.write(caller, (map, &Key::of_entity(entity.as_bytes())?), verb, 0).await
+    }
+
+    async fn write(
+        &self,
+        caller: &Caller,
+        row: (&MapView, &Key),
+        verb: Verb,
+        deadline_ms: u32,
+    ) -> Result<Outcome> {
+        write_row(&self.grid, self.limits, caller, row, verb, deadline_ms).await
+    }
+}
+
+/// The `not_found` error for a key without a row.
+pub fn no_row(map: &MapView, key: &Key) -> Error {
+    Error::not_found(format!("the map `{}` has no row with the key {key}", map.map.name))
+}

@@ -1,0 +1,264 @@
+//! A session of the SDK: one stream of frames with operations in, one of frames with replies out.
+//!
+//! Only the framing is here, and the life of the stream; the operations go through a [`Pipeline`]. All of it runs in the task
+//! that writes the replies, which is polled only while the connection has room for one. So back-pressure reaches a client that
+//! does not read its replies: no frame is taken from its stream.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use futures_util::{Stream, TryStreamExt, stream::BoxStream};
+use prost::DecodeError;
+
+use crate::{
+    access::Caller,
+    busy_poll::BusyPoll,
+    pipeline::{ANSWER_BYTES, EncodedReplies, Operation, Pipeline},
+    reservation::{Reservation, Reserver},
+    service::Service,
+    turn::Pause,
+};
+use embergrid_base::types::{Error, Result, SessionId};
+use embergrid_client::wire::{ClientFrame, Elements, MAX_OUTSTANDING, ServerFrame, v1};
+use embergrid_core::catalog::Action;
+use embergrid_node::runtime::Grid;
+
+/// Timeout for the client's `hello`.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// What a session does before other tasks of its thread have their turn, in bytes of updates that are parsed: some milliseconds.
+const TURN: usize = 4 << 10;
+/// What an operation counts beside the text of its update.
+const OPERATION: usize = 4;
+/// About the memory of an operation under way, beside its key and value.
+const OPERATION_BYTES: usize = 256;
+/// Operations under way that take no more memory than this do not count against the budget.
+const FREE_BYTES: usize = 256 << 10;
+
+/// The frames that a client sends, each with the memory that it has reserved.
+pub type Frames = BoxStream<'static, Result<(ClientFrame, Option<Reservation>)>>;
+
+impl Service {
+    /// Opens a session, or resumes one. `reserver` accounts for the operations that are under way.
+    ///
+    /// # Errors
+    /// `invalid` if the first frame has no `hello`, or does not arrive in time.
+    pub async fn open_session(
+        &self,
+        caller: Caller,
+        mut frames: Frames,
+        reserver: Reserver,
+    ) -> Result<Session> {
+        caller.check("Grid/Session", Action::Connect)?;
+        let (grid, limits) = (self.grid.clone(), self.limits);
+        let first = tokio::time::timeout(HELLO_TIMEOUT, frames.try_next())
+            .await
+            .map_err(|_| Error::invalid("the client sent no `hello` in time"))??;
+        let hello = first.and_then(|(frame, _)| frame.hello).ok_or_else(|| {
+            Error::invalid("a session begins with a frame that has `hello`")
+                .hint("is it an Embergrid client?")
+        })?;
+        let asked = hello.session.map(SessionId).filter(|_| hello.cluster == Some(grid.cluster()));
+        let resumed = match asked {
+            Some(session) if grid.resume_session(session, &hello.secret).await? => Some(session),
+            _ => None,
+        };
+        let id = match resumed {
+            Some(id) => id,
+            None => grid.open_session().await?,
+        };
+        let welcome = v1::Welcome {
+            session: id.0,
+            cluster: grid.cluster(),
+            renewed: resumed.is_none() && hello.session.is_some(),
+            partition_count: grid.partition_count().into(),
+            max_frame_bytes: u32::try_from(limits.frame_bytes).unwrap_or(u32::MAX),
+            max_outstanding: MAX_OUTSTANDING,
+            node: grid.me().0,
+            secret: grid.session_secret(id).to_vec().into(),
+        };
+        Ok(Session {
+            id,
+            pipeline: Pipeline::open(grid.clone(), limits, id, &caller, EncodedReplies::default()),
+            grid,
+            frames: Some(frames),
+            welcome: Some(welcome),
+            ops: Elements::default(),
+            reserver,
+            reservations: Vec::new(),
+            has_new_frame: false,
+            spent: 0,
+            pause: Pause::default(),
+            busy_poll: BusyPoll::new(limits.busy_poll_us.into()),
+            has_said_goodbye: false,
+            stop: Some(Box::pin(caller.clone().ended())),
+            caller,
+        })
+    }
+}
+
+/// One stream of a client's session: the frames of replies. Polling it executes the client's operations.
+pub struct Session {
+    id: SessionId,
+    grid: Grid,
+    pipeline: Pipeline<EncodedReplies>,
+    /// `None` once the client has sent its last frame.
+    frames: Option<Frames>,
+    welcome: Option<v1::Welcome>,
+    /// The operations of the last frame that wait for credit.
+    ops: Elements,
+    reserver: Reserver,
+    /// The memory of the operations that were under way before the last frame, and of that frame.
+    reservations: Vec<Reservation>,
+    /// Whether a frame was taken since the operations under way were reserved for.
+    has_new_frame: bool,
+    /// What was done in this turn.
+    spent: usize,
+    pause: Pause,
+    busy_poll: BusyPoll,
+    has_said_goodbye: bool,
+    caller: Caller,
+    /// Ready when the stream has to end, with the reason; `None` from then on.
+    stop: Option<Pin<Box<dyn Future<Output = Error> + Send>>>,
+}
+
+impl Stream for Session {
+    type Item = Result<ServerFrame>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        if let Some(welcome) = this.welcome.take() {
+            return Poll::Ready(Some(Ok(ServerFrame { welcome: Some(welcome), ..Default::default() })));
+        }
+        if !this.caller.is_valid() {
+            // What it has sent is not answered any more. The reason comes next.
+            this.ops = Elements::default();
+            this.frames = None;
+        }
+        loop {
+            if this.spent >= TURN {
+                ready!(this.pause.poll(cx));
+                this.spent = 0;
+            }
+            if let Err(error) = this.execute() {
+                this.frames = None;
+                let error = Error::invalid(format!("an operation is malformed: {error}"));
+                return Poll::Ready(Some(Err(error)));
+            }
+            let is_waiting = this.pipeline.poll_answers(cx).is_pending();
+            if this.pipeline.has_answers() {
+                let replies = this.pipeline.answers().take(ANSWER_BYTES);
+                return Poll::Ready(Some(Ok(ServerFrame { welcome: None, replies })));
+            }
+            if !is_waiting {
+                continue;
+            }
+            let Some(stop) = &mut this.stop else { return Poll::Ready(None) };
+            if let Poll::Ready(reason) = stop.as_mut().poll(cx) {
+                this.stop = None;
+                return Poll::Ready(Some(Err(reason)));
+            }
+            if !this.pipeline.has_credit() {
+                return Poll::Pending;
+            }
+            if this.has_operations() {
+                continue;
+            }
+            if !this.reserve_under_way() {
+                return Poll::Pending;
+            }
+            let Some(frames) = &mut this.frames else {
+                let is_done = this.pipeline.under_way() == 0;
+                return if is_done { Poll::Ready(None) } else { Poll::Pending };
+            };
+            match Pin::new(frames).poll_next(cx) {
+                Poll::Ready(Some(Ok((frame, memory)))) => this.take_frame(frame, memory),
+                Poll::Ready(Some(Err(error))) => {
+                    this.frames = None;
+                    return Poll::Ready(Some(Err(error)));
+                }
+                Poll::Ready(None) => this.frames = None,
+                Poll::Pending => {
+                    this.wait_for_frame();
+                    return Poll::Pending;
+                }
+            }
+        }
+    }
+}
+
+impl Session {
+    fn wait_for_frame(&mut self) {
+        // Operations under way may need the processor, on another thread.
+        if self.pipeline.under_way() == 0 {
+            self.busy_poll.begin_wait();
+        }
+    }
+
+    /// Moves the reservation from a frame that is used up to the operations under way. False if there is no memory for them:
+    /// the next frame has to wait for their answers.
+    fn reserve_under_way(&mut self) -> bool {
+        self.ops = Elements::default();
+        let bytes = self.pipeline.bytes() + self.pipeline.under_way() * OPERATION_BYTES;
+        if bytes <= FREE_BYTES {
+            self.reservations.clear();
+        } else if self.has_new_frame {
+            let Ok(reservation) = self.reserver.reserve(bytes) else { return false };
+            self.reservations = vec![reservation];
+        }
+        self.has_new_frame = false;
+        true
+    }
+
+    fn take_frame(&mut self, frame: ClientFrame, memory: Option<Reservation>) {
+        self.busy_poll.end_wait();
+        self.reservations.extend(memory);
+        self.has_new_frame = true;
+        self.pipeline.refresh();
+        self.pipeline.acknowledge(frame.acknowledged_below);
+        self.ops = frame.ops.elements();
+        if frame.goodbye {
+            self.has_said_goodbye = true;
+            self.frames = None;
+        }
+    }
+
+    fn has_operations(&self) -> bool {
+        !self.ops.is_empty() || self.pipeline.has_backlog()
+    }
+
+    /// Executes operations of the last frame for as long as there is credit, and room for replies.
+    fn execute(&mut self) -> std::result::Result<(), DecodeError> {
+        if !self.has_operations() {
+            return Ok(());
+        }
+        let mut batch = self.pipeline.begin();
+        while self.spent < TURN
+            && batch.has_room()
+            && let Some(element) = self.ops.read_next()
+        {
+            match Operation::decode(element)? {
+                (_, Ok(operation)) => {
+                    self.spent += OPERATION + operation.text_bytes();
+                    batch.push(operation);
+                }
+                (tag, Err(error)) => batch.refuse(tag, error),
+            }
+        }
+        batch.submit();
+        Ok(())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.has_said_goodbye {
+            self.grid.end_session(self.id);
+        } else {
+            self.grid.suspend_session(self.id);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Startup and shutdown of the service.
+
+use std::path::PathBuf;
+
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    Limits, Service,
+    access::Access,
+    audit::Audit,
+    peers,
+    query::{Lookups, OpenQueries},
+};
+use embergrid_base::types::{Error, Result};
+use embergrid_node::runtime::Grid;
+
+/// The settings of a [`Service`].
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Limits for clients.
+    pub limits: Limits,
+    /// The audit log. Without one, nothing is recorded.
+    pub audit_file: Option<PathBuf>,
+    /// Whether the node presents a certificate that the cluster's CA has not signed. [`Service::authorities`] then fails.
+    pub has_operators_certificate: bool,
+}
+
+/// The background tasks of a [`Service`], which track users and write the audit log. Dropping this aborts them.
+pub struct Background {
+    tasks: JoinSet<()>,
+    shutdown: CancellationToken,
+    audit: Audit,
+}
+
+impl Service {
+    /// Starts the service of a node, which from then on answers the requests that other nodes forward. Call it once per node,
+    /// within a tokio runtime.
+    ///
+    /// # Errors
+    /// `invalid` if the audit log cannot be opened.
+    pub fn start(grid: Grid, options: Options) -> Result<(Service, Background)> {
+        let Options { limits, audit_file, has_operators_certificate } = options;
+        let shutdown = CancellationToken::new();
+        let audit = match &audit_file {
+            Some(file) => Audit::open(file, &grid)?,
+            None => Audit::default(),
+        };
+        let mut tasks = JoinSet::from_iter([audit.clone().run()]);
+        let auditor = audit.clone();
+        let note = move |request, error| auditor.clone().note_token_request(request, error);
+        tasks.spawn(grid.clone().serve_token_requests(note));
+        let access = Access::start(&grid, audit.clone(), shutdown.clone(), &mut tasks);
+        peers::serve(&grid, limits);
+        let (queries, lookups) = (OpenQueries::default(), Lookups::default());
+        let service = Service { grid, limits, access, queries, lookups, has_operators_certificate };
+        Ok((service, Background { tasks, shutdown, audit }))
+    }
+}
+
+impl Background {
+    /// Returns only if a task has ended. The service must then stop, as revoked tokens might stay valid.
+    pub async fn failed(&mut self) -> Error {
+        self.tasks.join_next().await;
+        Error::internal("the task that tracks users or writes the audit log has ended")
+    }
+
+    /// Ends all sessions and streams with `unavailable`. Other requests may still finish.
+    pub fn end_streams(&self) {
+        self.shutdown.cancel();
+    }
+
+    /// Flushes the audit log and stops the tasks.
+    pub async fn stop(self) {
+        self.audit.flush().await;
+    }
+}

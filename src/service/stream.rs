@@ -1,0 +1,84 @@
+//! Streaming responses, of any protocol.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::{
+    Stream, StreamExt,
+    stream::{BoxStream, unfold},
+};
+
+use embergrid_base::types::{Error, Result};
+
+/// The messages of a response, until `ended` says why no more may come. An error is the last. Each is made when the
+/// connection asks for it: but for that one, nothing waits for a client that does not read.
+pub fn until<T: Send + 'static>(
+    messages: impl Stream<Item = Result<T>> + Send + 'static,
+    ended: impl Future<Output = Error> + Send + 'static,
+) -> BoxStream<'static, Result<T>> {
+    // The client is told of a panic: a stream that just ended would pass for a complete one.
+    let messages =
+        AssertUnwindSafe(messages).catch_unwind().map(|next| next.unwrap_or_else(|_| Err(fault())));
+    let state = Some((Box::pin(messages), Box::pin(ended)));
+    Box::pin(unfold(state, |state| async move {
+        let (mut messages, mut ended) = state?;
+        let next = tokio::select! {
+            next = messages.next() => next?,
+            error = &mut ended => Err(error),
+        };
+        let rest = next.is_ok().then_some((messages, ended));
+        Some((next, rest))
+    }))
+}
+
+/// The error of a request that a panic has ended.
+pub fn fault() -> Error {
+    Error::internal("a fault in the node has ended the request")
+        .hint("the node's log has more; please report it")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        future::{pending, ready},
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering::Relaxed},
+        },
+    };
+
+    use futures_util::stream::{iter, repeat_with};
+
+    use super::*;
+    use embergrid_base::types::Class;
+
+    #[tokio::test]
+    async fn a_stream_that_a_panic_cuts_short_does_not_pass_for_a_complete_one() {
+        let messages = iter([1, 2]).map(|number| match number {
+            1 => Ok(number),
+            _ => panic!("a fault in a query"),
+        });
+        let mut response = until(messages, pending());
+        assert_eq!(response.next().await.unwrap().unwrap(), 1);
+        assert_eq!(response.next().await.unwrap().unwrap_err().class, Class::Internal);
+        assert!(response.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn messages_are_made_as_they_are_read() {
+        let made = Arc::new(AtomicUsize::new(0));
+        let count = made.clone();
+        let mut response = until(repeat_with(move || Ok(count.fetch_add(1, Relaxed))), pending());
+        for read in 0..3 {
+            assert_eq!(made.load(Relaxed), read);
+            assert_eq!(response.next().await.unwrap().unwrap(), read);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_has_to_end_says_why() {
+        let silent = futures_util::stream::pending::<Result<()>>();
+        let mut response = until(silent, ready(Error::unavailable("the node is shutting down")));
+        assert_eq!(response.next().await.unwrap().unwrap_err().class, Class::Unavailable);
+        assert!(response.next().await.is_none());
+    }
+}
