@@ -2,11 +2,11 @@
 //!
 //! Begin with [the architecture](docs::architecture), which follows one scored put through the code.
 //!
-//! # The house
+//! # Layers
 //!
-//! A room is a module; a crate holds the rooms of one floor. Imports go down.
+//! Each layer is a crate under `src/`, and uses only those listed before it. A PURE module performs no I/O and reads no clock.
 //!
-//! | crate | room | what it is | may import |
+//! | layer | module | what it is | may import |
 //! |---|---|---|---|
 //! | `base` | `types` | keys, ids, positions, time, error classes | |
 //! | | `row` | schema and packed row | types |
@@ -37,7 +37,7 @@
 //! | `cli` | `config` | one Options per component, composed | base, node, service, server |
 //! | | `cli` | one file a subcommand | all |
 //!
-//! `tests/house.rs` reads every import against this table.
+//! `tests/architecture.rs` checks every import against this table.
 
 /// How Embergrid works and how it is used: pages that tests compare with the code.
 pub mod docs {

@@ -1,6 +1,6 @@
 //! The deciding parts of Embergrid's grid.
 //!
-//! Each room but [`store`], which readers share, is a pure machine: messages and the time in, effects out. That is what makes
+//! Each module but [`store`], which readers share, is a pure machine: messages and the time in, effects out. That is what makes
 //! the protocol testable at a million steps a second. `embergrid-node` runs them.
 
 pub mod binding;

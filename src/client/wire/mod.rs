@@ -1,4 +1,4 @@
-//! What travels: the generated protobuf of `embergrid.v1`, and how the house's types are written in it.
+//! What travels: the generated protobuf of `embergrid.v1`, and how Embergrid's types are written in it.
 
 mod error;
 mod event;

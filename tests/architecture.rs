@@ -1,20 +1,20 @@
-//! The rules of the house, read from the table in `src/lib.rs` and checked against every source file.
+//! The rules of the architecture, read from the table in `src/lib.rs` and checked against every source file.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "house/links.rs"]
+#[path = "architecture/links.rs"]
 mod links;
-#[path = "house/pages.rs"]
+#[path = "architecture/pages.rs"]
 mod pages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// A file past this length must become a folder.
+/// A file past this length must become a directory.
 const LONGEST_FILE: usize = 700;
 
-/// What a PURE room must not name: whatever it needs of these arrives as an argument.
+/// What a PURE module must not name: whatever it needs of these arrives as an argument.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::fs",
@@ -34,11 +34,12 @@ const CLOCKS: &[&str] = &["Instant::now", "SystemTime::now", "Timestamp::now", "
 /// The one file that may read the clock without saying why.
 const CLOCK: &str = "src/node/runtime/clock.rs";
 
-/// Rooms at the edge, which may read tokio's clock (a test can hold it still), or another where an `allow` states its reason.
+/// Modules at the edge, which may read tokio's clock (a test can hold it still), or another where an `allow` states its reason.
 const EDGE: &[&str] = &["cli", "client", "net"];
 
-/// Crates that few rooms may name, so that they can be replaced. TLS is spoken on two ports.
+/// Crates that few modules may name, so that they can be replaced. TLS is spoken on two ports.
 const FENCED: &[(&str, &[&str])] = &[
+    ("axum::", &["server"]),
     ("bincode::", &["net", "storage"]),
     ("burn_", &["engine"]),
     ("dashmap::", &["store"]),
@@ -53,9 +54,9 @@ const FENCED: &[(&str, &[&str])] = &[
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "manager", "helper", "helpers", "misc"];
 
 /// One row of the table.
-struct Room {
+struct Module {
     /// The crate that it is in: a directory of `src/`.
-    home: String,
+    layer: String,
     pure: bool,
     imports: String,
 }
@@ -63,7 +64,7 @@ struct Room {
 /// One source file, its comments removed.
 struct Source {
     path: String,
-    room: String,
+    module: String,
     code: String,
     lines: usize,
 }
@@ -72,46 +73,47 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn table() -> BTreeMap<String, Room> {
+fn table() -> BTreeMap<String, Module> {
     let text = std::fs::read_to_string(root().join("src/lib.rs")).unwrap();
-    let mut home = String::new();
-    let mut rooms = BTreeMap::new();
+    let mut layer = String::new();
+    let mut modules = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("//! |")) {
         let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
         let [named, name, what, imports, ..] = cells[..] else { continue };
-        if name == "room" || name.starts_with('-') {
+        if name == "module" || name.starts_with('-') {
             continue;
         }
         if !named.is_empty() {
-            home = named.to_owned();
+            layer = named.to_owned();
         }
-        let room = Room { home: home.clone(), pure: what.starts_with("PURE"), imports: imports.to_owned() };
-        assert!(rooms.insert(name.to_owned(), room).is_none(), "{name} stands in the table twice");
+        let module =
+            Module { layer: layer.clone(), pure: what.starts_with("PURE"), imports: imports.to_owned() };
+        assert!(modules.insert(name.to_owned(), module).is_none(), "{name} stands in the table twice");
     }
-    rooms
+    modules
 }
 
-/// The rooms that `name` may import, itself included.
-fn allowed(rooms: &BTreeMap<String, Room>, name: &str) -> BTreeSet<String> {
+/// The modules that `name` may import, itself included.
+fn allowed(modules: &BTreeMap<String, Module>, name: &str) -> BTreeSet<String> {
     let mut allowed = BTreeSet::from([name.to_owned()]);
-    for word in rooms[name].imports.split(',').map(str::trim).filter(|word| !word.is_empty()) {
+    for word in modules[name].imports.split(',').map(str::trim).filter(|word| !word.is_empty()) {
         let before = allowed.len();
-        if rooms.contains_key(word) {
+        if modules.contains_key(word) {
             allowed.insert(word.to_owned());
         } else {
-            let named = rooms.iter().filter(|(_, room)| word == "all" || room.home == word);
-            allowed.extend(named.map(|(room, _)| room.clone()));
+            let named = modules.iter().filter(|(_, module)| word == "all" || module.layer == word);
+            allowed.extend(named.map(|(module, _)| module.clone()));
         }
-        assert!(allowed.len() > before, "the table lets {name} import {word}, which names no other room");
+        assert!(allowed.len() > before, "the table lets {name} import {word}, which names no other module");
     }
     allowed
 }
 
-/// The room of `name` in the crate `home`: a module, or what the crate has at its root.
-fn room_of(rooms: &BTreeMap<String, Room>, home: &str, name: &str) -> String {
-    match rooms.get(name) {
-        Some(room) if room.home == home => name.to_owned(),
-        _ => home.to_owned(),
+/// The module of `name` in the crate `layer`: a module, or what the crate has at its root.
+fn module_of(modules: &BTreeMap<String, Module>, layer: &str, name: &str) -> String {
+    match modules.get(name) {
+        Some(module) if module.layer == layer => name.to_owned(),
+        _ => layer.to_owned(),
     }
 }
 
@@ -127,7 +129,7 @@ fn files(folder: &Path, into: &mut Vec<PathBuf>) {
 }
 
 fn sources() -> Vec<Source> {
-    let rooms = table();
+    let modules = table();
     let mut paths = Vec::new();
     files(&root().join("src"), &mut paths);
     paths.sort();
@@ -135,19 +137,19 @@ fn sources() -> Vec<Source> {
         let text = std::fs::read_to_string(path).unwrap();
         let path = path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
         let code = text.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n");
-        Source { room: room_at(&rooms, &path), path, code, lines: text.lines().count() }
+        Source { module: module_at(&modules, &path), path, code, lines: text.lines().count() }
     };
     paths.iter().map(read).filter(|source| !source.path.ends_with("lib.rs")).collect()
 }
 
-/// The room that the file at `path` is in.
-fn room_at(rooms: &BTreeMap<String, Room>, path: &str) -> String {
+/// The module that the file at `path` is in.
+fn module_at(modules: &BTreeMap<String, Module>, path: &str) -> String {
     let mut parts = path.split('/').skip(1).map(|part| part.trim_end_matches(".rs"));
     let (first, second) = (parts.next().unwrap(), parts.next().unwrap_or_default());
-    room_of(rooms, first, second)
+    module_of(modules, first, second)
 }
 
-/// The crate and the first segment behind it of every path into a crate of the house, groups in braces included.
+/// The crate and the first segment behind it of every path into a crate of the workspace, groups in braces included.
 fn imported(code: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices("crate::") {
@@ -169,12 +171,12 @@ fn is_start(code: &str, at: usize) -> bool {
     !code[..at].chars().next_back().is_some_and(|letter| letter.is_alphanumeric() || letter == '_')
 }
 
-fn follow(rest: &str, home: &str, found: &mut Vec<(String, String)>) {
+fn follow(rest: &str, layer: &str, found: &mut Vec<(String, String)>) {
     let names = match rest.strip_prefix('{') {
         Some(group) => heads(group),
         None => vec![word(rest)],
     };
-    found.extend(names.into_iter().filter(|name| !name.is_empty()).map(|name| (home.to_owned(), name)));
+    found.extend(names.into_iter().filter(|name| !name.is_empty()).map(|name| (layer.to_owned(), name)));
 }
 
 /// The first segment of each path in a group whose opening brace has been read.
@@ -207,32 +209,32 @@ fn report(findings: &[String]) {
     for finding in findings {
         let _ = writeln!(text, "  {finding}");
     }
-    assert!(findings.is_empty(), "the house has {} broken rule(s):\n{text}", findings.len());
+    assert!(findings.is_empty(), "{} architecture rule(s) are broken:\n{text}", findings.len());
 }
 
 #[test]
-fn every_room_stands_in_the_table() {
-    let rooms = table();
+fn every_module_is_in_the_table() {
+    let modules = table();
     let found: BTreeSet<String> = sources()
         .into_iter()
         .filter(|source| source.path != "src/main.rs")
-        .map(|source| source.room)
+        .map(|source| source.module)
         .collect();
-    assert_eq!(rooms.keys().cloned().collect::<BTreeSet<_>>(), found);
+    assert_eq!(modules.keys().cloned().collect::<BTreeSet<_>>(), found);
 }
 
 #[test]
 fn imports_follow_the_table() {
-    let rooms = table();
+    let modules = table();
     let mut findings = Vec::new();
-    for source in sources().iter().filter(|source| rooms.contains_key(&source.room)) {
-        let allowed = allowed(&rooms, &source.room);
-        let own = &rooms[&source.room].home;
+    for source in sources().iter().filter(|source| modules.contains_key(&source.module)) {
+        let allowed = allowed(&modules, &source.module);
+        let own = &modules[&source.module].layer;
         let used: BTreeSet<String> = imported(&source.code)
             .into_iter()
-            .map(|(home, name)| room_of(&rooms, if home == "crate" { own } else { &home }, &name))
+            .map(|(layer, name)| module_of(&modules, if layer == "crate" { own } else { &layer }, &name))
             .collect();
-        for name in used.iter().filter(|name| rooms.contains_key(*name) && !allowed.contains(*name)) {
+        for name in used.iter().filter(|name| modules.contains_key(*name) && !allowed.contains(*name)) {
             findings.push(format!("{} imports {name}, which the table does not allow", source.path));
         }
     }
@@ -270,10 +272,12 @@ fn no_crate_switches_the_known_faults_on_by_itself() {
 }
 
 #[test]
-fn pure_rooms_name_nothing_impure() {
-    let rooms = table();
+fn pure_modules_name_nothing_impure() {
+    let modules = table();
     let mut findings = Vec::new();
-    for source in sources().iter().filter(|source| rooms.get(&source.room).is_some_and(|room| room.pure)) {
+    for source in
+        sources().iter().filter(|source| modules.get(&source.module).is_some_and(|module| module.pure))
+    {
         for name in IMPURE.iter().filter(|name| source.code.contains(**name)) {
             findings.push(format!("{} is PURE and names {name}", source.path));
         }
@@ -287,7 +291,7 @@ fn one_file_reads_the_clock() {
     for source in sources().iter().filter(|source| source.path != CLOCK) {
         let stated = source.code.contains("clippy::disallowed_methods") && source.code.contains("reason =");
         let excused =
-            EDGE.contains(&source.room.as_str()) && (stated || source.code.contains("tokio::time::"));
+            EDGE.contains(&source.module.as_str()) && (stated || source.code.contains("tokio::time::"));
         for name in CLOCKS.iter().filter(|name| source.code.contains(**name) && !excused) {
             findings.push(format!("{} calls {name}: take `now` as an argument", source.path));
         }
@@ -296,15 +300,40 @@ fn one_file_reads_the_clock() {
 }
 
 #[test]
-fn fenced_crates_stay_in_their_room() {
+fn fenced_crates_stay_in_their_module() {
     let mut findings = Vec::new();
     for source in sources() {
-        let breaks = |(name, rooms): &&(&str, &[&str])| {
-            !rooms.contains(&source.room.as_str()) && source.code.contains(name)
+        let breaks = |(name, modules): &&(&str, &[&str])| {
+            !modules.contains(&source.module.as_str()) && source.code.contains(name)
         };
-        for (name, rooms) in FENCED.iter().filter(breaks) {
-            findings.push(format!("{} names {name}, which belongs to {}", source.path, rooms.join(" and ")));
+        for (name, modules) in FENCED.iter().filter(breaks) {
+            findings.push(format!(
+                "{} names {name}, which belongs to {}",
+                source.path,
+                modules.join(" and ")
+            ));
         }
+    }
+    report(&findings);
+}
+
+/// Protocols and the command line are adapters over the service, which a connector must be able to use without them.
+#[test]
+fn the_service_names_no_protocol() {
+    const ADAPTERS: &[&str] = &["axum", "clap", "http", "http_body", "hyper", "tonic"];
+    let manifest = std::fs::read_to_string(root().join("src/service/Cargo.toml")).unwrap();
+    let manifest: toml::Table = toml::from_str(&manifest).unwrap();
+    let dependencies = manifest["dependencies"].as_table().unwrap();
+    let sources: Vec<Source> =
+        sources().into_iter().filter(|it| it.path.starts_with("src/service/")).collect();
+    assert!(!sources.is_empty());
+    let mut findings = Vec::new();
+    for name in ADAPTERS {
+        if dependencies.contains_key(&name.replace('_', "-")) {
+            findings.push(format!("src/service/Cargo.toml depends on {name}"));
+        }
+        let naming = sources.iter().filter(|source| source.code.contains(&format!("{name}::")));
+        findings.extend(naming.map(|source| format!("{} names {name}", source.path)));
     }
     report(&findings);
 }
@@ -314,7 +343,7 @@ fn files_are_short_and_named() {
     let mut findings = Vec::new();
     for source in sources() {
         if source.lines > LONGEST_FILE {
-            findings.push(format!("{} has {} lines: make it a folder", source.path, source.lines));
+            findings.push(format!("{} has {} lines: make it a directory", source.path, source.lines));
         }
         let named = source.path.split('/').map(|part| part.trim_end_matches(".rs"));
         if let Some(empty) = named.into_iter().find(|part| EMPTY_NAMES.contains(part)) {
@@ -328,7 +357,8 @@ fn files_are_short_and_named() {
 fn groups_and_single_paths_are_read() {
     let code = "use crate::types::Key;\npub use embergrid_core::{expr::{Node, self}, store as s,\n feed};\nlet x = embergrid_engine::Model;\nmycrate::no();";
     let found = imported(code);
-    let found: Vec<(&str, &str)> = found.iter().map(|(home, name)| (home.as_str(), name.as_str())).collect();
+    let found: Vec<(&str, &str)> =
+        found.iter().map(|(layer, name)| (layer.as_str(), name.as_str())).collect();
     let expected =
         [("crate", "types"), ("core", "expr"), ("core", "store"), ("core", "feed"), ("engine", "Model")];
     assert_eq!(found, expected);
