@@ -103,11 +103,6 @@ pub(super) enum Source {
 }
 
 impl Compiled {
-    /// The number of the model's inputs.
-    pub fn input_count(&self) -> usize {
-        self.inputs.len()
-    }
-
     /// The columns that its features read. A column may come several times.
     pub fn input_columns(&self) -> impl Iterator<Item = usize> + '_ {
         self.inputs.iter().flat_map(|input| &input.features).flat_map(|feature| feature.source.columns())

@@ -78,11 +78,6 @@ impl Expr {
         self.evaluate(source).map_err(|fault| fault.explain(&self.text))
     }
 
-    /// Its value as a number (a bool is 0 or 1); `None` if it is null or no number.
-    pub fn eval_f64(&self, source: &Source<'_>) -> Result<Option<f64>> {
-        Ok(self.eval(source)?.as_f64())
-    }
-
     pub(super) fn value_type(&self) -> Type {
         self.value_type
     }
