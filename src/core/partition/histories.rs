@@ -141,10 +141,10 @@ impl CommittedChange {
         }
         let after = self.change.apply(&self.definition, history_in(before.as_ref()));
         if after.is_empty() {
-            return store.apply().remove(table, hash, entity);
+            return store.remove(table, hash, entity);
         }
         let expires_at = Some(Timestamp(self.time.0.saturating_add(self.definition.layout.retention_ms())));
         let parts = Parts { row_version: self.version, expires_at, ..Parts::of(entity, &after) };
-        store.apply().put(table, hash, Record::new(&parts));
+        store.put(table, hash, Record::new(&parts));
     }
 }

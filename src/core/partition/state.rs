@@ -138,18 +138,17 @@ impl ReplicaState {
     }
 
     fn apply_rows(&mut self, entry: &Entry) {
-        let mut changes = self.store.apply();
         for change in &entry.changes {
             match change {
                 Change::Put { map, new, .. }
                 | Change::Scored { map, new, .. }
                 | Change::Ttl { map, new, .. } => {
-                    let hash = changes.hash(new.key());
-                    changes.put(*map, hash, new.clone());
+                    let hash = self.store.hash(new.key());
+                    self.store.put(*map, hash, new.clone());
                 }
                 Change::Remove { map, old } | Change::Expire { map, old } => {
-                    let hash = changes.hash(old.key());
-                    changes.remove(*map, hash, old.key());
+                    let hash = self.store.hash(old.key());
+                    self.store.remove(*map, hash, old.key());
                 }
                 Change::Catalog(_)
                 | Change::EvictSessions(_)
@@ -158,7 +157,6 @@ impl ReplicaState {
                 | Change::History { .. } => {}
             }
         }
-        drop(changes);
         for change in &entry.changes {
             match change {
                 Change::Catalog(catalog) => {

@@ -21,10 +21,7 @@ mod tests;
 mod uses;
 mod writer;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::AtomicU64},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::RwLock;
 
@@ -35,7 +32,7 @@ pub use reader::{Cursor, NotServing, Reader};
 pub use record::{Parts, Record};
 pub use table::KeyHash;
 pub(crate) use table::SHARDS;
-pub use writer::{Apply, Writer};
+pub use writer::Writer;
 
 use embergrid_base::types::MapId;
 
@@ -45,13 +42,11 @@ type Tables = BTreeMap<MapId, Arc<table::Table>>;
 /// The state that the writer and the readers of one replica share.
 struct Shared {
     seed: table::Seed,
-    /// A sequence lock: odd while an entry is being applied. Only the writer changes it.
-    applied: AtomicU64,
     tables: RwLock<Tables>,
 }
 
 impl Shared {
     fn new(seed: u64) -> Self {
-        Shared { seed: table::Seed(seed), applied: AtomicU64::new(0), tables: RwLock::new(Tables::new()) }
+        Shared { seed: table::Seed(seed), tables: RwLock::new(Tables::new()) }
     }
 }

@@ -1,17 +1,14 @@
 //! Reads of committed rows, from any thread.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Record, Shared, lease::Lease, table::Table};
+use super::{Record, Shared, lease::Lease};
 use embergrid_base::{
     mutant::Mutant,
     types::{Epoch, Error, JoinId, MapId},
 };
-
-/// Optimistic attempts of a read of several keys, before it locks out the writer.
-const OPTIMISTIC_ATTEMPTS: usize = 8;
 
 /// Why nothing can be read here now. It must not be taken for an empty map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,24 +68,6 @@ impl Reader {
         found
     }
 
-    /// Reads several rows as of one log position. This is an optimistic read under a sequence lock: it is
-    /// repeated if an entry was applied meanwhile, and at last done with the writer locked out.
-    pub fn read_many<K: AsRef<[u8]>>(
-        &self,
-        map: MapId,
-        keys: &[K],
-        now_mono_us: impl FnOnce() -> u64,
-    ) -> Result<Vec<Option<Record>>, NotServing> {
-        self.begun()?;
-        let table = self.shared.tables.read().get(&map).cloned().ok_or(NotServing::NoMap);
-        let found = table.map(|table| {
-            let optimistic = (0..OPTIMISTIC_ATTEMPTS).find_map(|_| self.read_optimistic(&table, keys));
-            optimistic.unwrap_or_else(|| self.read_locked(&table, keys))
-        });
-        self.check(now_mono_us())?;
-        found
-    }
-
     /// Reads one shard of a map, and returns the cursor of the next one. A scan begins at
     /// `Cursor::default()`, and ends when there is no next cursor. The handles are copied under the shard's
     /// lock. Concurrent writes may be included or not, but each row is consistent. The rows are valid if
@@ -135,31 +114,5 @@ impl Reader {
     pub fn check(&self, mono_us: u64) -> Result<(), NotServing> {
         let is_enough = Mutant::ChecksLeaseBefore.is_on() && self.lease.has_begun();
         if self.lease.covers(mono_us) || is_enough { Ok(()) } else { Err(NotServing::NoLease) }
-    }
-
-    /// None if an entry was applied meanwhile.
-    fn read_optimistic<K: AsRef<[u8]>>(&self, table: &Table, keys: &[K]) -> Option<Vec<Option<Record>>> {
-        let before = self.shared.applied.load(Ordering::Acquire);
-        if before % 2 == 1 {
-            std::hint::spin_loop();
-            return None;
-        }
-        let found =
-            keys.iter().map(AsRef::as_ref).map(|key| table.read(self.shared.seed.hash(key), key)).collect();
-        (self.shared.applied.load(Ordering::Acquire) == before).then_some(found)
-    }
-
-    /// Reads with all shards locked. The writer may be between two changes of one entry: then the locks are
-    /// released, so that it can finish.
-    fn read_locked<K: AsRef<[u8]>>(&self, table: &Table, keys: &[K]) -> Vec<Option<Record>> {
-        loop {
-            let locked = table.lock();
-            if self.shared.applied.load(Ordering::Acquire).is_multiple_of(2) {
-                let keys = keys.iter().map(AsRef::as_ref);
-                return keys.map(|key| locked.find(self.shared.seed.hash(key), key)).collect();
-            }
-            drop(locked);
-            std::hint::spin_loop();
-        }
     }
 }

@@ -240,11 +240,6 @@ impl Table {
         Some(PrefetchGuard::new(shard(self.records.get()?, hash).try_read()?, hash))
     }
 
-    /// Locks all shards for reading.
-    pub(super) fn lock(&self) -> Locked<'_> {
-        Locked { table: self, shards: self.records().shards().iter().map(|shard| shard.read()).collect() }
-    }
-
     /// The handles of one shard, copied under its lock; none past the last shard.
     pub(super) fn shard(&self, index: usize) -> Option<Vec<Record>> {
         let Some(records) = self.records.get() else { return self.has_shard(index).then(Vec::new) };
@@ -276,19 +271,6 @@ impl Table {
 /// The shard of a key.
 fn shard(records: &Records, hash: KeyHash) -> &RwLock<Shard> {
     &records.shards()[records.determine_shard(hash.0 as usize)]
-}
-
-/// A table that is locked for reading.
-pub(super) struct Locked<'a> {
-    table: &'a Table,
-    shards: SmallVec<[ShardGuard<'a>; SHARDS]>,
-}
-
-impl Locked<'_> {
-    pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        self.table.touch(hash);
-        find(&self.shards[self.table.shard_of(hash)], hash, key)
-    }
 }
 
 fn find(shard: &Shard, hash: KeyHash, key: &[u8]) -> Option<Record> {

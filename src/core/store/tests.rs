@@ -20,7 +20,7 @@ fn record(key: &Key, value: &[u8], row_version: u64) -> Record {
 
 fn put(writer: &mut Writer, map: MapId, record: Record) {
     let hash = writer.hash(record.key());
-    writer.apply().put(map, hash, record);
+    writer.put(map, hash, record);
 }
 
 fn writer() -> Writer {
@@ -40,7 +40,7 @@ fn a_put_replaces_and_a_remove_removes() {
     assert_eq!(read(&writer), Ok(Some(record(&key, b"b", 2))));
     assert_eq!(writer.len(MAP), 1);
     let hash = writer.hash(key.packed());
-    writer.apply().remove(MAP, hash, key.packed());
+    writer.remove(MAP, hash, key.packed());
     assert_eq!(read(&writer), Ok(None));
     assert_eq!(writer.len(MAP), 0);
 }
@@ -52,7 +52,6 @@ fn nothing_is_read_without_a_lease_or_a_map() {
     let key = Key::from(1);
     assert_eq!(reader.read(MAP, key.packed(), || 99), Ok(None));
     assert_eq!(reader.read(MAP, key.packed(), || 100), Err(NotServing::NoLease));
-    assert_eq!(reader.read_many(MAP, &[key.packed()], || 100), Err(NotServing::NoLease));
     assert_eq!(reader.read(MapId(2), key.packed(), || 99), Err(NotServing::NoMap));
     assert_eq!(reader.len(MapId(2)), Err(NotServing::NoMap));
     writer.lease(0);
@@ -103,7 +102,7 @@ fn equal_rows_have_equal_sums_in_any_order() {
     put(&mut one, MAP, record(&keys[5], b"a", 1));
     assert_eq!(one.checksum(), before);
     let hash = one.hash(keys[5].packed());
-    one.apply().remove(MAP, hash, keys[5].packed());
+    one.remove(MAP, hash, keys[5].packed());
     put(&mut one, MapId(2), record(&keys[5], b"a", 1));
     assert_ne!(one.checksum(), before, "the map counts");
     one.clear();
@@ -122,7 +121,7 @@ fn bytes_are_those_of_the_rows_that_are_there() {
     put(&mut writer, MAP, record(&key, &short, 1));
     assert_eq!((writer.reader().bytes(MAP), writer.bytes()), (Ok(size(&short)), 2 * size(&short)));
     let hash = writer.hash(key.packed());
-    (0..2).for_each(|_| writer.apply().remove(MAP, hash, key.packed()));
+    (0..2).for_each(|_| writer.remove(MAP, hash, key.packed()));
     assert_eq!((writer.reader().bytes(MAP), writer.bytes()), (Ok(0), size(&short)));
     writer.change_maps(&[], &[MapId(2)]);
     assert_eq!(writer.bytes(), 0, "its map was dropped");
@@ -153,7 +152,7 @@ fn a_map_without_rows_is_read_like_any_other() {
     assert_eq!(shards, 4);
     assert_eq!(reader.read(MAP, key.packed(), || 1), Ok(None));
     let hash = writer.hash(key.packed());
-    writer.apply().remove(MAP, hash, key.packed());
+    writer.remove(MAP, hash, key.packed());
     assert_eq!((reader.len(MAP), writer.find(MAP, hash, key.packed())), (Ok(0), None));
 }
 
@@ -175,49 +174,4 @@ fn a_scan_returns_every_row_once() {
     }
     assert_eq!(keys.len(), 1_000);
     assert_eq!(reader.len(MAP), Ok(1_000));
-}
-
-#[test]
-fn several_keys_are_read_as_of_one_moment() {
-    let mut writer = writer();
-    let keys = [Key::from(1), Key::from(2)];
-    let reader = writer.reader();
-    let rounds = 2_000_u64;
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            for round in 1..=rounds {
-                let mut apply = writer.apply();
-                for key in [Key::from(1), Key::from(2)] {
-                    let record = record(&key, &round.to_le_bytes(), round);
-                    apply.put(MAP, apply.hash(key.packed()), record);
-                }
-            }
-        });
-        let mut last = 0;
-        while last < rounds {
-            let found = reader.read_many(MAP, &keys.clone().map(Vec::from), || 0).unwrap();
-            let versions: Vec<u64> = found
-                .iter()
-                .map(|record| record.as_ref().map_or(0, |record| record.row_version().0))
-                .collect();
-            assert_eq!(versions[0], versions[1]);
-            assert!(versions[0] >= last);
-            last = versions[0];
-        }
-    });
-}
-
-#[test]
-fn a_read_that_the_writer_keeps_disturbing_holds_it_off() {
-    let mut writer = writer();
-    let reader = writer.reader();
-    // An entry that is never done: only the locked read can tell, and it waits.
-    let keys = [Key::from(1).packed().to_vec()];
-    std::thread::scope(|scope| {
-        let mut apply = writer.apply();
-        apply.put(MAP, apply.hash(&keys[0]), record(&Key::from(1), b"a", 1));
-        let found = scope.spawn(|| reader.read_many(MAP, &keys, || 0).unwrap());
-        drop(apply);
-        assert_eq!(found.join().unwrap(), [Some(record(&Key::from(1), b"a", 1))]);
-    });
 }

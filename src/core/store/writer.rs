@@ -1,6 +1,6 @@
 //! The store's single writer, which applies committed entries.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use super::{KeyHash, PrefetchGuard, Reader, Record, Shared, Tables, lease::Lease, table::Table};
 use embergrid_base::types::{Epoch, JoinId, MapId};
@@ -12,7 +12,6 @@ pub struct Writer {
     tables: Tables,
     /// The bytes of all rows.
     bytes: u64,
-    applied: u64,
     lease: Arc<Lease>,
 }
 
@@ -23,7 +22,6 @@ impl Writer {
             shared: Arc::new(Shared::new(seed)),
             tables: Tables::new(),
             bytes: 0,
-            applied: 0,
             lease: Arc::new(Lease::new(join, epoch)),
         }
     }
@@ -149,13 +147,22 @@ impl Writer {
         self.change_maps(&[], &all);
     }
 
-    /// Begins to apply one entry. The entry is applied when the returned guard is dropped.
-    pub fn apply(&mut self) -> Apply<'_> {
-        // A reader that sees a change has locked the shard after the writer did, so it sees this number too,
-        // or a later one.
-        self.applied += 1;
-        self.shared.applied.store(self.applied, Ordering::Release);
-        Apply { writer: self }
+    /// Stores a row. Does nothing if the map was dropped.
+    pub fn put(&mut self, map: MapId, hash: KeyHash, record: Record) {
+        self.change(map, |table| drop(table.insert(hash, record)));
+    }
+
+    /// Removes the row under `key`.
+    pub fn remove(&mut self, map: MapId, hash: KeyHash, key: &[u8]) {
+        self.change(map, |table| drop(table.remove(hash, key)));
+    }
+
+    fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
+        if let Some(table) = self.tables.get(&map) {
+            let before = table.bytes();
+            change(table);
+            self.bytes = self.bytes.wrapping_add(table.bytes()).wrapping_sub(before);
+        }
     }
 
     /// Creates maps, and drops others with their rows. The maps that are there already stay as they are.
@@ -172,47 +179,5 @@ impl Writer {
         for table in dropped.iter().filter_map(|map| self.tables.remove(map)) {
             self.bytes -= table.bytes();
         }
-    }
-}
-
-/// Applies the changes of one entry. Readers of several keys see all of them or none.
-pub struct Apply<'a> {
-    writer: &'a mut Writer,
-}
-
-impl Apply<'_> {
-    /// Stores a row. Does nothing if the map was dropped.
-    pub fn put(&mut self, map: MapId, hash: KeyHash, record: Record) {
-        self.change(map, |table| drop(table.insert(hash, record)));
-    }
-
-    /// Removes the row under `key`.
-    pub fn remove(&mut self, map: MapId, hash: KeyHash, key: &[u8]) {
-        self.change(map, |table| drop(table.remove(hash, key)));
-    }
-
-    fn change(&mut self, map: MapId, change: impl FnOnce(&Table)) {
-        if let Some(table) = self.writer.tables.get(&map) {
-            let before = table.bytes();
-            change(table);
-            self.writer.bytes = self.writer.bytes.wrapping_add(table.bytes()).wrapping_sub(before);
-        }
-    }
-
-    /// The row under `key`.
-    pub fn find(&self, map: MapId, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        self.writer.find(map, hash, key)
-    }
-
-    /// The key's hash.
-    pub fn hash(&self, key: &[u8]) -> KeyHash {
-        self.writer.hash(key)
-    }
-}
-
-impl Drop for Apply<'_> {
-    fn drop(&mut self) {
-        self.writer.applied += 1;
-        self.writer.shared.applied.store(self.writer.applied, Ordering::Release);
     }
 }

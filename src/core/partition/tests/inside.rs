@@ -28,8 +28,8 @@ pub(crate) fn is_over(core: &Core, session: u64) -> bool {
 
 /// A row is gone, and nobody knows why.
 pub(crate) fn lose_row(core: &mut Core, map: MapId, key: &Key) {
-    let mut changes = core.state.store.apply();
-    let hash = changes.hash(key.packed());
-    assert!(changes.find(map, hash, key.packed()).is_some());
-    changes.remove(map, hash, key.packed());
+    let store = &mut core.state.store;
+    let hash = store.hash(key.packed());
+    assert!(store.find(map, hash, key.packed()).is_some());
+    store.remove(map, hash, key.packed());
 }

@@ -119,13 +119,12 @@ impl Receiver {
                 && !Mutant::CopyRevives.is_on()
                 && Key::from_packed(row.key()).is_ok_and(|key| removed.contains(&(map, key)))
         };
-        let mut changes = state.store.apply();
+        let store = &mut state.store;
         for row in rows {
-            let hash = changes.hash(row.key());
-            let is_missing =
-                || changes.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on();
+            let hash = store.hash(row.key());
+            let is_missing = || store.find(map, hash, row.key()).is_none() || Mutant::CopyOverwrites.is_on();
             if !is_removed(&row) && is_missing() {
-                changes.put(map, hash, row);
+                store.put(map, hash, row);
             }
         }
     }

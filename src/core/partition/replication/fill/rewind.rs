@@ -62,7 +62,7 @@ fn replace(store: &mut Writer, map: MapId, from: Option<&Record>, to: Option<&Re
     let Some(key) = to.or(from).map(Record::key) else { return };
     let hash = store.hash(key);
     match to {
-        Some(row) => store.apply().put(map, hash, row.clone()),
-        None => store.apply().remove(map, hash, key),
+        Some(row) => store.put(map, hash, row.clone()),
+        None => store.remove(map, hash, key),
     }
 }
