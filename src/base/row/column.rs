@@ -22,10 +22,8 @@ pub struct Column {
     /// Whether it holds a score: nullable, null until scored, not writable by clients.
     pub is_score: bool,
     /// Whether the grid fills it when the row is created: a rolling feature, or [`CREATED`](super::CREATED).
-    #[serde(default)]
     pub is_rolling: bool,
     /// Whether its value is the affinity of the row's key.
-    #[serde(default)]
     pub is_affinity: bool,
     /// The schema that introduced it. Set by [`Schema`](super::Schema).
     pub(super) since: SchemaId,

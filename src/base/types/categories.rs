@@ -10,7 +10,6 @@ pub struct Categories {
     /// Whether a value that is none of them counts as missing, as LightGBM has it. Otherwise it is refused, as XGBoost does.
     pub unseen_is_missing: bool,
     /// A second reading of the text of each code, where the file is ambiguous; else empty.
-    #[serde(default)]
     pub alternatives: Vec<TruncatedText>,
 }
 

@@ -68,7 +68,6 @@ pub struct Error {
     /// What happened, and where.
     pub message: Cow<'static, str>,
     /// What to do about it.
-    #[serde(default)]
     pub hint: Option<Cow<'static, str>>,
 }
 
