@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{codes::Codes, former::Former, reads::ColumnRead};
+use super::{codes::Codes, former::Former, reads::ReadSet};
 use crate::{
     catalog::{ElementKind, Mode, Nan, NullPolicy, OnDeadline},
     expr::Expr,
@@ -38,7 +38,7 @@ pub struct Compiled {
     /// The source of each input of the model, in the model's order.
     pub(super) inputs: Vec<InputPlan>,
     /// The columns that stored scores depend on.
-    pub(super) reads: Vec<ColumnRead>,
+    pub(super) reads: ReadSet,
     /// The definitions that it has replaced.
     pub(super) former: Vec<Former>,
 }

@@ -1,8 +1,6 @@
 //! Former definitions of a binding, whose scores rows may still have (protocol rule 57).
 
-use std::ops::RangeInclusive;
-
-use super::{Compiled, reads::is_identical};
+use super::{Compiled, reads::ReadSet};
 use crate::{
     catalog::FormerBinding,
     expr::{Expr, Scope},
@@ -19,19 +17,18 @@ pub struct Former {
     model: String,
     columns: Vec<usize>,
     /// The columns that it has read, and with which versions.
-    reads: Vec<(usize, RangeInclusive<u32>)>,
+    reads: ReadSet,
 }
 
 impl Former {
     /// None if it no longer fits the schema. Its scores are then treated like those of a deleted binding.
     pub(super) fn plan(former: &FormerBinding, key: Option<KeyKind>, schema: &Schema) -> Option<Former> {
-        let mut reads = Vec::new();
+        let mut reads = ReadSet::default();
         for (source, versions) in &former.sources {
-            let read = |column| (column, versions.clone());
             match schema.column(source).or_else(|| schema.column(source.trim())) {
-                Some(column) => reads.push(read(column)),
+                Some(column) => reads.add([column], versions),
                 None => {
-                    reads.extend(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns().map(read))
+                    reads.add(Expr::parse(source, &Scope::feature(schema, key)).ok()?.columns(), versions)
                 }
             }
         }
@@ -46,8 +43,7 @@ impl Former {
 
     /// Whether two rows are identical in every column that this version of its model has read.
     pub fn reads_same(&self, version: u32, a: RowRef<'_>, b: RowRef<'_>) -> bool {
-        let mut reads = self.reads.iter().filter(|(_, versions)| versions.contains(&version));
-        reads.all(|(column, _)| is_identical(a.value(*column), b.value(*column)))
+        self.reads.is_same(|versions| versions.contains(&version), a, b)
     }
 }
 

@@ -6,25 +6,40 @@ use super::{Compiled, compiled::InputPlan};
 use crate::catalog::Binding;
 use embergrid_base::row::{RowRef, Scalar, Schema};
 
-/// A column, and the versions of the model that read it.
-#[derive(Clone, Debug)]
-pub(super) struct ColumnRead {
-    column: usize,
-    versions: RangeInclusive<u32>,
+/// The columns that a binding reads, each with the versions of the model that read it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReadSet(Vec<(usize, RangeInclusive<u32>)>);
+
+impl ReadSet {
+    /// Adds columns that these versions of the model read.
+    pub(super) fn add(&mut self, columns: impl IntoIterator<Item = usize>, versions: &RangeInclusive<u32>) {
+        self.0.extend(columns.into_iter().map(|column| (column, versions.clone())));
+    }
+
+    /// Whether two rows are identical in every column whose versions `counts` accepts.
+    pub(super) fn is_same(
+        &self,
+        counts: impl Fn(&RangeInclusive<u32>) -> bool,
+        a: RowRef<'_>,
+        b: RowRef<'_>,
+    ) -> bool {
+        let mut reads = self.0.iter().filter(|(_, versions)| counts(versions));
+        reads.all(|(column, _)| is_identical(a.value(*column), b.value(*column)))
+    }
 }
 
 /// The columns that the binding reads now, or has read with another version of its model.
-pub(super) fn plan(binding: &Binding, inputs: &[InputPlan], schema: &Schema) -> Vec<ColumnRead> {
+pub(super) fn plan(binding: &Binding, inputs: &[InputPlan], schema: &Schema) -> ReadSet {
     let mut former = binding.read_by.clone();
-    let mut reads = Vec::new();
+    let mut reads = ReadSet::default();
     for feature in inputs.iter().flat_map(|input| &input.features) {
         let Some(versions) = former.remove(&*feature.name) else { continue };
-        let read = |column| ColumnRead { column, versions: versions.clone() };
-        reads.extend(feature.source.columns().into_iter().map(read));
+        reads.add(feature.source.columns(), &versions);
     }
     // Only features of the present version can have an expression, so the others were columns.
-    let read = |(name, versions): (String, _)| Some(ColumnRead { column: schema.column(&name)?, versions });
-    reads.extend(former.into_iter().filter_map(read));
+    for (name, versions) in &former {
+        reads.add(schema.column(name), versions);
+    }
     reads
 }
 
@@ -37,13 +52,12 @@ impl Compiled {
         a: RowRef<'_>,
         b: RowRef<'_>,
     ) -> bool {
-        let mut reads = self.reads.iter().filter(|read| counts(&read.versions));
-        reads.all(|read| is_identical(a.value(read.column), b.value(read.column)))
+        self.reads.is_same(counts, a, b)
     }
 }
 
 /// Floats are compared by their bits: NaN is the same input as before, and -0 is another than 0.
-pub(super) fn is_identical(a: Scalar<'_>, b: Scalar<'_>) -> bool {
+fn is_identical(a: Scalar<'_>, b: Scalar<'_>) -> bool {
     match (a, b) {
         (Scalar::F32(a), Scalar::F32(b)) => a.to_bits() == b.to_bits(),
         (Scalar::F64(a), Scalar::F64(b)) => a.to_bits() == b.to_bits(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Compiled, Mode, ModelKey, Nan, OnDeadline, OutputPlan, compile::plan_input};
+use super::{Compiled, Mode, ModelKey, Nan, OnDeadline, OutputPlan, compile::plan_input, reads::ReadSet};
 use crate::catalog::{ElementKind, InputSignature, ModelVersion, NullPolicy};
 use embergrid_base::{
     row::{Kind, Schema},
@@ -36,7 +36,7 @@ impl Compiled {
             on_deadline: OnDeadline::Reject,
             nan: if model.inputs.iter().all(takes_nan) { Nan::Pass } else { Nan::Reject },
             outputs: OutputPlan::all(model),
-            reads: Vec::new(),
+            reads: ReadSet::default(),
             former: Vec::new(),
             inputs: inputs.collect::<Result<_>>()?,
         })
