@@ -50,11 +50,11 @@ impl Layout {
 pub(super) struct Slot {
     pub(super) kind: Kind,
     rank: u16,
-    place: Place,
+    location: Location,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     Fixed { at: u32, len: u32 },
     Variable { index: u32 },
 }
@@ -74,17 +74,17 @@ impl Slot {
         let (mut fixed, mut variables, mut slots) = (0, 0, Vec::new());
         for (rank, kind) in kinds.enumerate() {
             // A schema has at most MAX_COLUMNS columns of at most 256 KiB each: all of it fits.
-            let place = match kind.fixed_bytes() {
+            let location = match kind.fixed_bytes() {
                 Some(len) => {
                     fixed += len;
-                    Place::Fixed { at: (fixed - len) as u32, len: len as u32 }
+                    Location::Fixed { at: (fixed - len) as u32, len: len as u32 }
                 }
                 None => {
                     variables += 1;
-                    Place::Variable { index: variables as u32 - 1 }
+                    Location::Variable { index: variables as u32 - 1 }
                 }
             };
-            let slot = Slot { kind, rank: rank as u16, place };
+            let slot = Slot { kind, rank: rank as u16, location };
             slots.push((slot, Layout::new(SchemaId::default(), rank + 1, fixed, variables)));
         }
         slots
@@ -96,9 +96,9 @@ impl Slot {
     }
 
     pub(super) fn span(self) -> Span {
-        match self.place {
-            Place::Fixed { at, len } => Span::Fixed { at: at as usize, len: len as usize },
-            Place::Variable { index } => Span::Variable { index: index as usize },
+        match self.location {
+            Location::Fixed { at, len } => Span::Fixed { at: at as usize, len: len as usize },
+            Location::Variable { index } => Span::Variable { index: index as usize },
         }
     }
 }

@@ -49,7 +49,7 @@ mod tests {
     const MAX: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_range_doubles_up_to_the_limit_and_starts_anew_after_a_success() {
+    fn the_range_doubles_up_to_the_limit_and_resets_after_a_success() {
         let mut backoff = Backoff::new(FIRST, MAX);
         for range_ms in [50, 100, 200, 400, 800, 1_000, 1_000] {
             assert_eq!(backoff.clone().next_delay(0), Duration::from_millis(range_ms));

@@ -15,9 +15,9 @@ const MAX_TABLES: usize = 8_192;
 /// Reads a TOML document into `T`, which denies unknown fields.
 ///
 /// `place` names the document in errors, which say `place:line` and suggest the nearest key.
-pub fn read_toml<T: DeserializeOwned>(place: &str, text: &str) -> Result<T> {
-    check_size(text).map_err(|error| error.within(place))?;
-    toml::from_str(text).map_err(|error| explain(&error, text).within(position(place, text, &error)))
+pub fn read_toml<T: DeserializeOwned>(origin: &str, text: &str) -> Result<T> {
+    check_size(text).map_err(|error| error.within(origin))?;
+    toml::from_str(text).map_err(|error| explain(&error, text).within(position(origin, text, &error)))
 }
 
 /// Bounds the parser's tree before it is built: it may take several hundred times the memory of the text.
@@ -36,12 +36,12 @@ fn check_size(text: &str) -> Result<()> {
     check("opening brackets and dots", tokens().filter(opens_table).count(), MAX_TABLES)
 }
 
-fn position(place: &str, text: &str, error: &toml::de::Error) -> String {
+fn position(origin: &str, text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.as_bytes().get(..span.start));
     match before {
         // A missing key spans the whole document: it has no line.
-        Some([]) | None => place.to_owned(),
-        Some(before) => format!("{place}:{}", 1 + before.iter().filter(|byte| **byte == b'\n').count()),
+        Some([]) | None => origin.to_owned(),
+        Some(before) => format!("{origin}:{}", 1 + before.iter().filter(|byte| **byte == b'\n').count()),
     }
 }
 

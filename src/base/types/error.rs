@@ -144,8 +144,8 @@ impl Error {
 
     /// Says where it happened, in front of the message.
     #[must_use]
-    pub fn within(mut self, place: impl fmt::Display) -> Self {
-        self.message = bounded(format!("{place}: {}", self.message).into());
+    pub fn within(mut self, context: impl fmt::Display) -> Self {
+        self.message = bounded(format!("{context}: {}", self.message).into());
         self
     }
 }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_the_code_of_its_place() {
+    fn a_value_has_the_code_of_its_index() {
         let codes =
             |values| Codes::new(&Categories { values, unseen_is_missing: true, alternatives: Vec::new() });
         let cities = codes(CategoryValues::Texts(vec!["Oslo".into(), "Lima".into()]));

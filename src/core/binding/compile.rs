@@ -97,9 +97,9 @@ pub(super) fn plan_input(
     expressions: &BTreeMap<String, String>,
     rows: (Option<KeyKind>, &Schema),
 ) -> Result<InputPlan> {
-    let place = format!("input `{}`", input.name);
+    let context = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {
-        return Err(Error::invalid(format!("{place}: null = \"nan\", but {} has no NaN", input.kind))
+        return Err(Error::invalid(format!("{context}: null = \"nan\", but {} has no NaN", input.kind))
             .hint("let the manifest say null = \"reject\""));
     }
     let plan = |(at, name): (usize, &String)| {
@@ -107,11 +107,11 @@ pub(super) fn plan_input(
         sources::plan(name, input.kind, categories, expressions, rows)
     };
     let features = input.features.iter().enumerate().map(plan).collect::<Result<Vec<FeaturePlan>>>();
-    let features = features.map_err(|error| error.within(&place))?;
+    let features = features.map_err(|error| error.within(&context))?;
     let given: usize = features.iter().map(FeaturePlan::width).sum();
     if given != input.width {
         return Err(Error::invalid(format!(
-            "{place} takes {} elements a row, its {} features give {given}",
+            "{context} takes {} elements a row, its {} features give {given}",
             input.width,
             features.len()
         ))

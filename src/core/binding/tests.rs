@@ -107,7 +107,7 @@ fn gathered(binding: &Compiled, bytes: &[u8]) -> embergrid_base::types::Result<V
 }
 
 #[test]
-fn texts_and_whole_numbers_fill_inputs_of_text() {
+fn texts_and_integers_fill_inputs_of_text() {
     let text = |features: &[&str]| vec![input("X", ElementKind::Str, features.len(), features)];
     let binding = compiled(file(), text(&["country", "count", "online"])).unwrap();
     let bytes = row(&[

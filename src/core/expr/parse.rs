@@ -89,7 +89,7 @@ pub(super) fn assignments(text: &str) -> Result<Vec<(Ident, Expr)>> {
 }
 
 /// For messages.
-pub(super) fn place(location: Location) -> String {
+pub(super) fn position(location: Location) -> String {
     match location {
         Location { line: 0, .. } => String::new(),
         Location { line: 1, column } => format!(" at column {column}"),
@@ -106,7 +106,7 @@ fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
     }
     let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(dialect, text)
         .tokenize_with_location()
-        .map_err(|error| Error::invalid(format!("{}{}", error.message, place(error.location))))?;
+        .map_err(|error| Error::invalid(format!("{}{}", error.message, position(error.location))))?;
     if tokens.len() > MAX_TOKENS {
         return Err(Error::invalid(format!(
             "the expression has {} tokens, more than the limit of {MAX_TOKENS}",
@@ -138,7 +138,7 @@ fn end(parser: &Parser<'_>) -> Result<()> {
     let next = parser.peek_token();
     match next.token {
         Token::EOF => Ok(()),
-        token => Err(Error::invalid(format!("unexpected `{token}`{}", place(next.span.start)))),
+        token => Err(Error::invalid(format!("unexpected `{token}`{}", position(next.span.start)))),
     }
 }
 
@@ -155,7 +155,7 @@ fn explain(error: ParserError, text: &str) -> Error {
                 return Error::invalid("the expression is empty");
             }
             if let Some(query) = query(text) {
-                return Error::invalid(format!("subqueries are not supported{}", place(query)));
+                return Error::invalid(format!("subqueries are not supported{}", position(query)));
             }
             Error::invalid(message)
         }

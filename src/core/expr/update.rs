@@ -4,7 +4,7 @@ use std::{mem, sync::Arc};
 
 use super::{
     Expr, Scope, Source, StepBudget, parse,
-    parse::place,
+    parse::position,
     value::{Type, Value},
 };
 use embergrid_base::{
@@ -37,7 +37,7 @@ impl Update {
         let mut assignments = Vec::new();
         let mut assigned = vec![false; schema.columns().len()].into_boxed_slice();
         for (name, tree) in parse::assignments(text)? {
-            let at = place(name.span.start);
+            let at = position(name.span.start);
             let column = schema
                 .require(&name.value)
                 .map_err(|error| Error { message: format!("{}{at}", error.message).into(), ..error })?;

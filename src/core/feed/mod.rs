@@ -211,10 +211,10 @@ impl Feed {
         let (mut next, mut last) = (None, None);
         let mut serve = |id: SubscriberId, subscriber: &mut Subscriber| {
             // Round robin: who uses up this turn comes last in the next one.
-            let place = if source.steps.is_exhausted() { &mut next } else { &mut last };
+            let resume_at = if source.steps.is_exhausted() { &mut next } else { &mut last };
             let served = subscriber.serve(source);
             if served.is_interrupted {
-                place.get_or_insert(id);
+                resume_at.get_or_insert(id);
             }
             keep(id, served, effects)
         };

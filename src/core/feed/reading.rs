@@ -89,7 +89,7 @@ impl<'a> Batch<'a> {
         partial: &mut Partial,
         source: &Source<'_>,
         from: Position,
-        is_news: impl Fn(&Change) -> bool,
+        is_unseen: impl Fn(&Change) -> bool,
     ) -> Reading {
         let Partial { changes: mut skip, mut events } = mem::take(partial);
         let Ok(entries) = source.log.after(from) else { return Reading::Gone };
@@ -110,7 +110,7 @@ impl<'a> Batch<'a> {
                 let steps = StepBudget::new(CHANGE_STEPS);
                 let event = match change {
                     Change::Catalog(catalog) => filter.follow(catalog, source.view).map(|()| None),
-                    change if is_news(change) => filter.event(change, entry.position, &steps),
+                    change if is_unseen(change) => filter.event(change, entry.position, &steps),
                     _ => Ok(None),
                 };
                 self.steps.spend(READ_STEPS + steps.spent());

@@ -47,7 +47,7 @@ impl Scan {
     }
 
     /// Whether a change that is read now came after its shard was scanned.
-    pub(super) fn is_news(&self, reader: &Reader, map: MapId, change: &Change) -> bool {
+    pub(super) fn is_unseen(&self, reader: &Reader, map: MapId, change: &Change) -> bool {
         let Some((of, old, new)) = change.row() else { return false };
         let Some(record) = new.or(old).filter(|_| of == map) else { return false };
         let shard = reader.cursor_of(map, record.key());

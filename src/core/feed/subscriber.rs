@@ -184,8 +184,8 @@ impl Subscriber {
         if scan.read != source.log.last() {
             let map = self.filter.map();
             let read = scan.read;
-            let is_news = |change: &_| scan.is_news(source.reader, map, change);
-            match batch.read(&mut self.filter, &mut self.partial, source, read, is_news) {
+            let is_unseen = |change: &_| scan.is_unseen(source.reader, map, change);
+            match batch.read(&mut self.filter, &mut self.partial, source, read, is_unseen) {
                 Reading::UpTo(position) => scan.read = position,
                 Reading::Ended(_, error) => return Err(error),
                 Reading::Gone => self.phase = Phase::Beginning { overrun: true },

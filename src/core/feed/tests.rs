@@ -226,7 +226,7 @@ fn long_rows_take_more_credit_and_wait_for_what_is_missing() {
 }
 
 #[test]
-fn who_is_too_slow_is_told_and_begins_anew() {
+fn a_slow_subscriber_is_told_and_starts_over() {
     let mut stream = Stream::of(Limits { log_entries: 2, ..Limits::default() });
     stream.subscribe("plain", None, Start::Now, 0);
     for (key, value) in [("a", "1"), ("b", "2"), ("b", "3"), ("b", "4")] {
@@ -306,7 +306,7 @@ fn changes_during_a_snapshot_are_neither_lost_nor_told_twice() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_outruns_is_begun_anew() {
+fn a_snapshot_that_the_log_outruns_is_restarted() {
     let mut stream = Stream::of(Limits { log_entries: 3, ..Limits::default() });
     for number in 0..50 {
         stream.put(&format!("{number:02}"), "x");
@@ -316,8 +316,8 @@ fn a_snapshot_that_the_log_outruns_is_begun_anew() {
         assert_eq!(stream.put(&format!("{number:02}"), "y"), NOTHING);
     }
     let told = stream.credit(1_000);
-    let anew = told.iter().position(|line| line == "overrun").unwrap();
-    assert_eq!(state(&told[anew + 1..]).len(), 50);
+    let overrun = told.iter().position(|line| line == "overrun").unwrap();
+    assert_eq!(state(&told[overrun + 1..]).len(), 50);
     assert_eq!(told.last().unwrap(), "snapshot end 60");
 }
 

@@ -11,7 +11,7 @@ use super::{
     Effect, Evicted, Eviction, Input, Limits, Log, View,
     context::Context,
     primary::{Primary, PrimaryState},
-    replication::{Body, Follower, Frame, Learner, Phase, Place, Role, Timing, not_primary},
+    replication::{Body, Follower, Frame, Learner, Phase, Role, RoleKind, Timing, not_primary},
     state::ReplicaState,
 };
 use crate::{
@@ -70,7 +70,7 @@ impl Core {
 
     fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
         let Setup { partition, configuration, me, limits, timing, .. } = setup;
-        let place = Place::of(&configuration, me);
+        let role_kind = RoleKind::of(&configuration, me);
         let context = Context {
             partition,
             me,
@@ -85,11 +85,11 @@ impl Core {
             fenced: 0,
             now: Now::default(),
         };
-        let role = match place {
-            Place::Primary => Role::Primary(Box::new(PrimaryState::begin(&context, &mut state))),
-            Place::Backup => Role::Backup(Follower::new(state.committed().seq)),
-            Place::Learner => Role::Learner(Learner::new()),
-            Place::Outside => Role::Outside,
+        let role = match role_kind {
+            RoleKind::Primary => Role::Primary(Box::new(PrimaryState::begin(&context, &mut state))),
+            RoleKind::Backup => Role::Backup(Follower::new(state.committed().seq)),
+            RoleKind::Learner => Role::Learner(Learner::new()),
+            RoleKind::Outside => Role::Outside,
         };
         Core { context, state, role }
     }
@@ -220,12 +220,12 @@ impl Core {
     }
 
     /// The replica's role.
-    pub fn place(&self) -> Place {
+    pub fn role_kind(&self) -> RoleKind {
         match self.role {
-            Role::Primary(_) => Place::Primary,
-            Role::Backup(_) => Place::Backup,
-            Role::Learner(_) => Place::Learner,
-            Role::Outside => Place::Outside,
+            Role::Primary(_) => RoleKind::Primary,
+            Role::Backup(_) => RoleKind::Backup,
+            Role::Learner(_) => RoleKind::Learner,
+            Role::Outside => RoleKind::Outside,
         }
     }
 

@@ -63,7 +63,7 @@ pub use limits::Limits;
 pub use log::{Gone, Log, LogRange};
 pub use persistence::{DiskWrite, Receipt};
 pub use primary::{Evicted, Eviction};
-pub use replication::{Body, FillKind, Frame, Part, Place, Proposal, Snapshot, Standing, Timing, Verdict};
+pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
 pub use sessions::SessionCopy;
 pub use unscored::{Cause, Unscored};
 pub use view::{Cutover, MapView, View};

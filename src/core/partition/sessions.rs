@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) use copy::Cursor;
 pub use copy::SessionCopy;
-pub(super) use eviction::Room;
+pub(super) use eviction::EvictionGoal;
 
 use super::{Answer, Answered, Limits, int_map::IntMap, key_locks::OpId};
 use crate::store::Record;

@@ -47,7 +47,7 @@ pub trait Disk: Send + Sync {
     /// Removes a file, if it is there.
     fn remove(&self, file: File) -> io::Result<()>;
     /// Waits until the device has the folder's names.
-    fn sync_folder(&self) -> io::Result<()>;
+    fn sync_directory(&self) -> io::Result<()>;
     /// The size of the file system.
     fn space(&self) -> io::Result<Space>;
     /// The folder's path, for messages.

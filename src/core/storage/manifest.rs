@@ -61,7 +61,7 @@ impl Manifest {
         disk.write(File::NextManifest, offset, &bytes)?;
         disk.sync(File::NextManifest)?;
         disk.rename(File::NextManifest, File::Manifest)?;
-        disk.sync_folder()
+        disk.sync_directory()
     }
 
     /// Whether a start replays the segment.
@@ -115,7 +115,7 @@ pub(super) fn create(disk: &dyn Disk, file: File, node: NodeId) -> io::Result<u6
 pub(super) fn create_segment(disk: &dyn Disk, number: u32, node: NodeId) -> io::Result<()> {
     create(disk, File::Segment(number), node)?;
     disk.sync(File::Segment(number))?;
-    disk.sync_folder()
+    disk.sync_directory()
 }
 
 /// The preamble of a file, if it can be read.

@@ -131,7 +131,7 @@ impl Recovery {
     }
 
     /// On a full disk, deletes the segments that are kept for subscriptions only.
-    fn make_room(&self) -> io::Result<()> {
+    fn free_space(&self) -> io::Result<()> {
         for (number, _) in self.manifest.segments_needed(false) {
             if self.disk.space()?.free < self.options.reserve_bytes {
                 self.disk.remove(File::Segment(number))?;
@@ -186,7 +186,7 @@ impl Recovery {
         manifest.segments.insert(segment, None);
         manifest.held = held_by(&log.slots);
         (manifest.boot, manifest.is_synced) = (options.boot.clone(), options.durability == Durability::Sync);
-        self.make_room()
+        self.free_space()
             .and_then(|()| create_segment(&**disk, segment, options.node))
             .and_then(|()| manifest.save(&**disk))
             .and_then(|()| disk.create(File::Watermark))

@@ -125,7 +125,7 @@ impl Storage {
     }
 
     fn save(&self, partition: PartitionId, head: &Head, parts: &[Part]) -> bool {
-        let is_saved = self.has_room_for(parts)
+        let is_saved = self.has_space_for(parts)
             && self.sync()
             && self.check(self.install(partition, head, parts)).is_some();
         if is_saved {
@@ -140,7 +140,7 @@ impl Storage {
     }
 
     /// A snapshot leaves half of the reserve to the log.
-    fn has_room_for(&self, parts: &[Part]) -> bool {
+    fn has_space_for(&self, parts: &[Part]) -> bool {
         let bytes = parts.iter().map(Part::payload).sum::<usize>() as u64;
         self.disk.space().is_ok_and(|space| bytes + self.options.reserve_bytes / 2 < space.free)
     }
@@ -151,7 +151,7 @@ impl Storage {
             self.disk.sync(File::NextSnapshot)?;
         }
         self.disk.rename(File::NextSnapshot, File::Snapshot(partition))?;
-        self.disk.sync_folder()?;
+        self.disk.sync_directory()?;
         self.amend(|manifest| {
             manifest.snapshots.insert(partition, Saved { bytes, cut: head.cut });
         })

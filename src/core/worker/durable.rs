@@ -9,7 +9,7 @@ use crate::{
     catalog::{Configuration, Divergence, Offer},
     feed::{self, SubscriberId},
     partition::{
-        self, Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Place, Proposal, Receipt, Snapshot,
+        self, Body, Core, DiskWrite, Dormant, Entry, Frame, LogRange, Proposal, Receipt, RoleKind, Snapshot,
         Standing,
     },
 };
@@ -107,7 +107,7 @@ impl Worker {
         effects: &mut Vec<Effect>,
     ) -> Core {
         let held = &setup.configuration;
-        let inherited = held.start.inherited.filter(|_| Place::of(held, setup.me) != Place::Learner);
+        let inherited = held.start.inherited.filter(|_| RoleKind::of(held, setup.me) != RoleKind::Learner);
         let is_of_use = |end: Position| {
             end.generation == inherited.unwrap_or_default().generation || end.generation == held.generation
         };

@@ -10,8 +10,8 @@ use super::{
     durable::{LogRead, LogReader},
     eviction::Balances,
     frames::Frames,
+    full_nodes::FullNodes,
     per_unit::BytesPerUnit,
-    room::FullNodes,
     unit::{Replica, Unit},
 };
 use crate::{
@@ -150,7 +150,7 @@ impl Worker {
     /// The tick is over: appends what the cores that took part have to say.
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if !self.balances.is_empty() {
-            self.make_room(now, effects);
+            self.evict_for_full_nodes(now, effects);
         }
         let most = self.setup.limits.node_answer_bytes / self.setup.workers;
         if self.answers.total() > most as u64

@@ -3,7 +3,7 @@
 //! The system's figure alone would keep a node full for ever: the allocator reuses the memory of removed rows, but gives back only
 //! pages on which nothing is left. So what was removed counts as free until the system's figure shows it.
 
-use crate::catalog::supervisor::{MemoryUse, Room};
+use crate::catalog::supervisor::{Headroom, MemoryUse};
 
 /// Thresholds are counted in parts of the limit.
 const PARTS: u64 = 32;
@@ -31,22 +31,22 @@ pub struct MemoryGauge {
     limit: Option<u64>,
     /// The last sample of which all resident memory was in use.
     mark: Sample,
-    room: Room,
+    headroom: Headroom,
 }
 
 impl MemoryGauge {
     /// For a node that may use so many bytes, or as many as there are.
     pub fn new(limit: Option<u64>) -> Self {
-        MemoryGauge { limit, mark: Sample::default(), room: Room::Replicas }
+        MemoryGauge { limit, mark: Sample::default(), headroom: Headroom::Replicas }
     }
 
     /// Takes the next sample.
     pub fn update(&mut self, sample: Sample) -> MemoryUse {
         let used = self.used(sample);
         if let Some(limit) = self.limit {
-            self.room = room(limit, used, self.room);
+            self.headroom = headroom(limit, used, self.headroom);
         }
-        MemoryUse { used, limit: self.limit, room: self.room, ..MemoryUse::default() }
+        MemoryUse { used, limit: self.limit, headroom: self.headroom, ..MemoryUse::default() }
     }
 
     fn used(&mut self, sample: Sample) -> u64 {
@@ -64,13 +64,13 @@ fn part(limit: u64, parts: u64) -> u64 {
     (limit / PARTS).saturating_mul(parts)
 }
 
-fn room(limit: u64, used: u64, before: Room) -> Room {
-    let is_full = used >= limit || (before == Room::Full && used >= part(limit, ROWS_AGAIN));
-    let replicas_until = if before == Room::Replicas { NO_REPLICAS } else { REPLICAS_AGAIN };
+fn headroom(limit: u64, used: u64, before: Headroom) -> Headroom {
+    let is_full = used >= limit || (before == Headroom::Full && used >= part(limit, ROWS_AGAIN));
+    let replicas_until = if before == Headroom::Replicas { NO_REPLICAS } else { REPLICAS_AGAIN };
     match used {
-        _ if is_full => Room::Full,
-        _ if used < part(limit, replicas_until) => Room::Replicas,
-        _ => Room::Rows,
+        _ if is_full => Headroom::Full,
+        _ if used < part(limit, replicas_until) => Headroom::Replicas,
+        _ => Headroom::Rows,
     }
 }
 
@@ -85,47 +85,47 @@ mod tests {
     }
 
     /// Megabytes that are resident, and those of the rows: megabytes in use, and what there is room for.
-    fn update(gauge: &mut MemoryGauge, resident: u64, rows: u64) -> (u64, Room) {
-        let MemoryUse { used, room, .. } =
+    fn update(gauge: &mut MemoryGauge, resident: u64, rows: u64) -> (u64, Headroom) {
+        let MemoryUse { used, headroom, .. } =
             gauge.update(Sample { resident: resident * MIB, rows: rows * MIB });
-        (used / MIB, room)
+        (used / MIB, headroom)
     }
 
     #[test]
-    fn room_ends_in_steps_and_comes_back_later_than_it_went() {
-        use Room::{Full, Replicas, Rows};
+    fn headroom_changes_in_steps_with_hysteresis() {
+        use Headroom::{Full, Replicas, Rows};
         let mut gauge = gauge();
-        let mut room = |resident| update(&mut gauge, resident, 0).1;
-        assert_eq!([100, 299, 300, 319, 320].map(&mut room), [Replicas, Replicas, Rows, Rows, Full]);
-        assert_eq!([310, 309, 320, 319, 300].map(&mut room), [Full, Rows, Full, Full, Rows]);
-        assert_eq!([280, 279, 299].map(&mut room), [Rows, Replicas, Replicas]);
+        let mut headroom = |resident| update(&mut gauge, resident, 0).1;
+        assert_eq!([100, 299, 300, 319, 320].map(&mut headroom), [Replicas, Replicas, Rows, Rows, Full]);
+        assert_eq!([310, 309, 320, 319, 300].map(&mut headroom), [Full, Rows, Full, Full, Rows]);
+        assert_eq!([280, 279, 299].map(&mut headroom), [Rows, Replicas, Replicas]);
     }
 
     #[test]
-    fn removed_rows_make_room_though_the_system_does_not_get_their_memory_back() {
+    fn removed_rows_count_as_free_though_the_system_does_not_get_their_memory_back() {
         let mut gauge = gauge();
-        assert_eq!(update(&mut gauge, 322, 200), (322, Room::Full));
-        assert_eq!(update(&mut gauge, 322, 195), (317, Room::Full));
-        assert_eq!(update(&mut gauge, 322, 150), (272, Room::Replicas));
+        assert_eq!(update(&mut gauge, 322, 200), (322, Headroom::Full));
+        assert_eq!(update(&mut gauge, 322, 195), (317, Headroom::Full));
+        assert_eq!(update(&mut gauge, 322, 150), (272, Headroom::Replicas));
         // New rows take the same memory, until all of it is taken.
-        assert_eq!(update(&mut gauge, 323, 180), (303, Room::Rows));
-        assert_eq!(update(&mut gauge, 322, 199), (321, Room::Full));
+        assert_eq!(update(&mut gauge, 323, 180), (303, Headroom::Rows));
+        assert_eq!(update(&mut gauge, 322, 199), (321, Headroom::Full));
         // What the system gets back counts once.
-        assert_eq!(update(&mut gauge, 300, 150), (272, Room::Replicas));
-        assert_eq!(update(&mut gauge, 270, 150), (270, Room::Replicas));
-        assert_eq!(update(&mut gauge, 290, 170), (290, Room::Replicas));
+        assert_eq!(update(&mut gauge, 300, 150), (272, Headroom::Replicas));
+        assert_eq!(update(&mut gauge, 270, 150), (270, Headroom::Replicas));
+        assert_eq!(update(&mut gauge, 290, 170), (290, Headroom::Replicas));
     }
 
     #[test]
     fn memory_that_new_rows_do_not_fit_into_is_not_free() {
         let mut gauge = gauge();
         update(&mut gauge, 320, 200);
-        assert_eq!(update(&mut gauge, 320, 100), (220, Room::Replicas));
+        assert_eq!(update(&mut gauge, 320, 100), (220, Headroom::Replicas));
         // Rows of another size are written, and each takes memory anew.
-        assert_eq!(update(&mut gauge, 335, 115), (250, Room::Replicas));
-        assert_eq!(update(&mut gauge, 341, 121), (341, Room::Full));
+        assert_eq!(update(&mut gauge, 335, 115), (250, Headroom::Replicas));
+        assert_eq!(update(&mut gauge, 341, 121), (341, Headroom::Full));
         // Requests that took it for a moment have ended.
-        assert_eq!(update(&mut gauge, 325, 115), (240, Room::Replicas));
+        assert_eq!(update(&mut gauge, 325, 115), (240, Headroom::Replicas));
     }
 
     #[test]
@@ -138,9 +138,9 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_there_is_always_room() {
+    fn without_a_limit_there_is_always_headroom() {
         let mut gauge = MemoryGauge::new(None);
         let memory = gauge.update(Sample { resident: u64::MAX, rows: u64::MAX });
-        assert_eq!((memory.room, memory.row_budget()), (Room::Replicas, Some(u64::MAX)));
+        assert_eq!((memory.headroom, memory.row_budget()), (Headroom::Replicas, Some(u64::MAX)));
     }
 }

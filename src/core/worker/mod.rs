@@ -26,6 +26,7 @@ mod durable;
 mod effect;
 mod eviction;
 mod frames;
+mod full_nodes;
 mod input;
 mod machine;
 mod memory;
@@ -33,7 +34,6 @@ mod per_unit;
 mod placement;
 mod primaries;
 mod proposals;
-mod room;
 pub mod supervision;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Effect, Worker, unit::Replica};
 use crate::{
     catalog::{Catalog, Configuration},
-    partition::{Core, Input, Place, Setup},
+    partition::{Core, Input, RoleKind, Setup},
 };
 use embergrid_base::types::{JoinId, Now};
 
@@ -88,7 +88,7 @@ impl Worker {
     /// Readers read from the primary alone, and each from the tenure in which it was made.
     fn publish_reader(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let partition = self.units[unit].partition;
-        let primary = self.core(partition).filter(|core| core.place() == Place::Primary);
+        let primary = self.core(partition).filter(|core| core.role_kind() == RoleKind::Primary);
         let reader = primary.map(Core::reader);
         if reader.is_none() {
             self.close_feed(unit, effects);

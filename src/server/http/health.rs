@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{Service, call::Call};
 use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{
-    Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Room,
+    Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Headroom,
 };
 use embergrid_node::{runtime::Grid, telemetry::ClusterState};
 
@@ -90,8 +90,9 @@ fn why_not_started(grid: &Grid) -> Option<String> {
 /// Names the nodes that have no memory for more replicas, with the ways out.
 fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
     let memory = grid.memory();
-    let is_crowded =
-        |node| catalog.is_up(node) && memory.get(&node).is_some_and(|memory| memory.room != Room::Replicas);
+    let is_crowded = |node| {
+        catalog.is_up(node) && memory.get(&node).is_some_and(|memory| memory.headroom != Headroom::Replicas)
+    };
     let crowded = catalog.members().filter(|member| is_crowded(member.node.id));
     let names: Vec<&str> = crowded.map(|member| member.node.name.as_str()).collect();
     (!names.is_empty()).then(|| {

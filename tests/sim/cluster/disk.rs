@@ -217,7 +217,7 @@ impl Disk for FaultyDisk {
         Ok(())
     }
 
-    fn sync_folder(&self) -> io::Result<()> {
+    fn sync_directory(&self) -> io::Result<()> {
         let mut state = self.0.lock();
         state.burn()?;
         state.synced_names = state.names.clone();

@@ -61,7 +61,7 @@ pub fn rebalance(
     if nodes.is_empty() {
         return Vec::new();
     }
-    let targets = Targets::of(nodes, crowded, zones, wanted, held).places;
+    let targets = Targets::of(nodes, crowded, zones, wanted, held).assigned;
     let primaries = primaries(nodes, held, &targets);
     let partitions = (0..).map(PartitionId).zip(held).zip(targets.iter().zip(primaries));
     let moves = partitions.filter_map(|((partition, held), (target, primary))| {

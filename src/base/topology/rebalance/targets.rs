@@ -19,7 +19,7 @@ pub(super) struct Targets<'a> {
     zones: &'a Zones,
     held: &'a [Option<Holders>],
     /// By partition.
-    pub(super) places: Vec<Vec<NodeId>>,
+    pub(super) assigned: Vec<Vec<NodeId>>,
     /// How many replicas each node is to have.
     loads: BTreeMap<NodeId, usize>,
     /// How many partitions of a primary's node are to have a replica at another.
@@ -35,8 +35,8 @@ impl<'a> Targets<'a> {
         held: &'a [Option<Holders>],
     ) -> Self {
         let loads = nodes.iter().map(|node| (*node, 0)).collect();
-        let places = vec![Vec::new(); held.len()];
-        let mut targets = Targets { nodes, crowded, zones, held, places, loads, pairs: BTreeMap::new() };
+        let assigned = vec![Vec::new(); held.len()];
+        let mut targets = Targets { nodes, crowded, zones, held, assigned, loads, pairs: BTreeMap::new() };
         targets.keep();
         targets.trim(wanted);
         targets.fill(wanted.min(nodes.len()));
@@ -59,11 +59,11 @@ impl<'a> Targets<'a> {
     /// Where there are too many, the zone that has the most loses a replica, at the node that has the most. Of those that have no
     /// more than their share it is not the one that came last: a replica that was copied there to move is not thrown away.
     fn trim(&mut self, wanted: usize) {
-        let held = self.places.iter().map(|places| places.len().min(wanted)).sum::<usize>();
+        let held = self.assigned.iter().map(|assigned| assigned.len().min(wanted)).sum::<usize>();
         let share = held.div_ceil(self.nodes.len());
         let mut trimmed = Vec::new();
-        for partition in 0..self.places.len() {
-            while self.places[partition].len() > wanted
+        for partition in 0..self.assigned.len() {
+            while self.assigned[partition].len() > wanted
                 && let Some(node) = self.most_loaded(partition, share)
             {
                 self.take(partition, node);
@@ -78,15 +78,15 @@ impl<'a> Targets<'a> {
     fn exchange(&mut self, mut trimmed: Vec<(usize, NodeId)>) {
         trimmed.dedup_by_key(|(partition, _)| *partition);
         let most = self.loads.values().copied().max().unwrap_or_default();
-        let mut room = self.loads.iter().map(|(node, load)| (*node, most - load)).collect();
+        let mut spare = self.loads.iter().map(|(node, load)| (*node, most - load)).collect();
         let choices = |(partition, node): &(usize, NodeId)| {
-            let all: Vec<NodeId> = self.places[*partition].iter().copied().chain([*node]).collect();
+            let all: Vec<NodeId> = self.assigned[*partition].iter().copied().chain([*node]).collect();
             let neighbours = |of: &NodeId| self.zones.neighbours(*of, &all);
             all.iter().copied().filter(|other| neighbours(other) >= neighbours(node)).collect::<Vec<_>>()
         };
         let choices: Vec<Vec<NodeId>> = trimmed.iter().map(choices).collect();
         let mut gone: Vec<Option<NodeId>> = trimmed.iter().map(|(_, node)| Some(*node)).collect();
-        share_rest(&mut room, &choices, &mut gone);
+        share_rest(&mut spare, &choices, &mut gone);
         for ((partition, stays), goes) in trimmed.into_iter().zip(gone.into_iter().flatten()) {
             if goes != stays {
                 self.take(partition, goes);
@@ -96,7 +96,7 @@ impl<'a> Targets<'a> {
     }
 
     fn most_loaded(&self, partition: usize, share: usize) -> Option<NodeId> {
-        let last = self.places[partition].last();
+        let last = self.assigned[partition].last();
         let primary = self.primary(partition);
         let rank = |node: &NodeId| {
             let excess = self.load(*node).saturating_sub(share);
@@ -110,14 +110,14 @@ impl<'a> Targets<'a> {
                 *node,
             )
         };
-        self.places[partition].iter().copied().max_by_key(rank)
+        self.assigned[partition].iter().copied().max_by_key(rank)
     }
 
     /// Where there are too few, the node that has the fewest gets one.
     fn fill(&mut self, wanted: usize) {
-        for partition in 0..self.places.len() {
+        for partition in 0..self.assigned.len() {
             while self.held[partition].is_some()
-                && self.places[partition].len() < wanted
+                && self.assigned[partition].len() < wanted
                 && let Some(node) = self.least_loaded(partition)
             {
                 self.put(partition, node);
@@ -130,13 +130,13 @@ impl<'a> Targets<'a> {
             (self.neighbours(partition, *node), self.load(*node), self.pair(partition, *node), *node)
         };
         let open = self.nodes.difference(self.crowded);
-        let others = open.filter(|node| !self.places[partition].contains(node));
+        let others = open.filter(|node| !self.assigned[partition].contains(node));
         others.copied().min_by_key(rank)
     }
 
     /// Replicas that share a zone move to one that has fewer of their partition.
     fn spread(&mut self) {
-        for partition in 0..self.places.len() {
+        for partition in 0..self.assigned.len() {
             while let Some(from) =
                 self.most_loaded(partition, 0).filter(|from| self.neighbours(partition, *from) > 0)
                 && let Some(to) = self.least_loaded(partition)
@@ -174,9 +174,9 @@ impl<'a> Targets<'a> {
     /// A replica that is not there yet moves at no cost; a backup is moved without a hand-over.
     fn cheapest(&self, from: NodeId, to: NodeId) -> Option<usize> {
         let is_movable = |partition: &usize| {
-            let places = &self.places[*partition];
-            places.contains(&from)
-                && !places.contains(&to)
+            let assigned = &self.assigned[*partition];
+            assigned.contains(&from)
+                && !assigned.contains(&to)
                 && self.compare_zones(*partition, from, to).is_le()
         };
         let cost = |partition: &usize| {
@@ -187,11 +187,11 @@ impl<'a> Targets<'a> {
             let is_primary = self.primary(*partition) == Some(from);
             (is_held, is_busy, is_primary, self.pair(*partition, to), *partition)
         };
-        (0..self.places.len()).filter(is_movable).min_by_key(cost)
+        (0..self.assigned.len()).filter(is_movable).min_by_key(cost)
     }
 
     fn put(&mut self, partition: usize, node: NodeId) {
-        self.places[partition].push(node);
+        self.assigned[partition].push(node);
         *self.loads.entry(node).or_default() += 1;
         if let Some(primary) = self.primary(partition) {
             *self.pairs.entry((primary, node)).or_default() += 1;
@@ -199,7 +199,7 @@ impl<'a> Targets<'a> {
     }
 
     fn take(&mut self, partition: usize, node: NodeId) {
-        self.places[partition].retain(|place| *place != node);
+        self.assigned[partition].retain(|target| *target != node);
         *self.loads.entry(node).or_default() -= 1;
         if let Some(primary) = self.primary(partition) {
             *self.pairs.entry((primary, node)).or_default() -= 1;
@@ -208,7 +208,7 @@ impl<'a> Targets<'a> {
 
     /// The other places of a partition in the zone of a node.
     fn neighbours(&self, partition: usize, node: NodeId) -> usize {
-        self.zones.neighbours(node, &self.places[partition])
+        self.zones.neighbours(node, &self.assigned[partition])
     }
 
     /// Compares the neighbours that a replica would have at `to` with those that it has at `from`.

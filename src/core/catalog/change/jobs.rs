@@ -170,20 +170,20 @@ pub(super) fn progress(catalog: &mut Catalog, id: JobId, parts: &[JobPart], at: 
         return answer(id, state);
     }
     let job = job_mut(catalog, id)?;
-    let mut news = false;
+    let mut has_progressed = false;
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
             let cut = |text: &String| text.chars().take(JobPart::MAX_REFUSAL_CHARS).collect();
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_ref().map(cut));
-            news = true;
+            has_progressed = true;
         }
     }
     if job.finished.len() == partitions {
         finish(job, at);
     }
     let state = job.state;
-    if news {
+    if has_progressed {
         changed(catalog);
     }
     answer(id, state)

@@ -35,14 +35,15 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     let members = founding.nodes().map(|node| (node.id, Member::started(node, incarnation)));
     catalog.members = members.collect();
     let mut loads = Loads::new(catalog.members.keys().copied(), catalog.zones());
-    let configurations = (0..founding.partition_count).map(|_| place(catalog, &mut loads, founding.node.id));
+    let configurations =
+        (0..founding.partition_count).map(|_| assign_replicas(catalog, &mut loads, founding.node.id));
     catalog.configurations = Arc::new(configurations.collect());
     bump_placement(catalog);
     Ok((Response::Started { incarnation, new_generation: false }, true))
 }
 
 /// Places a new partition. It is empty, so all its replicas are in sync.
-fn place(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configuration {
+fn assign_replicas(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configuration {
     let wanted = catalog.replicas_wanted();
     let next_join = &mut catalog.next.join;
     let primary = loads.next_primary().unwrap_or(founder);

@@ -23,7 +23,7 @@ fn due_for(context: &Context<'_>, member: &Member) -> Option<Command> {
     }
     let is_due = match member.has_disk_fault {
         true => blocks_others(context, node),
-        false => for_us >= context.settings.disk_fault_us && have_others_room(context, node),
+        false => for_us >= context.settings.disk_fault_us && others_have_capacity(context, node),
     };
     (is_due && !Mutant::KeepsFaultyDisk.is_on()).then_some(Command::FailDisk { node, incarnation })
 }
@@ -37,9 +37,11 @@ fn blocks_others(context: &Context<'_>, node: NodeId) -> bool {
 }
 
 /// Whether enough other nodes can take replicas. Disks of one size fill up together, and must not all leave in turn.
-fn have_others_room(context: &Context<'_>, node: NodeId) -> bool {
+fn others_have_capacity(context: &Context<'_>, node: NodeId) -> bool {
     let catalog = context.placement.catalog();
     let others = || context.present.iter().filter(|other| **other != node);
-    let with_room = others().filter(|other| catalog.stays(**other) && context.placement.has_room(**other));
-    with_room.count() >= catalog.replicas_wanted().min(others().count()).max(usize::from(catalog.min_in_sync))
+    let with_capacity =
+        others().filter(|other| catalog.stays(**other) && context.placement.has_capacity(**other));
+    with_capacity.count()
+        >= catalog.replicas_wanted().min(others().count()).max(usize::from(catalog.min_in_sync))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Beacon, DiskUse, Room, Settings};
+use super::{Beacon, DiskUse, Headroom, Settings};
 use crate::catalog::{AdaptiveTimeout, Catalog, Member};
 use embergrid_base::{
     mutant::Mutant,
@@ -153,10 +153,10 @@ impl FailureDetector {
     }
 
     /// Whether a node has room for more replicas, as it said last.
-    pub(super) fn has_room(&self, node: NodeId) -> bool {
+    pub(super) fn has_capacity(&self, node: NodeId) -> bool {
         let last = self.nodes.get(&node).and_then(|record| record.beacon);
         last.is_none_or(|received| {
-            received.beacon.memory.room == Room::Replicas && !received.beacon.memory.disk.is_full
+            received.beacon.memory.headroom == Headroom::Replicas && !received.beacon.memory.disk.is_full
         })
     }
 

@@ -15,7 +15,7 @@ pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<Con
     }
     let staying = catalog.staying();
     let nodes = context.present.intersection(&staying).copied();
-    let mut loads = catalog.loads(nodes.filter(|node| context.placement.has_room(*node)));
+    let mut loads = catalog.loads(nodes.filter(|node| context.placement.has_capacity(*node)));
     let mut changes = Vec::new();
     for partition in &context.placement.lacking {
         let Some(configuration) = catalog.configuration(*partition) else { continue };

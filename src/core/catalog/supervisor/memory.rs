@@ -10,7 +10,7 @@ pub struct MemoryUse {
     /// What it may use; none if it has no limit.
     pub limit: Option<u64>,
     /// What there is room for.
-    pub room: Room,
+    pub headroom: Headroom,
     /// What its rows take on disk.
     pub disk: DiskUse,
 }
@@ -26,7 +26,7 @@ pub struct DiskUse {
 
 /// What a node has room for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Room {
+pub enum Headroom {
     /// More rows and more replicas.
     #[default]
     Replicas,
@@ -36,13 +36,13 @@ pub enum Room {
     Full,
 }
 
-impl Room {
+impl Headroom {
     /// The name used in JSON.
     pub fn name(self) -> &'static str {
         match self {
-            Room::Replicas => "replicas",
-            Room::Rows => "rows",
-            Room::Full => "nothing",
+            Headroom::Replicas => "replicas",
+            Headroom::Rows => "rows",
+            Headroom::Full => "nothing",
         }
     }
 }
@@ -50,7 +50,7 @@ impl Room {
 impl MemoryUse {
     /// Whether there is no room for more rows.
     pub fn is_full(&self) -> bool {
-        self.room == Room::Full
+        self.headroom == Headroom::Full
     }
 
     /// The bytes by which the rows may grow until memory is measured again; none if they may not. A row of few bytes takes

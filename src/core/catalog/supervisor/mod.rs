@@ -32,7 +32,7 @@ mod transfer_budget;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-pub use memory::{DiskUse, MemoryUse, Room};
+pub use memory::{DiskUse, Headroom, MemoryUse};
 pub use message::{Beacon, Effect, Grant, Input, ProposalId};
 pub use settings::Settings;
 
@@ -90,7 +90,7 @@ impl Supervisor {
         match input {
             Input::Beacon(beacon) => {
                 self.detector.beacon(now_us, &beacon);
-                self.placement.note_room(beacon.from, self.detector.has_room(beacon.from));
+                self.placement.note_capacity(beacon.from, self.detector.has_capacity(beacon.from));
             }
             Input::Catalog(catalog) => self.learn(now_us, catalog),
             Input::Leading(catalog) => {

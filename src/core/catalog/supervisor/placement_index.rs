@@ -72,15 +72,15 @@ impl PlacementIndex {
     }
 
     /// Notes whether a node has memory for more replicas. What is to move depends on it.
-    pub(super) fn note_room(&mut self, node: NodeId, has_room: bool) {
-        let changed = if has_room { self.crowded.remove(&node) } else { self.crowded.insert(node) };
+    pub(super) fn note_capacity(&mut self, node: NodeId, has_capacity: bool) {
+        let changed = if has_capacity { self.crowded.remove(&node) } else { self.crowded.insert(node) };
         if changed {
             self.moves = OnceLock::new();
         }
     }
 
     /// Whether a node has memory for more replicas, as it said last.
-    pub(super) fn has_room(&self, node: NodeId) -> bool {
+    pub(super) fn has_capacity(&self, node: NodeId) -> bool {
         !self.crowded.contains(&node)
     }
 

@@ -16,7 +16,7 @@ use super::{
     cast::Target,
     eval::eval,
     node::Node,
-    parse::{MAX_TOKENS, place},
+    parse::{MAX_TOKENS, position},
     scope::{Scope, Source},
     steps::StepBudget,
     value::{Type, Value},
@@ -104,7 +104,7 @@ impl Compiler<'_> {
     }
 
     fn name(&self, name: &Ident) -> Result<Typed> {
-        let place = place(name.span.start);
+        let position = position(name.span.start);
         if name.value == "__key" || self.scope.key_name == Some(&name.value) {
             let declared = self.scope.key.is_some();
             return Ok((Node::Key { declared }, Type::of_key(self.scope.key)));
@@ -112,17 +112,17 @@ impl Compiler<'_> {
         let Some(schema) = self.scope.schema else {
             return match name.value.as_str() {
                 "this" => Ok((Node::This, Type::Bytes)),
-                other => Err(Error::invalid(format!("there is no `{other}`{place}"))
+                other => Err(Error::invalid(format!("there is no `{other}`{position}"))
                     .hint("a plain map has `__key`, and `this` for the value")),
             };
         };
         if name.value == "this" {
-            return Err(Error::invalid(format!("`this` is the value of a plain map{place}"))
+            return Err(Error::invalid(format!("`this` is the value of a plain map{position}"))
                 .hint("this map has columns: name one of them"));
         }
         let column = schema
             .require(&name.value)
-            .map_err(|error| Error { message: format!("{}{place}", error.message).into(), ..error })?;
+            .map_err(|error| Error { message: format!("{}{position}", error.message).into(), ..error })?;
         Ok((Node::Column(column), Type::of_column(schema.columns()[column].kind)))
     }
 
@@ -159,7 +159,7 @@ impl Compiler<'_> {
 }
 
 fn constant(literal: &ValueWithSpan) -> Result<Typed> {
-    let place = place(literal.span.start);
+    let position = position(literal.span.start);
     let (value, value_type) = match &literal.value {
         Literal::Null => (Value::Null, Type::Null),
         Literal::Boolean(value) => (Value::Bool(*value), Type::Bool),
@@ -167,15 +167,15 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
             Ok(number) => (Value::Int(number), Type::Int),
             Err(_) => match digits.parse::<f64>() {
                 Ok(number) if number.is_finite() => (Value::Float(number), Type::Float),
-                _ => return Err(Error::invalid(format!("`{digits}` is no number that fits{place}"))),
+                _ => return Err(Error::invalid(format!("`{digits}` is no number that fits{position}"))),
             },
         },
         Literal::SingleQuotedString(text) => (Value::Str(text.clone().into()), Type::Str),
         Literal::HexStringLiteral(digits) => match from_hex(digits) {
             Some(bytes) => (Value::Bytes(bytes.into()), Type::Bytes),
-            None => return Err(Error::invalid(format!("X'{digits}' is not hexadecimal{place}"))),
+            None => return Err(Error::invalid(format!("X'{digits}' is not hexadecimal{position}"))),
         },
-        other => return Err(Error::invalid(format!("the literal {other} is not supported{place}"))),
+        other => return Err(Error::invalid(format!("the literal {other} is not supported{position}"))),
     };
     Ok((Node::Constant(value), value_type))
 }
@@ -185,13 +185,13 @@ fn timestamp_literal(literal: &ValueWithSpan) -> Result<Typed> {
         Literal::SingleQuotedString(text) => {
             Ok((Node::Constant(Value::Timestamp(timestamp(text, literal.span.start)?)), Type::Timestamp))
         }
-        other => Err(Error::invalid(format!("{other} is not a timestamp{}", place(literal.span.start)))),
+        other => Err(Error::invalid(format!("{other} is not a timestamp{}", position(literal.span.start)))),
     }
 }
 
 fn timestamp(text: &str, location: Location) -> Result<Timestamp> {
     Timestamp::from_time_or_date(text).map_err(|_| {
-        Error::invalid(format!("'{text}' is not a timestamp{}", place(location)))
+        Error::invalid(format!("'{text}' is not a timestamp{}", position(location)))
             .hint("timestamps are RFC 3339, as '2024-01-31T12:00:00Z', or dates, as '2024-01-31'")
     })
 }
@@ -262,7 +262,7 @@ fn start(mut tree: &Expr) -> Location {
 }
 
 fn at(tree: &Expr) -> String {
-    place(start(tree))
+    position(start(tree))
 }
 
 #[cfg(test)]

@@ -140,28 +140,28 @@ impl Compiler<'_> {
 
     pub(super) fn function(&self, call: &Call, depth: usize) -> Result<Typed> {
         let tree_at = call.name.0.first().and_then(|part| part.as_ident());
-        let place = tree_at.map(|name| super::place(name.span.start)).unwrap_or_default();
+        let position = tree_at.map(|name| super::position(name.span.start)).unwrap_or_default();
         let plain = call.filter.is_none() && call.over.is_none() && call.within_group.is_empty();
         let ([name], FunctionArguments::List(list), true) = (call.name.0.as_slice(), &call.args, plain)
         else {
-            return Err(Error::invalid(format!("this kind of function is not supported{place}")));
+            return Err(Error::invalid(format!("this kind of function is not supported{position}")));
         };
         if list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
-            return Err(Error::invalid(format!("functions over many rows are not supported{place}")));
+            return Err(Error::invalid(format!("functions over many rows are not supported{position}")));
         }
         let arguments = list.args.iter().map(argument).collect::<Result<Vec<_>>>()?;
         let name = name.as_ident().map(|name| name.value.to_lowercase()).unwrap_or_default();
-        self.call(&name, &arguments, &place, depth)
+        self.call(&name, &arguments, &position, depth)
     }
 
-    fn call(&self, name: &str, arguments: &[&Expr], place: &str, depth: usize) -> Result<Typed> {
+    fn call(&self, name: &str, arguments: &[&Expr], position: &str, depth: usize) -> Result<Typed> {
         let mut typed = Vec::with_capacity(arguments.len());
         for tree in arguments {
             typed.push((self.expr(tree, depth)?, *tree));
         }
-        let entry = Entry::named(name).ok_or_else(|| unknown(name, place))?;
+        let entry = Entry::named(name).ok_or_else(|| unknown(name, position))?;
         let wrong = |expected: &str| {
-            Error::invalid(format!("{name} takes {expected}{place}"))
+            Error::invalid(format!("{name} takes {expected}{position}"))
                 .hint(format!("{} gives {}", entry.usage, entry.gives))
         };
         match (entry.callee, typed.len()) {
@@ -170,12 +170,12 @@ impl Compiler<'_> {
                 if let Some(((_, other @ Type::Vector(_)), _)) =
                     typed.iter().find(|((_, of), _)| matches!(of, Type::Vector(_)))
                 {
-                    return Err(Error::invalid(format!("{name} takes no {other}{place}")));
+                    return Err(Error::invalid(format!("{name} takes no {other}{position}")));
                 }
                 joined(typed).map(|(of, value_type)| (Node::Extreme { of, greatest }, value_type))
             }
             (Callee::Coalesce | Callee::Extreme { .. }, _) => Err(wrong("one value at least")),
-            (Callee::Now, 0) => self.now(place),
+            (Callee::Now, 0) => self.now(position),
             (Callee::Now, _) => Err(wrong("no arguments")),
             (Callee::NullIf, _) => {
                 let [of, equals] = <[_; 2]>::try_from(typed).map_err(|_| wrong("two values"))?;
@@ -223,8 +223,8 @@ fn time_zone_named(name: &Expr) -> Result<TimeZone> {
     }
 }
 
-fn unknown(name: &str, place: &str) -> Error {
-    let error = Error::invalid(format!("there is no function `{}`{place}", shown_name(name)));
+fn unknown(name: &str, position: &str) -> Error {
+    let error = Error::invalid(format!("there is no function `{}`{position}", shown_name(name)));
     match nearest(name, function::names()) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error.hint(format!("functions are {}", function::names().collect::<Vec<_>>().join(", "))),

@@ -11,9 +11,9 @@ use crate::expr::{
 use embergrid_base::types::{Error, Result};
 
 impl Compiler<'_> {
-    pub(super) fn now(&self, place: &str) -> Result<Typed> {
+    pub(super) fn now(&self, position: &str) -> Result<Typed> {
         let now = self.scope.now.ok_or_else(|| {
-            Error::invalid(format!("now(){place} would change the result while the row stays the same")).hint(
+            Error::invalid(format!("now(){position} would change the result while the row stays the same")).hint(
                 "subscriptions, rolling features and bindings cannot use it: take a timestamp column or a fixed time",
             )
         })?;

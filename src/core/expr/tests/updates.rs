@@ -37,7 +37,7 @@ fn updates_see_the_row_as_it_was() {
 }
 
 #[test]
-fn updates_are_refused_with_the_place() {
+fn updates_are_refused_with_the_position() {
     let schema = schema();
     let bytes = row(&schema);
     let refusal = |text: &str| match Update::parse(text, &schema, None, Default::default()) {

@@ -7,7 +7,7 @@ use embergrid_base::{
 
 use super::{Core, Setup};
 use crate::partition::{
-    Body, DiskWrite, Dormant, Effect, Log, Place, Snapshot, Standing,
+    Body, DiskWrite, Dormant, Effect, Log, RoleKind, Snapshot, Standing,
     persistence::{Mode, Persistence},
     state::ReplicaState,
 };
@@ -23,7 +23,7 @@ impl Core {
         };
         state.log.set_limits(&setup.limits);
         // A learner is verified by its fill. In the first epoch nobody has restarted.
-        let is_learner = Place::of(&setup.configuration, setup.me) == Place::Learner;
+        let is_learner = RoleKind::of(&setup.configuration, setup.me) == RoleKind::Learner;
         state.is_verified =
             is_learner || setup.configuration.epoch == Epoch(1) || Mutant::TrustsOwnDisk.is_on();
         if !is_learner && state.persistence.mode == Mode::Detached {
@@ -47,7 +47,7 @@ impl Core {
         else {
             return;
         };
-        let is_backup = self.place() == Place::Backup;
+        let is_backup = self.role_kind() == RoleKind::Backup;
         // An unfinished copy has a position, and not the rows up to there.
         let committed = (is_backup || self.state.persistence.is_consistent()).then(|| self.state.committed());
         let standing = match Standing::of(&self.state, end) {
@@ -75,9 +75,9 @@ impl Core {
 fn begun(setup: &Setup) -> ReplicaState {
     let mut state = setup.empty_state();
     let start = state.committed();
-    let (mode, write) = match Place::of(&setup.configuration, setup.me) {
-        Place::Primary | Place::Backup => (Mode::Logging, DiskWrite::Begin(start)),
-        Place::Learner | Place::Outside => (Mode::Partial, DiskWrite::Discard),
+    let (mode, write) = match RoleKind::of(&setup.configuration, setup.me) {
+        RoleKind::Primary | RoleKind::Backup => (Mode::Logging, DiskWrite::Begin(start)),
+        RoleKind::Learner | RoleKind::Outside => (Mode::Partial, DiskWrite::Discard),
     };
     state.persistence = Persistence::new(mode, setup.me, start.seq);
     state.persistence.push(write);

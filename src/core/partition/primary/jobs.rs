@@ -66,7 +66,7 @@ impl JobResults<'_> {
             return Ok(());
         }
         // Each row grows, and moves to other memory.
-        log.full_node(None, &[]).map_or(Ok(()), |node| Err(log.no_room(node)))
+        log.full_node(None, &[]).map_or(Ok(()), |node| Err(log.memory_limit_error(node)))
     }
 
     fn decide(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {

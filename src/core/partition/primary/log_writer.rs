@@ -19,7 +19,7 @@ use crate::{
         pending::{OnCommit, PendingCommits, PendingReply},
         replication::{Lease, Peers, Phase},
         score_requests::ScoreRequests,
-        sessions::Room,
+        sessions::EvictionGoal,
         state::ReplicaState,
     },
     store::{KeyHash, Record},
@@ -159,7 +159,7 @@ impl LogWriter<'_> {
 
     /// The refusal of a write for which a node has no room.
     #[cold]
-    pub(in crate::partition) fn no_room(&self, node: NodeId) -> Error {
+    pub(in crate::partition) fn memory_limit_error(&self, node: NodeId) -> Error {
         let partition = self.context.partition;
         Error::overloaded(format!(
             "node {node}, which keeps partition {partition}, has reached its memory limit"
@@ -212,8 +212,8 @@ impl LogWriter<'_> {
     }
 
     /// Evicts the sessions that were idle for the longest time, on every replica (rule 11).
-    pub(in crate::partition) fn evict_idle(&mut self, room: Room, effects: &mut Vec<Effect>) {
-        if let Some(evicted) = self.state.sessions.choose_idle(room) {
+    pub(in crate::partition) fn evict_idle(&mut self, goal: EvictionGoal, effects: &mut Vec<Effect>) {
+        if let Some(evicted) = self.state.sessions.choose_idle(goal) {
             self.append(NewEntry::of(Change::EvictSessions(evicted)), effects);
         }
     }

@@ -56,7 +56,7 @@ use super::{
     pending::PendingCommits,
     replication::{AntiEntropy, Body, Comparison, Lease, Membership, Peers, Phase, Replication, Survey},
     score_requests::{Requester, ScoreRequests},
-    sessions::Room,
+    sessions::EvictionGoal,
     state::ReplicaState,
 };
 
@@ -197,7 +197,7 @@ impl Primary<'_> {
             Input::Job(batch) => self.job_results().store(batch, effects),
             Input::EndSession(session) if self.is_serving() => self.log().end_session(session, effects),
             Input::EndSession(session) => self.state.leave_session(session),
-            Input::EvictAnswers if self.is_serving() => self.log().evict_idle(Room::Answers, effects),
+            Input::EvictAnswers if self.is_serving() => self.log().evict_idle(EvictionGoal::Answers, effects),
             Input::Tick if self.is_serving() => {
                 self.requests().time_out(effects);
                 self.expiration().expire_due(effects);

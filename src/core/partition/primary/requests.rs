@@ -22,7 +22,7 @@ use crate::{
         key_locks::{MapKeyHash, OpId},
         operation::{Decision, Lifetime, Operation, Write, decide, patched, updated},
         pending::PendingReply,
-        sessions::{RequestStatus, Room},
+        sessions::{EvictionGoal, RequestStatus},
     },
     store::{Parts, Record},
 };
@@ -62,7 +62,7 @@ impl<'a> Requests<'a> {
         }
         let Operations { log, table } = self.operations();
         if request.id.is_some_and(|id| log.state.sessions.is_full_for(id.session)) {
-            log.evict_idle(Room::Session, effects);
+            log.evict_idle(EvictionGoal::Session, effects);
         }
         let hash = log.state.store.hash(request.key.packed());
         let key = MapKeyHash::of(request.map, hash);
@@ -240,7 +240,7 @@ impl<'a> Requests<'a> {
     ) -> Step {
         let is_dry_run = op.request.op.is_read();
         if let Some(node) = self.log().full_node(current.as_ref(), value).filter(|_| !is_dry_run) {
-            return Step::Complete(Completion::refusal(self.log().no_room(node)));
+            return Step::Complete(Completion::refusal(self.log().memory_limit_error(node)));
         }
         if !view.bindings.is_empty() || view.rolling.is_some() || is_dry_run {
             return Step::Compute(

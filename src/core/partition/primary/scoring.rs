@@ -185,9 +185,9 @@ impl Scoring<'_> {
     ) {
         if let Some(queue) =
             unscored.write.event.as_ref().and_then(|event| self.queue(op.request.map, &event.entity))
-            && let Some(place) = queue.iter().position(|id| Some(*id) == held)
+            && let Some(index) = queue.iter().position(|id| Some(*id) == held)
         {
-            queue.remove(place);
+            queue.remove(index);
         }
         let completion = self.completion(&op, unscored).unwrap_or_else(Completion::refusal);
         self.operations.complete(op, held, completion, effects);

@@ -41,7 +41,7 @@ mod verification;
 pub use fill::{FillKind, Part, Snapshot};
 pub use frame::{Body, Frame, Verdict};
 pub use membership::Proposal;
-pub use role::Place;
+pub use role::RoleKind;
 pub use timing::Timing;
 pub use verification::Standing;
 

@@ -24,7 +24,7 @@ pub(in crate::partition) enum Role {
 
 /// The role that a configuration gives to a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum RoleKind {
     /// Orders and commits operations.
     Primary,
     /// Has all committed entries, and may be promoted: an in-sync or an eligible replica.
@@ -35,18 +35,18 @@ pub enum Place {
     Outside,
 }
 
-impl Place {
+impl RoleKind {
     /// The role of the replica `me`.
-    pub fn of(configuration: &Configuration, me: JoinId) -> Place {
+    pub fn of(configuration: &Configuration, me: JoinId) -> RoleKind {
         let is_in = |replicas: &[Replica]| replicas.iter().any(|replica| replica.join == me);
         if configuration.primary == me && is_in(&configuration.in_sync) {
-            Place::Primary
+            RoleKind::Primary
         } else if is_in(&configuration.in_sync) || is_in(&configuration.eligible) {
-            Place::Backup
+            RoleKind::Backup
         } else if is_in(&configuration.learners) {
-            Place::Learner
+            RoleKind::Learner
         } else {
-            Place::Outside
+            RoleKind::Outside
         }
     }
 }
@@ -69,13 +69,16 @@ impl Core {
             && configuration.primary == before.primary;
         // The rows of an earlier generation were given up.
         let is_same_generation = configuration.generation == before.generation;
-        let place =
-            if is_same_generation { Place::of(&configuration, self.context.me) } else { Place::Outside };
-        if !(is_same_primary && place == Place::Primary) {
+        let role_kind = if is_same_generation {
+            RoleKind::of(&configuration, self.context.me)
+        } else {
+            RoleKind::Outside
+        };
+        if !(is_same_primary && role_kind == RoleKind::Primary) {
             self.step_down(&configuration, effects);
         }
         self.context.configuration = configuration;
-        self.assume(place, is_same_primary, effects);
+        self.assume(role_kind, is_same_primary, effects);
     }
 
     /// Ends the primary's role, if this replica has it. The lease ends first, so that no reader sees what
@@ -92,37 +95,37 @@ impl Core {
         }
     }
 
-    fn assume(&mut self, place: Place, is_same_primary: bool, effects: &mut Vec<Effect>) {
+    fn assume(&mut self, role_kind: RoleKind, is_same_primary: bool, effects: &mut Vec<Effect>) {
         let committed = self.state.committed().seq;
         let role = match std::mem::replace(&mut self.role, Role::Outside) {
             // A complete learner has everything that a backup has, and may be promoted in the same step.
-            Role::Learner(learner) if place != Place::Learner && learner.is_complete() => {
+            Role::Learner(learner) if role_kind != RoleKind::Learner && learner.is_complete() => {
                 Role::Backup(learner.follower)
             }
             role => role,
         };
-        self.role = match (place, role) {
-            (Place::Outside, _) => {
+        self.role = match (role_kind, role) {
+            (RoleKind::Outside, _) => {
                 self.state.store.lease(0);
                 Role::Outside
             }
-            (Place::Primary, Role::Primary(primary)) => Role::Primary(primary),
-            (Place::Primary, Role::Backup(_)) => {
+            (RoleKind::Primary, Role::Primary(primary)) => Role::Primary(primary),
+            (RoleKind::Primary, Role::Backup(_)) => {
                 Role::Primary(Box::new(PrimaryState::begin(&self.context, &mut self.state)))
             }
-            (Place::Backup, Role::Backup(follower)) => {
+            (RoleKind::Backup, Role::Backup(follower)) => {
                 Role::Backup(follower.reconfigured(is_same_primary, committed))
             }
-            (Place::Learner, Role::Learner(mut learner)) => {
+            (RoleKind::Learner, Role::Learner(mut learner)) => {
                 learner.follower = learner.follower.reconfigured(is_same_primary, committed);
                 Role::Learner(learner)
             }
-            (Place::Learner, _) => Role::Learner(Learner::new()),
+            (RoleKind::Learner, _) => Role::Learner(Learner::new()),
             // An incomplete learner must not count as filled, whatever the configuration says: it
             // acknowledges nothing, and is removed as unresponsive. A replica that was outside never comes
             // back: its successor has another join id.
-            (Place::Primary | Place::Backup, Role::Learner(_) | Role::Outside) => Role::Outside,
-            (Place::Backup, Role::Primary(primary)) => Role::Primary(primary),
+            (RoleKind::Primary | RoleKind::Backup, Role::Learner(_) | Role::Outside) => Role::Outside,
+            (RoleKind::Backup, Role::Primary(primary)) => Role::Primary(primary),
         };
         if let Some(mut primary) = self.primary() {
             if is_same_primary {

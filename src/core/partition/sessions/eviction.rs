@@ -20,7 +20,7 @@ const SHARE: usize = 16;
 
 /// What an eviction makes room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::partition) enum Room {
+pub(in crate::partition) enum EvictionGoal {
     /// Another session.
     Session,
     /// Other answers: half of those that are kept go.
@@ -48,11 +48,11 @@ impl Sessions {
     }
 
     /// Chooses the sessions to evict. None if there is nothing to evict, or an eviction is about to be committed.
-    pub(in crate::partition) fn choose_idle(&mut self, room: Room) -> Option<Box<[EvictedSession]>> {
+    pub(in crate::partition) fn choose_idle(&mut self, goal: EvictionGoal) -> Option<Box<[EvictedSession]>> {
         if self.is_evicting {
             return None;
         }
-        let is_of_use = |session: &Session| room == Room::Session || !session.answers.is_empty();
+        let is_of_use = |session: &Session| goal == EvictionGoal::Session || !session.answers.is_empty();
         let candidates = self.open.iter().filter(|(_, session)| is_of_use(session));
         // A session with requests in progress is not idle, and keeps its record.
         let rank =
@@ -63,9 +63,9 @@ impl Sessions {
         let half = self.bytes.div_ceil(2);
         let (mut chosen, mut freed) = (Vec::new(), 0);
         for (_, _, id) in candidates {
-            let wanted = match room {
-                Room::Session if chosen.len() < most => usize::MAX,
-                Room::Answers if freed < half => half - freed,
+            let wanted = match goal {
+                EvictionGoal::Session if chosen.len() < most => usize::MAX,
+                EvictionGoal::Answers if freed < half => half - freed,
                 _ => break,
             };
             let Some(session) = self.open.get(&id) else { continue };
@@ -136,23 +136,23 @@ mod tests {
         sessions.answer(&answered, Seq(seq));
     }
 
-    fn evict(sessions: &mut Sessions, room: Room) -> Vec<u64> {
-        let Some(chosen) = sessions.choose_idle(room) else { return Vec::new() };
+    fn evict(sessions: &mut Sessions, goal: EvictionGoal) -> Vec<u64> {
+        let Some(chosen) = sessions.choose_idle(goal) else { return Vec::new() };
         sessions.evict(&chosen);
         chosen.iter().map(|evicted| evicted.id.0).collect()
     }
 
     #[test]
-    fn the_session_that_was_idle_for_longest_makes_room_and_no_request_of_it_is_executed_again() {
+    fn the_session_that_was_idle_for_longest_is_evicted_and_no_request_of_it_is_executed_again() {
         let mut sessions = sessions(2);
         answer(&mut sessions, id(1, 5), 1);
         answer(&mut sessions, id(2, 1), 2);
         answer(&mut sessions, id(1, 6), 3);
         assert!(sessions.is_full_for(SessionId(3)) && !sessions.is_full_for(SessionId(1)));
-        assert_eq!(evict(&mut sessions, Room::Session), [2]);
+        assert_eq!(evict(&mut sessions, EvictionGoal::Session), [2]);
         for session in 3..1_000 {
             answer(&mut sessions, id(session, 1), session + 1);
-            evict(&mut sessions, Room::Session);
+            evict(&mut sessions, EvictionGoal::Session);
         }
         for executed in [id(1, 5), id(1, 6), id(2, 1), id(500, 1)] {
             assert!(matches!(sessions.find(executed), RequestStatus::Evicted), "{executed:?}");
@@ -163,7 +163,7 @@ mod tests {
     fn an_evicted_session_goes_on_with_new_requests() {
         let mut sessions = sessions(1);
         answer(&mut sessions, id(1, 5), 1);
-        evict(&mut sessions, Room::Session);
+        evict(&mut sessions, EvictionGoal::Session);
         assert!(matches!(sessions.find(id(1, 6)), RequestStatus::New));
         answer(&mut sessions, id(1, 6), 2);
         assert!(matches!(sessions.find(id(1, 6)), RequestStatus::Answered(_)));
@@ -178,7 +178,7 @@ mod tests {
         answer(&mut sessions, id(1, 1), 1);
         sessions.start(id(1, 2), OpId(7));
         answer(&mut sessions, id(2, 1), 2);
-        assert_eq!(evict(&mut sessions, Room::Session), [2], "the other one is not idle");
+        assert_eq!(evict(&mut sessions, EvictionGoal::Session), [2], "the other one is not idle");
         let both = [1, 2].map(|session| EvictedSession { id: SessionId(session), below: 2 });
         sessions.evict(&both);
         assert!(matches!(sessions.find(id(1, 2)), RequestStatus::InProgress(OpId(7))));
@@ -186,16 +186,16 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_answers_make_room_for_others_the_oldest_first() {
+    fn half_of_the_answers_are_evicted_the_oldest_first() {
         let mut sessions = sessions(9);
         (1..=4).for_each(|session| answer(&mut sessions, id(session, 1), 10 - session));
         let before = sessions.bytes();
-        assert_eq!(evict(&mut sessions, Room::Answers), [4, 3]);
+        assert_eq!(evict(&mut sessions, EvictionGoal::Answers), [4, 3]);
         assert_eq!(sessions.bytes(), before / 2);
 
         let mut sessions = self::sessions(9);
         (1..=4).for_each(|number| answer(&mut sessions, id(1, number), number));
-        assert_eq!(evict(&mut sessions, Room::Answers), [1]);
+        assert_eq!(evict(&mut sessions, EvictionGoal::Answers), [1]);
         let is_kept = |number| matches!(sessions.find(id(1, number)), RequestStatus::Answered(_));
         assert_eq!([1, 2, 3, 4].map(is_kept), [false, false, true, true]);
     }
@@ -204,10 +204,10 @@ mod tests {
     fn one_eviction_at_a_time_is_on_its_way() {
         let mut sessions = sessions(1);
         answer(&mut sessions, id(1, 1), 1);
-        assert!(sessions.choose_idle(Room::Session).is_some());
-        assert_eq!(sessions.choose_idle(Room::Session), None);
+        assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
+        assert_eq!(sessions.choose_idle(EvictionGoal::Session), None);
         // Another primary decides anew.
         sessions.forget_in_progress();
-        assert!(sessions.choose_idle(Room::Session).is_some());
+        assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
     }
 }

@@ -19,7 +19,7 @@ fn a_version_takes_effect_through_an_entry_and_once() {
 }
 
 #[test]
-fn a_write_in_flight_is_scored_anew_by_the_model_after_the_cut_over() {
+fn a_write_in_flight_is_scored_again_by_the_model_after_the_cut_over() {
     let mut bench = Bench::bound("");
     bench.request(card(1, "a", 1.0));
     bench.request(card(2, "a", 2.0));

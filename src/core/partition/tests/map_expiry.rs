@@ -105,7 +105,7 @@ fn a_new_ttl_holds_for_later_puts() {
 }
 
 #[test]
-fn idle_time_begins_anew_with_another_max_idle() {
+fn idle_time_starts_over_with_another_max_idle() {
     let mut bench = with_max_idle(10_000);
     send(&mut bench, put(1, "a", "x"));
     assert_eq!(rows_after(&mut bench, 9_000), 1);

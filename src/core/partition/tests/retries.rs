@@ -97,7 +97,7 @@ fn a_session_that_acknowledges_nothing_is_overloaded() {
 }
 
 #[test]
-fn a_session_that_makes_room_is_told_that_its_retry_may_have_been_executed() {
+fn an_evicted_session_is_told_that_its_retry_may_have_been_executed() {
     let mut bench = Bench::of(1, Limits { sessions: 1, ..Limits::default() });
     let of = |session, number, request| Request {
         id: Some(RequestId { session: SessionId(session), number }),

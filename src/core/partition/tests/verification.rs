@@ -117,7 +117,7 @@ fn it_yields_to_an_earlier_holder_if_the_last_stays_silent() {
 }
 
 #[test]
-fn a_tail_of_a_later_epoch_does_not_outweigh_what_was_committed_in_its_place() {
+fn a_tail_of_a_later_epoch_does_not_outweigh_what_was_committed_instead() {
     let mut primary = Restarted::with_tail(&[at(3, 1)]);
     assert_eq!(primary.answer(3, at(2, 1), Standing::NotAhead), [Proposal::Yield { node: NodeId(3) }]);
 }

@@ -47,7 +47,7 @@ fn partition_of(key: u64) -> PartitionId {
 }
 
 #[test]
-fn a_cache_makes_room_for_another_map_until_it_is_empty() {
+fn a_cache_is_evicted_for_another_map_until_it_is_empty() {
     let mut node = FullNode::new(0..1_000);
     let before = node.worker.row_bytes();
     let stored = (0..1_000).take_while(|key| node.put(PLAIN, *key, 300).is_empty()).count() as u64;

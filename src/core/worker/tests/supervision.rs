@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::{
     catalog::{
         Catalog, Command, Founding, Node,
-        supervisor::{Beacon, Grant, Input, MemoryUse, Room, Settings},
+        supervisor::{Beacon, Grant, Headroom, Input, MemoryUse, Settings},
     },
     worker::supervision::{BEACON_EVERY_US, Effect, Message, Supervision},
 };
@@ -101,11 +101,11 @@ fn heartbeats_say_whether_the_receiver_is_heard() {
 }
 
 #[test]
-fn workers_are_told_which_nodes_have_no_room_whenever_that_changes() {
+fn workers_are_told_which_nodes_are_full_whenever_that_changes() {
     let mut supervision = supervision();
     handle(&mut supervision, Input::Catalog(Arc::new(founded())));
-    let mut told = |from: NodeId, room: Room| {
-        let memory = MemoryUse { room, ..MemoryUse::default() };
+    let mut told = |from: NodeId, headroom: Headroom| {
+        let memory = MemoryUse { headroom, ..MemoryUse::default() };
         let beacon = Beacon { from, incarnation: Incarnation(1), sent_us: 0, hears_you: true, memory };
         let mut effects = Vec::new();
         supervision.handle_message(Now::default(), Message::Beacon(beacon, Default::default()), &mut effects);
@@ -116,12 +116,12 @@ fn workers_are_told_which_nodes_have_no_room_whenever_that_changes() {
         full.collect::<Vec<_>>()
     };
     let nothing: [Vec<NodeId>; 0] = [];
-    assert_eq!(told(OTHER, Room::Rows), nothing);
-    assert_eq!(told(OTHER, Room::Full), [[OTHER]]);
-    assert_eq!(told(OTHER, Room::Full), nothing);
-    assert_eq!(told(ME, Room::Full), [[ME, OTHER]]);
-    assert_eq!(told(NodeId(9), Room::Full), nothing, "it is no member");
-    assert_eq!(told(OTHER, Room::Replicas), [[ME]]);
+    assert_eq!(told(OTHER, Headroom::Rows), nothing);
+    assert_eq!(told(OTHER, Headroom::Full), [[OTHER]]);
+    assert_eq!(told(OTHER, Headroom::Full), nothing);
+    assert_eq!(told(ME, Headroom::Full), [[ME, OTHER]]);
+    assert_eq!(told(NodeId(9), Headroom::Full), nothing, "it is no member");
+    assert_eq!(told(OTHER, Headroom::Replicas), [[ME]]);
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Disk for Folder {
         )
     }
 
-    fn sync_folder(&self) -> io::Result<()> {
+    fn sync_directory(&self) -> io::Result<()> {
         fs::File::open(&self.path)?.sync_all()
     }
 

@@ -152,7 +152,7 @@ impl World {
             state += &format!(
                 "  node {}: {:?}, epoch {}, committed {}, prepared {}, serves {}, leased {}, {} under way\n",
                 machine.node,
-                core.place(),
+                core.role_kind(),
                 core.configuration().epoch,
                 core.position(),
                 core.end(),

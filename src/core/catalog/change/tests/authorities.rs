@@ -13,7 +13,7 @@ fn certificates(catalog: &Catalog) -> Vec<&str> {
 }
 
 #[test]
-fn a_new_authority_is_announced_before_it_is_in_force() {
+fn a_new_ca_is_announced_before_it_is_active() {
     let mut catalog = Catalog::default();
     applied(&mut catalog, &Command::Found(Founding::alone(7, 1, node(1))));
     assert!(catalog.apply(&Command::SwitchAuthority).is_err());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::bench::{Bench, cluster, fail, node, welcome};
 use crate::catalog::{
     Catalog, Command, Configuration, ConfigurationChange, Node, Step, invariants::check_step,
-    supervisor::Room,
+    supervisor::Headroom,
 };
 use embergrid_base::types::{Incarnation, NodeId, PartitionId};
 
@@ -199,7 +199,7 @@ fn a_draining_node_loses_its_primaries_and_then_its_backups() {
 #[test]
 fn a_draining_node_does_not_wait_for_one_without_memory() {
     let mut bench = Bench::leading(cluster(4, 24, 1, 1));
-    bench.room.insert(3, Room::Rows);
+    bench.headroom.insert(3, Headroom::Rows);
     bench.beacon(3);
     bench.elsewhere(&drain(4));
     let mut all = Vec::new();
@@ -212,7 +212,7 @@ fn a_draining_node_does_not_wait_for_one_without_memory() {
 }
 
 #[test]
-fn without_room_the_backups_of_a_draining_node_stay() {
+fn without_capacity_the_backups_of_a_draining_node_stay() {
     let mut bench = Bench::leading(cluster(3, 12, 2, 2));
     bench.elsewhere(&drain(3));
     let steps = settle(&mut bench, &[2, 3]);

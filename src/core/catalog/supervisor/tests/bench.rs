@@ -7,7 +7,9 @@ use std::{
 
 use crate::catalog::{
     Catalog, Command, Durability, Founding, Node, Response,
-    supervisor::{Beacon, DiskUse, Effect, Grant, Input, MemoryUse, ProposalId, Room, Settings, Supervisor},
+    supervisor::{
+        Beacon, DiskUse, Effect, Grant, Headroom, Input, MemoryUse, ProposalId, Settings, Supervisor,
+    },
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PlacementVersion, Result, SupervisorTerm};
 
@@ -58,7 +60,7 @@ pub(super) struct Bench {
     pub(super) catalog: Catalog,
     pub(super) now_ms: u64,
     /// What nodes say that they have room for; others have for everything.
-    pub(super) room: BTreeMap<u64, Room>,
+    pub(super) headroom: BTreeMap<u64, Headroom>,
     /// The nodes that say that their disks are full.
     pub(super) full_disks: BTreeSet<u64>,
     /// The incarnations of nodes that have restarted.
@@ -70,12 +72,12 @@ impl Bench {
     /// Not leading yet; it has heard nobody.
     pub(super) fn new(catalog: Catalog) -> Self {
         let supervisor = Supervisor::new(NodeId(1), Settings::default());
-        let room = BTreeMap::new();
+        let headroom = BTreeMap::new();
         let mut bench = Bench {
             supervisor,
             catalog,
             now_ms: 10_000,
-            room,
+            headroom,
             full_disks: BTreeSet::new(),
             started: BTreeMap::new(),
             effects: Vec::new(),
@@ -133,9 +135,9 @@ impl Bench {
     pub(super) fn beacon_of(&mut self, node: u64, incarnation: u64) {
         let sent_us = sent_us(self.now_ms);
         let incarnation = Incarnation(incarnation);
-        let room = self.room.get(&node).copied().unwrap_or_default();
+        let headroom = self.headroom.get(&node).copied().unwrap_or_default();
         let disk = DiskUse { used: 0, is_full: self.full_disks.contains(&node) };
-        let memory = MemoryUse { room, disk, ..MemoryUse::default() };
+        let memory = MemoryUse { headroom, disk, ..MemoryUse::default() };
         let beacon = Beacon { from: NodeId(node), incarnation, sent_us, hears_you: true, memory };
         self.input(Input::Beacon(beacon));
     }

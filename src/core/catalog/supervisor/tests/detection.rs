@@ -24,7 +24,7 @@ fn a_node_that_is_silent_for_the_timeout_fails() {
 
 /// One that has too little of a processor is slow before it is late.
 #[test]
-fn who_pauses_is_given_twice_the_longest_pause() {
+fn a_node_that_pauses_is_given_twice_the_longest_pause() {
     let mut bench = Bench::leading(cluster(3, 6, 1, 1));
     bench.pass(200, &[2, 3]);
     for _ in 0..3 {

@@ -5,7 +5,7 @@ use super::{
     bench::{Bench, durable_cluster},
     restarts::{health, run},
 };
-use crate::catalog::{ClusterHealth, Health, NodeState, Observations, supervisor::Room};
+use crate::catalog::{ClusterHealth, Health, NodeState, Observations, supervisor::Headroom};
 use embergrid_base::types::NodeId;
 
 const ALL: &[u64] = &[1, 2, 3];
@@ -37,10 +37,10 @@ fn a_node_leaves_its_partitions_while_its_disk_is_full() {
 }
 
 #[test]
-fn without_room_elsewhere_it_stays_and_its_partitions_are_not_healthy() {
+fn without_capacity_elsewhere_it_stays_and_its_partitions_are_not_healthy() {
     let mut bench = Bench::leading(durable_cluster(3, 1, 1));
     bench.full_disks.insert(3);
-    bench.room.insert(2, Room::Rows);
+    bench.headroom.insert(2, Headroom::Rows);
     run(&mut bench, 10_000, ALL);
     let observed = Observations { full_disks: [NodeId(3)].into(), ..Observations::default() };
     let found = ClusterHealth::new(&bench.catalog, &observed);

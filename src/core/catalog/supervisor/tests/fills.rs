@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 
 use super::bench::{Bench, cluster, fail, node, welcome};
-use crate::catalog::{Command, Configuration, ConfigurationChange, Health, Response, Step, supervisor::Room};
+use crate::catalog::{
+    Command, Configuration, ConfigurationChange, Health, Response, Step, supervisor::Headroom,
+};
 use embergrid_base::types::{Epoch, Generation, NodeId, PartitionId};
 
 fn targets(command: &Command) -> Vec<(u16, u64)> {
@@ -99,7 +101,7 @@ fn replicas_are_spread_over_the_nodes_that_hold_least() {
 }
 
 #[test]
-fn a_node_that_joins_last_gets_its_share_though_others_have_room() {
+fn a_node_that_joins_last_gets_its_share_though_others_have_capacity() {
     let mut bench = Bench::leading(cluster(3, 60, 1, 1));
     bench.pass(100, &[2, 3]);
     for command in [fail(3), Command::StartNode { node: node(4), after: None, found: None }] {
@@ -166,7 +168,7 @@ fn what_is_missing_does_not_wait_for_roles_that_wait_for_it() {
 }
 
 #[test]
-fn a_refused_change_is_decided_anew_a_moment_later() {
+fn a_refused_change_is_decided_again_a_moment_later() {
     let mut bench = Bench::leading(cluster(1, 1, 1, 1));
     bench.elsewhere(&Command::StartNode { node: node(2), after: None, found: None });
     let (proposal, command) = bench.proposal();
@@ -187,7 +189,7 @@ fn a_refused_change_is_decided_anew_a_moment_later() {
 #[test]
 fn a_node_without_memory_for_a_replica_is_given_none() {
     let mut bench = Bench::leading(cluster(4, 40, 1, 1));
-    bench.room.insert(3, Room::Rows);
+    bench.headroom.insert(3, Headroom::Rows);
     bench.pass(100, &[1, 2, 3, 4]);
     bench.pass(400, &[1, 2, 3]);
     let before = replicas(&bench)[&3];
@@ -212,7 +214,7 @@ fn a_node_without_memory_for_a_replica_is_given_none() {
     assert_eq!(bench.catalog.configurations().iter().filter(is_short).count(), 0);
 
     // Replicas are spread evenly as soon as there is room.
-    bench.room.clear();
+    bench.headroom.clear();
     for _ in 0..40 {
         bench.pass(100, &[1, 2, 3]);
         for (proposal, command) in bench.proposals() {
@@ -227,7 +229,7 @@ fn a_node_without_memory_for_a_replica_is_given_none() {
 #[test]
 fn a_partition_that_no_node_has_memory_for_stays_under_replicated() {
     let mut bench = Bench::leading(cluster(3, 12, 1, 1));
-    bench.room = [(1, Room::Full), (2, Room::Rows)].into();
+    bench.headroom = [(1, Headroom::Full), (2, Headroom::Rows)].into();
     bench.pass(100, &[1, 2, 3]);
     bench.pass(400, &[1, 2]);
     let (proposal, command) = bench.proposal();
@@ -241,7 +243,7 @@ fn a_partition_that_no_node_has_memory_for_stays_under_replicated() {
         held.filter(|held| bench.catalog.health(held) == Health::UnderReplicated).count()
     };
     assert!(health(&bench) > 0);
-    bench.room.clear();
+    bench.headroom.clear();
     bench.pass(100, &[1, 2]);
     assert!(bench.commands().iter().any(is_learner));
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::catalog::{
     Catalog, ClusterHealth, Command, Health, Holdup, Integrity, Inventory, NodeState, Observations, Restart,
-    Step, invariants::check_step, supervisor::Room,
+    Step, invariants::check_step, supervisor::Headroom,
 };
 use embergrid_base::types::{Incarnation, NodeId};
 
@@ -163,7 +163,7 @@ fn a_crash_a_drained_node_and_one_without_a_disk_are_not_waited_for() {
 #[test]
 fn lack_of_memory_holds_a_rollout() {
     let mut bench = Bench::leading(cluster(3, 12, 1, 1));
-    bench.room.extend([1, 2, 4].map(|id| (id, Room::Rows)));
+    bench.headroom.extend([1, 2, 4].map(|id| (id, Headroom::Rows)));
     bench.pass(100, &[1, 2, 3]);
     bench.elsewhere(&Command::StartNode { node: node(4), after: None, found: None });
     bench.beacon(4);
@@ -171,7 +171,7 @@ fn lack_of_memory_holds_a_rollout() {
     bench.elsewhere(&fail(3));
     run(&mut bench, 3_000, &[1, 2, 4]);
     assert_eq!(holdup(&bench.catalog, 4), Some(Holdup::UnderReplicated(8)));
-    bench.room.clear();
+    bench.headroom.clear();
     run(&mut bench, 3_000, &[1, 2, 4]);
     assert_eq!(holdup(&bench.catalog, 4), None);
 }

@@ -120,11 +120,11 @@ impl World {
         self.input(id, Input::Catalog(Arc::clone(&self.catalog)));
     }
 
-    fn later(&mut self, most_us: u64, event: Event) {
+    fn later(&mut self, max_us: u64, event: Event) {
         // Most of it is quick: faults hide where the late meets the prompt.
         let is_quick = self.is_calm || !self.dice.one_in(4);
-        let most_us = if is_quick { most_us.min(10_000) } else { most_us };
-        let at_us = self.now_us + 500 + self.dice.below(most_us);
+        let max_us = if is_quick { max_us.min(10_000) } else { max_us };
+        let at_us = self.now_us + 500 + self.dice.below(max_us);
         self.next_event += 1;
         self.events.insert((at_us, self.next_event), event);
     }

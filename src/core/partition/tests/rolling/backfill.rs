@@ -171,7 +171,7 @@ fn a_backfill_waits_for_events_from_before_the_feature() {
 }
 
 #[test]
-fn a_row_under_a_write_is_filled_later_and_one_that_was_created_anew_is_left_alone() {
+fn a_row_under_a_write_is_filled_later_and_one_that_was_recreated_is_left_alone() {
     let mut map = extended();
     let replay = map.replay();
     map.activate(replay);
@@ -200,7 +200,7 @@ fn steps_of_an_outdated_job_are_refused() {
 }
 
 #[test]
-fn a_job_that_begins_anew_counts_nothing_twice() {
+fn a_job_that_starts_over_counts_nothing_twice() {
     let mut map = extended();
     let histories = map.replay().histories().unwrap();
     map.step(histories).unwrap();

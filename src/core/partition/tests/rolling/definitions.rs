@@ -142,7 +142,7 @@ fn a_raised_lateness_keeps_existing_histories_longer() {
 
 /// The exception that the reply and rule 34 state.
 #[test]
-fn an_entity_that_was_forgotten_begins_anew_with_a_raised_lateness() {
+fn an_entity_that_was_forgotten_starts_over_with_a_raised_lateness() {
     let mut map = Payments::new();
     map.pay("a1", 0);
     map.pass_until(200_000);

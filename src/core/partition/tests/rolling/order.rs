@@ -61,7 +61,7 @@ fn a_row_that_the_model_cannot_take_is_stored_and_not_tried_again() {
 }
 
 #[test]
-fn at_a_cut_over_queued_events_are_scored_anew_and_keep_features_and_order() {
+fn at_a_cut_over_queued_events_are_scored_again_and_keep_features_and_order() {
     let mut map = queued();
     map.bench.deploy(2);
     assert_eq!(map.cut_over(), ["score 3: a1 n=0", "score 4: a2 n=1"]);

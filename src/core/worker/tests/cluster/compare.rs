@@ -16,7 +16,7 @@ fn spoil(cluster: &mut Cluster, node: u64) {
 }
 
 #[test]
-fn one_that_differs_from_most_is_expelled_and_copied_anew() {
+fn one_that_differs_from_most_is_expelled_and_copied_again() {
     let mut cluster = compared(3);
     let join = join_of(&cluster, 3);
     spoil(&mut cluster, 3);

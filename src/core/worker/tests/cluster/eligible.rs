@@ -1,7 +1,7 @@
 //! Rule 4: a removed replica that nothing can have committed without comes back without a copy, or takes over.
 
 use super::*;
-use crate::partition::Place;
+use crate::partition::RoleKind;
 
 const NOTHING: [&str; 0] = [];
 
@@ -34,7 +34,7 @@ fn is_fill(letter: &Letter) -> bool {
 #[test]
 fn it_gets_entries_and_counts_for_nothing() {
     let mut cluster = removed();
-    assert_eq!(cluster.core(2).place(), Place::Backup);
+    assert_eq!(cluster.core(2).role_kind(), RoleKind::Backup);
     cluster.grant(1);
     cluster.request(1, put(2, "a", "y"));
     cluster.lose_if(is_beacon);

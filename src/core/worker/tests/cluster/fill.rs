@@ -172,7 +172,7 @@ fn writes_go_on_meanwhile() {
 }
 
 #[test]
-fn the_next_primary_begins_anew() {
+fn the_next_primary_starts_over() {
     let mut cluster = Cluster::new(3, 2, 1);
     cluster.request(1, put(1, "a", "x"));
     cluster.settle();

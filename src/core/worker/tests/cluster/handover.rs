@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
-    partition::{Place, PutMode},
+    partition::{PutMode, RoleKind},
     store::NotServing,
 };
 use embergrid_base::types::SessionId;
@@ -138,7 +138,7 @@ fn the_successor_serves_without_a_wait() {
     assert_eq!(cluster.now_us, before_us, "no time has passed");
     assert!(cluster.is_serving(2));
     assert_eq!(cluster.read(2, PLAIN, "a").unwrap().unwrap().value(), b"x");
-    assert_eq!(cluster.core(1).place(), Place::Backup);
+    assert_eq!(cluster.core(1).role_kind(), RoleKind::Backup);
     let latest = cluster.control.latest();
     assert_eq!((latest.in_sync.len(), latest.successor, latest.handed_over), (3, None, true));
     cluster.live(200_000);
@@ -357,7 +357,7 @@ fn what_is_late_while_it_waits_is_told_so() {
 }
 
 #[test]
-fn more_waits_than_there_is_room_for_is_overloaded() {
+fn deferred_requests_beyond_the_limit_are_overloaded() {
     let mut cluster = proposed(2);
     inside::admit_at_most(cluster.host(1).core_mut(), 2);
     for tag in 1..=3 {

@@ -15,10 +15,10 @@ mod host;
 mod idle_rows;
 mod jobs;
 mod leases;
+mod memory_limit;
 mod promotion;
 mod removal;
 mod rolling;
-mod room;
 mod tails;
 mod unions;
 

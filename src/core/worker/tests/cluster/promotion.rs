@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     binding::{Score, ScoreValue},
-    partition::Place,
+    partition::RoleKind,
 };
 use embergrid_base::types::Class;
 
@@ -76,7 +76,7 @@ fn a_primary_that_misses_a_configuration_goes_on() {
 }
 
 #[test]
-fn a_primary_that_misses_another_one_begins_anew() {
+fn a_primary_that_misses_another_one_starts_over() {
     let mut cluster = Cluster::new(2, 2, 1);
     cluster.request(1, put(1, "a", "x"));
     cluster.command(Command::Promote(NodeId(2)));
@@ -101,7 +101,7 @@ fn what_was_prepared_is_committed_and_its_retry_answered() {
 }
 
 #[test]
-fn a_score_in_flight_is_asked_for_anew_by_whoever_gets_the_retry() {
+fn a_score_in_flight_is_requested_again_by_the_primary_that_gets_the_retry() {
     let mut cluster = Cluster::new(3, 3, 1);
     cluster.request(1, numbered(1, card(1, "a", 2.0)));
     cluster.command(Command::Promote(NodeId(2)));
@@ -179,7 +179,7 @@ fn below_the_catalog_of_its_log_it_does_not_serve() {
     fail_first(&mut cluster);
     cluster.grant(2);
     cluster.live(600_000);
-    assert_eq!(cluster.core(2).place(), Place::Primary);
+    assert_eq!(cluster.core(2).role_kind(), RoleKind::Primary);
     assert!(!cluster.is_serving(2));
     cluster.input(2, Input::View(late));
     assert!(cluster.is_serving(2));

@@ -20,7 +20,7 @@ fn written(cluster: &mut Cluster, map: &Payments, node: u64, request: Request) -
 }
 
 #[test]
-fn a_failover_loses_events_from_the_end_and_their_retries_are_admitted_anew() {
+fn a_failover_loses_events_from_the_end_and_their_retries_are_admitted_again() {
     let map = Payments::new();
     let mut cluster = cluster_with(&map, 3, 3);
     let pay = |id| numbered(id, map.payment(&format!("a{id}"), 0, 1.0));

@@ -46,7 +46,7 @@ fn what_is_not_confirmed_is_not_acknowledged_nor_applied() {
     let mut cluster = forked();
     // 3 says how far it is; both have an entry more, and say nothing of it.
     cluster.settle();
-    assert_eq!(cluster.core(3).place(), crate::partition::Place::Primary);
+    assert_eq!(cluster.core(3).role_kind(), crate::partition::RoleKind::Primary);
     cluster.live(600_000);
     for node in 1..=2 {
         let core = cluster.core(node);

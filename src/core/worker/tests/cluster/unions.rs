@@ -1,7 +1,7 @@
 //! Rule 2: from its proposal until the outcome is known, a learner counts as if it were in.
 
 use super::*;
-use crate::{partition::Place, store::NotServing};
+use crate::{partition::RoleKind, store::NotServing};
 
 const NOTHING: [&str; 0] = [];
 
@@ -70,7 +70,7 @@ fn an_admitted_learner_that_was_not_told_follows_the_next_primary() {
     cluster.command(Command::Promote(NodeId(2)));
     cluster.bag.clear();
     cluster.configure_all();
-    assert_eq!(cluster.core(3).place(), Place::Backup);
+    assert_eq!(cluster.core(3).role_kind(), RoleKind::Backup);
     cluster.live(700_000);
     cluster.request(2, put(2, "b", "x"));
     cluster.settle();
@@ -94,7 +94,7 @@ fn what_is_not_filled_does_not_count_whatever_the_configuration_says() {
         assert!(cluster.control.propose(Generation(1), epoch, Proposal::Admit { join }));
         cluster.bag.clear();
         cluster.configure_all();
-        assert_eq!(cluster.core(2).place(), Place::Outside);
+        assert_eq!(cluster.core(2).role_kind(), RoleKind::Outside);
         cluster.replied();
         cluster.grant(1);
         cluster.live(100_000);

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     binding::{Score, ScoreValue},
     partition::{
-        Body, Core, Place, Proposal, Verdict, View,
+        Body, Core, Proposal, RoleKind, Verdict, View,
         tests::bench::{self, *},
     },
     worker::{Input, Refused},
@@ -217,15 +217,16 @@ impl Chaos {
     }
 
     fn configure(&mut self, node: u64, upto: usize) {
-        let before = self.place(node);
+        let before = self.role_kind(node);
         self.cluster.configure_upto(node, upto);
-        let is_promoted = before != Some(Place::Primary) && self.place(node) == Some(Place::Primary);
+        let is_promoted =
+            before != Some(RoleKind::Primary) && self.role_kind(node) == Some(RoleKind::Primary);
         self.seen.promoted += usize::from(is_promoted);
-        self.seen.skipped += usize::from(is_promoted && before == Some(Place::Learner));
+        self.seen.skipped += usize::from(is_promoted && before == Some(RoleKind::Learner));
     }
 
-    fn place(&mut self, node: u64) -> Option<Place> {
-        self.cluster.host(node).core().map(Core::place)
+    fn role_kind(&mut self, node: u64) -> Option<RoleKind> {
+        self.cluster.host(node).core().map(Core::role_kind)
     }
 
     fn decide(&mut self) {

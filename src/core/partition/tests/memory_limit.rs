@@ -55,7 +55,7 @@ fn what_is_refused_is_neither_scored_nor_recorded() {
 }
 
 #[test]
-fn what_a_backup_has_no_room_for_never_leaves() {
+fn a_write_for_a_full_backup_is_never_sent() {
     let mut bench = Bench::of(3, Limits::default());
     (2..=3).for_each(|join| drop(bench.hear(join, Body::Prepared { upto: Seq(1) })));
     fill(&mut bench, &[3, 9]);
@@ -67,7 +67,7 @@ fn what_a_backup_has_no_room_for_never_leaves() {
 }
 
 #[test]
-fn a_job_waits_until_there_is_room() {
+fn a_job_waits_until_there_is_memory() {
     let mut bench = Bench::new();
     bench.request(card(1, "a", 1.0));
     bench.bind("risk", "");
@@ -102,7 +102,7 @@ fn acknowledge_all(bench: &mut Bench, replicas: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_write_is_taken_where_caches_make_room() {
+fn a_write_is_taken_where_caches_are_evicted() {
     let mut bench = Bench::of(2, Limits::default());
     bench.hear(2, Body::Prepared { upto: Seq(1) });
     let full =
@@ -115,7 +115,7 @@ fn a_write_is_taken_where_caches_make_room() {
 }
 
 #[test]
-fn rows_whose_removal_is_yet_to_commit_make_no_room_again() {
+fn rows_whose_removal_is_yet_to_commit_are_not_evicted_again() {
     let mut bench = cache(2, 0..2);
     let eviction = Eviction { bytes: 1_000, spares_from: Seq(u64::MAX) };
     let evicted: usize =

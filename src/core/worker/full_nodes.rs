@@ -46,11 +46,11 @@ impl Worker {
             false => nodes.remove(&self.setup.me),
         };
         self.balances.keep(&nodes);
-        self.make_room(now, effects);
+        self.evict_for_full_nodes(now, effects);
     }
 
     /// Evicts for the full nodes, and tells the cores if that changes which of them take writes.
-    pub(super) fn make_room(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn evict_for_full_nodes(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.pay_debts(now, effects);
         if !self.balances.policies().eq(self.full.nodes.iter().map(|(node, policy)| (*node, *policy))) {
             let nodes: Arc<BTreeMap<_, _>> = Arc::new(self.balances.policies().collect());
