@@ -99,7 +99,7 @@ async fn features_are_read_and_rows_are_tried_without_counting() {
     for (refusal, message) in [
         (map.get_raw(27).await.map(drop), "lacks its affinity"),
         (map.remove(27).await.map(drop), "lacks its affinity"),
-        (map.get_features("7.0").await.map(drop), "`7.0` is no value of `card`, which is i64"),
+        (map.get_features("7.0").await.map(drop), "`7.0` is not a valid value of `card`, which is i64"),
         (map.get_raw(("07", 27)).await.map(drop), "no value of `card`"),
         (map.remove(("+7", 27)).await.map(drop), "no value of `card`"),
         (map.forget("card-7").await.map(drop), "no value of `card`"),

@@ -55,7 +55,7 @@ fn check_affinity(column: &Column, affinity: &[u8]) -> Result<()> {
     }
     let shown = String::from_utf8_lossy(affinity);
     Err(Error::invalid(format!(
-        "`{}` is no value of `{}`, which is {}",
+        "`{}` is not a valid value of `{}`, which is {}",
         shown_name(&shown),
         column.name,
         column.kind

@@ -249,8 +249,8 @@ mod tests {
         let cases = [
             ("smal", Scalar::I32(1), "there is no column `smal` (did you mean `small`?)"),
             ("small", Scalar::I64(1 << 40), "the column `small` is i32: 1099511627776 does not fit"),
-            ("small", Scalar::F64(0.5), "the column `small` is i32: 0.5 is not a whole number"),
-            ("small", Scalar::F64(f64::NAN), "the column `small` is i32: NaN is not a whole number"),
+            ("small", Scalar::F64(0.5), "the column `small` is i32: 0.5 is not an integer"),
+            ("small", Scalar::F64(f64::NAN), "the column `small` is i32: NaN is not an integer"),
             ("small", Scalar::Str("a\n"), "the column `small` is i32: \"a\\n\" is of another type"),
             ("small", Scalar::I32(101), "the column `small` takes -100 to 100, not 101"),
             ("double", Scalar::F64(-0.5), "the column `double` takes at least 0, not -0.5"),

@@ -136,7 +136,7 @@ impl fmt::Display for Misfit {
         f.write_str(match self {
             Misfit::Type => "is of another type",
             Misfit::Overflow => "does not fit",
-            Misfit::Fraction => "is not a whole number",
+            Misfit::Fraction => "is not an integer",
             Misfit::Rounded => "may have been rounded: it is a float",
             Misfit::Inexact => "would be rounded as a float",
             Misfit::Length => "has another length",

@@ -13,7 +13,7 @@ pub(super) fn parse(text: &str, max_days: i64) -> Result<i64> {
     let ms = number.parse::<i64>().ok().zip(unit_ms).and_then(|(number, ms)| number.checked_mul(ms));
     ms.filter(|ms| *ms <= max_days * DAY_MS).ok_or_else(|| {
         Error::invalid(format!("`{}` is not a length of time of at most {max_days} days", shown_name(text)))
-            .hint("write a whole number and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")
+            .hint("write an integer and one of ms, s, m, h, d, w: \"10m\", \"24h\", \"90d\"")
     })
 }
 

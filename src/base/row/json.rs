@@ -216,7 +216,7 @@ mod tests {
             ("small", json!("one"), "the column `small` is i32: \"one\" is of another type"),
             ("small", json!(1i64 << 40), "the column `small` is i32: 1099511627776 does not fit"),
             ("big", json!(u64::MAX), "the column `big` is i64: 18446744073709551615 does not fit"),
-            ("big", json!(1.5), "the column `big` is i64: 1.5 is not a whole number"),
+            ("big", json!(1.5), "the column `big` is i64: 1.5 is not an integer"),
             // 2^53 + 1, which no 64-bit float is.
             (
                 "big",

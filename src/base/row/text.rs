@@ -168,7 +168,7 @@ mod tests {
     fn refuses_cells_that_do_not_fit() {
         for (name, cell, expected) in [
             ("flag", "yes", "the column `flag` is bool, not \"yes\""),
-            ("small", "1.5", "the column `small` is i32: 1.5 is not a whole number"),
+            ("small", "1.5", "the column `small` is i32: 1.5 is not an integer"),
             (
                 "big",
                 "1e16",

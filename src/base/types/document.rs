@@ -62,7 +62,7 @@ fn explain(error: &toml::de::Error, text: &str) -> Error {
     match nearest(name, known.iter().copied()) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None if known.is_empty() => error,
-        None => error.hint(format!("here can stand `{}`", known.join("`, `"))),
+        None => error.hint(format!("expected one of `{}`", known.join("`, `"))),
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
         );
         assert_eq!(
             refusal("name = \"x\"\nzzz = 3\n"),
-            "a.toml:2: there is no key `zzz` (here can stand `name`, `inner`)"
+            "a.toml:2: there is no key `zzz` (expected one of `name`, `inner`)"
         );
         assert_eq!(
             refusal("name = \"x\"\n[[inner]]\nmode = \"sycn\"\n"),

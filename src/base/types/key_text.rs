@@ -13,7 +13,7 @@ impl Key {
             None | Some(KeyKind::Str) => Key::new(KeyRef::Str(text), affinity)?,
             Some(KeyKind::I64) => {
                 let number = text.trim().parse().map_err(|_| {
-                    Error::invalid(format!("the key {text:?} is not a whole number"))
+                    Error::invalid(format!("the key {text:?} is not an integer"))
                         .hint("the map's keys are i64")
                 })?;
                 Key::new(KeyRef::I64(number), affinity)?
@@ -53,7 +53,7 @@ mod tests {
         assert!(
             read("AAH/", Some(KeyKind::Bytes)).is_ok_and(|key| key.payload() == KeyRef::Bytes(&[0, 1, 255]))
         );
-        assert_eq!(read("x7", Some(KeyKind::I64)), Err("the key \"x7\" is not a whole number".to_owned()));
+        assert_eq!(read("x7", Some(KeyKind::I64)), Err("the key \"x7\" is not an integer".to_owned()));
         assert!(Key::parse("a", None, Some("c-17")).is_ok_and(|key| key.affinity() == Some(b"c-17")));
     }
 

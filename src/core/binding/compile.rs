@@ -100,7 +100,7 @@ pub(super) fn plan_input(
     let context = format!("input `{}`", input.name);
     if input.null == NullPolicy::Nan && !matches!(input.kind, ElementKind::F32 | ElementKind::F64) {
         return Err(Error::invalid(format!("{context}: null = \"nan\", but {} has no NaN", input.kind))
-            .hint("let the manifest say null = \"reject\""));
+            .hint("set null = \"reject\" in the manifest"));
     }
     let plan = |(at, name): (usize, &String)| {
         let categories = input.categories.get(at).and_then(Option::as_deref);

@@ -165,7 +165,7 @@ impl Input<'_> {
             return self.required(feature, "NaN");
         }
         Error::invalid(format!("the feature `{}` is NaN", feature.name)).hint(format!(
-            "the binding `{}` refuses NaN: write a number, or let it say `nan = \"pass\"`",
+            "the binding `{}` refuses NaN: write a number, or set `nan = \"pass\"`",
             self.binding.name
         ))
     }

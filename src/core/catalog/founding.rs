@@ -55,7 +55,7 @@ impl Founding {
     /// Checks that all settings are in range.
     pub(super) fn check(&self) -> Result<()> {
         if self.cluster == 0 {
-            return Err(Error::invalid("a cluster's id is not zero"));
+            return Err(Error::invalid("a cluster's id must not be zero"));
         }
         if !(1..=MAX_PARTITIONS).contains(&self.partition_count) {
             return Err(Error::invalid(format!("a cluster cannot have {} partitions", self.partition_count))

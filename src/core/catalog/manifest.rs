@@ -205,7 +205,7 @@ library = "scikit-learn==1.7"
         );
         assert_eq!(
             refusal("\"f32\"", "\"float\""),
-            "m.toml:9: there is no choice `float` (here can stand `f32`, `f64`, `i64`, `i32`, `bool`, `str`)"
+            "m.toml:9: there is no choice `float` (expected one of `f32`, `f64`, `i64`, `i32`, `bool`, `str`)"
         );
         for path in ["../model.onnx", "/model.onnx", "", "a//b", "c:\\x"] {
             let text = FILE.replace("model.onnx", &path.replace('\\', "\\\\"));

@@ -89,7 +89,7 @@ impl ResponseCache {
         }
         if id.after < self.evicted {
             let error = Error::deadline("the change took so long that its outcome is no longer known");
-            return Err(error.hint("look whether it was made before you repeat it"));
+            return Err(error.hint("check whether it took effect before you repeat it"));
         }
         let response = run();
         if self.kept.len() == MAX_KEPT

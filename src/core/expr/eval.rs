@@ -50,7 +50,7 @@ impl Fault {
             Fault::DivisionByZero => error.hint("NULLIF(divisor, 0) makes the result null instead"),
             Fault::Cast(_) => error.hint("TRY_CAST makes the result null instead"),
             Fault::Unit(_) => error.hint("convert it first, as in CAST(seconds * 1000 AS TIMESTAMP)"),
-            Fault::Steps => error.hint("let it go through long texts less often: most steps are taken by LIKE, ILIKE, LOWER, UPPER and CAST"),
+            Fault::Steps => error.hint("use fewer operations on long texts: most steps are taken by LIKE, ILIKE, LOWER, UPPER and CAST"),
             Fault::Overflow | Fault::TooLong | Fault::Schema => error,
         }
     }

@@ -145,7 +145,7 @@ impl Function {
             {
                 Ok(if *of == Type::Int { Type::Int } else { Type::Float })
             }
-            (Function::Round, _) => Err("a number, and an integer of decimals or nothing"),
+            (Function::Round, _) => Err("a number, and optionally an integer count of decimals"),
             (_, [of]) if numeric(*of) => Ok(Type::Float),
             _ => Err("one number"),
         }

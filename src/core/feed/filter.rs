@@ -24,7 +24,7 @@ impl RowFilter {
     /// The catalog is what it is, whatever changed it: a map that is not there may still be to come.
     pub(super) fn catch_up(&mut self, source: &Source<'_>) -> Result<()> {
         if !source.is_readable() {
-            let error = Error::unavailable("this node has yet to hear of the partition's catalog");
+            let error = Error::unavailable("this node has not yet received the partition's catalog");
             return Err(error.hint("retry in a moment"));
         }
         source.reader.len(self.map())?;

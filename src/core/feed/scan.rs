@@ -39,7 +39,7 @@ impl Scan {
     pub(super) fn next_shard(&mut self, source: &Source<'_>, map: MapId) -> Result<bool, Error> {
         let Some(cursor) = self.next else { return Ok(false) };
         let (records, next) = source.reader.scan(map, cursor)?;
-        debug_assert_eq!(self.read, source.log.last(), "what is read twice would go back");
+        debug_assert_eq!(self.read, source.log.last(), "entries read after the scan would undo newer rows");
         self.scanned.push(cursor);
         self.rows = records.into_iter();
         self.next = next;

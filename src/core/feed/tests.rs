@@ -382,7 +382,7 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     let lines: Vec<_> = effects.iter().map(line).collect();
     assert_eq!(
         lines,
-        ["end: this node has yet to hear of the partition's catalog"],
+        ["end: this node has not yet received the partition's catalog"],
         "nobody is told, and nobody begins"
     );
     assert_eq!(stream.advance(), ["(1, 3] added a=x@3 at 3"]);

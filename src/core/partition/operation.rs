@@ -168,7 +168,7 @@ fn conflict(expected: RowVersion, current: Option<&Record>) -> Box<Error> {
         Some(record) => format!("the row has version {}, not {expected}", record.row_version()),
         None => format!("there is no row, so none of version {expected}"),
     };
-    Box::new(Error::conflict(message).hint("read the row again and decide anew"))
+    Box::new(Error::conflict(message).hint("read the row again, then retry with its current version"))
 }
 
 fn not_applied(current: Option<&Record>, want_old: bool) -> Outcome {
@@ -190,7 +190,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
     };
     if update.schema() != schema.id() {
         return Err(Error::unavailable(format!(
-            "the map `{}` has got another schema meanwhile",
+            "the map `{}` has changed its schema meanwhile",
             map.map.name
         ))
         .hint("retry"));
@@ -202,7 +202,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
 
 /// The row that a patch makes of the current one.
 pub(super) fn patched(patch: &Patch, map: &MapView, old: &Record) -> Result<Bytes, Error> {
-    let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has got a patch"))?;
+    let schema = map.map.schema().ok_or_else(|| Error::internal("a patch was applied to a plain map"))?;
     Ok(patch.apply(RowRef::trusted(schema, old.value())?)?.into())
 }
 

@@ -107,7 +107,7 @@ impl<'de> Deserialize<'de> for Entry {
                 let answered = read(answer, &changes);
                 Some(
                     answered
-                        .ok_or_else(|| D::Error::custom("an answer shows a row that its entry has not"))?,
+                        .ok_or_else(|| D::Error::custom("an answer refers to a row that its entry lacks"))?,
                 )
             }
             None => None,
@@ -226,6 +226,6 @@ mod tests {
         let changed: Entry = serde_json::from_str(&text).unwrap();
         let text = text.replace(&changes(&changed), &changes(&written));
         let error = serde_json::from_str::<Entry>(&text).unwrap_err().to_string();
-        assert!(error.contains("shows a row that its entry has not"), "{error}");
+        assert!(error.contains("refers to a row that its entry lacks"), "{error}");
     }
 }

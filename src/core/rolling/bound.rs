@@ -31,7 +31,7 @@ impl Plan {
         Err(Error::invalid(format!(
             "with these rolling features the history of one entity may take {bytes} bytes, more than the limit of {MAX_HISTORY_BYTES}"
         ))
-        .hint("have fewer features, above all `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
+        .hint("use fewer features, especially `first` and `last` of texts, `distinct` and `unseen`, a smaller `keep` or a shorter `lateness`"))
     }
 
     /// An upper bound on the series, unless a set is far larger than [`SAMPLED_VALUES`] allows for, or its values were chosen for

@@ -96,6 +96,6 @@ pub(super) fn is_out_of_space(error: &io::Error) -> bool {
 }
 
 pub(super) fn unusable(disk: &dyn Disk, error: &io::Error) -> Error {
-    Error::unavailable(format!("the folder `{}` cannot be used: {error}", disk.path()))
+    Error::unavailable(format!("the directory `{}` cannot be used: {error}", disk.path()))
         .hint("check the disk, its free space and that this user may write there; then start the node again")
 }

@@ -58,7 +58,9 @@ impl Log {
         let previous = self.slot(partition).chain.as_ref().map_or(Lsn::default(), |chain| chain.last);
         record::encode(at.0, Link { partition, previous }, logged, &mut self.buffer)?;
         if self.end().segment() != at.segment() {
-            return Err(io::Error::other("no new segment could be begun while 4 GiB were written"));
+            return Err(io::Error::other(
+                "failed to start a new log segment before the current one reached 4 GiB",
+            ));
         }
         let (bytes, slot) = (self.buffer.len() - before, self.slot(partition));
         match logged {

@@ -59,11 +59,11 @@ impl Recovery {
         let (manifest, integrity) = match found {
             Some(found) if found.node != options.node => {
                 return Err(Error::invalid(format!(
-                    "the folder `{}` has the rows of another node, {}",
+                    "the directory `{}` has the rows of another node, {}",
                     disk.path(),
                     found.node
                 ))
-                .hint("put it back into that node's data folder, or remove it to give the rows up"));
+                .hint("move it back to that node's data directory, or remove it to discard the rows"));
             }
             Some(found) if found.is_synced || is_same_boot => (found, Some(Integrity::Complete)),
             Some(found) => (found, Some(Integrity::Unsynced)),

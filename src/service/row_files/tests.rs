@@ -59,7 +59,7 @@ fn csv_is_read_by_its_header() {
 fn a_broken_line_is_named_and_the_next_is_read() {
     let text = "id,amount\n1,2\nx,3\n3,oops\n4\n5,-1\n6,7\n";
     let lines = lines(text, Format::Csv);
-    assert_eq!(lines[1], "line 3: column `id`: the key \"x\" is not a whole number (the map's keys are i64)");
+    assert_eq!(lines[1], "line 3: column `id`: the key \"x\" is not an integer (the map's keys are i64)");
     assert!(lines[2].starts_with("line 4: the column `amount` is f64, not"), "{}", lines[2]);
     assert_eq!(lines[3], "line 5 has 1 cells, the header 2 (is a comma not quoted, or a quote left open?)");
     assert!(lines[4].starts_with("line 6: the column `amount`"), "{}", lines[4]);

@@ -11,8 +11,8 @@ pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) 
         // Another node was faster.
         (1.., true) => return Ok((Response::Authority { changed: false }, false)),
         (2.., false) => {
-            return Err(Error::conflict("a new authority is announced already")
-                .hint("once all clients trust it, put it in force: `embergrid cluster ca --switch`"));
+            return Err(Error::conflict("a new CA is announced already")
+                .hint("once all clients trust it, activate it: `embergrid cluster ca --switch`"));
         }
         _ => catalog.authorities.push(Arc::new(authority.clone())),
     }
@@ -21,7 +21,7 @@ pub(super) fn add(catalog: &mut Catalog, authority: &Authority, is_first: bool) 
 
 pub(super) fn switch(catalog: &mut Catalog) -> Change {
     if catalog.authorities.len() < 2 {
-        return Err(Error::conflict("no new authority is announced, to which clients could be switched")
+        return Err(Error::conflict("there is no announced CA to switch to")
             .hint("announce one first: `embergrid cluster ca --renew`"));
     }
     catalog.authorities.remove(0);

@@ -31,7 +31,7 @@ fn change_one(catalog: &mut Catalog, change: &ConfigurationChange) -> Result<Epo
     let is_present = (present.generation, present.epoch) == (change.generation, change.epoch);
     if !is_present && !Mutant::ChangesAnyEpoch.is_on() {
         return Err(Error::conflict(format!(
-            "partition {partition} stands at generation {}, epoch {}, not at {}, {}",
+            "partition {partition} is at generation {}, epoch {}, not at {}, {}",
             present.generation, present.epoch, change.generation, change.epoch
         )));
     }
@@ -67,7 +67,7 @@ fn add_learner(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) ->
         return Err(Error::conflict(format!("the node {node} holds replica {} of it", present.join)));
     }
     if next.protects_copy(node) {
-        return Err(Error::conflict(format!("the node {node} keeps a copy that may have more")));
+        return Err(Error::conflict(format!("the node {node} keeps a copy that may be newer")));
     }
     next.learners.push(fresh_replica(&mut catalog.next.join, node));
     Ok(())
@@ -79,7 +79,7 @@ fn admit(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<()
     if !catalog.has_primary_up(next) {
         // A failed primary stays in place while it is alone. With another in-sync replica it would have to be
         // replaced.
-        return Err(Error::conflict("its primary is taken to be down"));
+        return Err(Error::conflict("its primary is marked as down"));
     }
     let Configuration { learners, eligible, .. } = &mut *next;
     let replica =
@@ -123,7 +123,7 @@ fn retire(catalog: &Catalog, next: &mut Configuration, join: JoinId) -> Result<(
     }
     let is_whole = next.in_sync.len() > catalog.replicas_wanted() && next.learners.is_empty();
     if !is_whole && !Mutant::DropsBeforeCopy.is_on() {
-        return Err(Error::conflict(format!("replica {join} is not one too many")));
+        return Err(Error::conflict(format!("replica {join} is not a surplus replica")));
     }
     next.in_sync.retain(|replica| replica.join != join);
     Ok(())

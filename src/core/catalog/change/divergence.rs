@@ -15,7 +15,7 @@ use crate::catalog::{Catalog, Configuration, Divergence, FormerHolder, Keep, Res
 pub(super) fn yield_to(catalog: &mut Catalog, next: &mut Configuration, node: NodeId) -> Result<()> {
     check_up(catalog, node)?;
     if !catalog.has_primary_up(next) {
-        return Err(Error::conflict("its primary is taken to be down"));
+        return Err(Error::conflict("its primary is marked as down"));
     }
     if !next.in_sync.iter().chain(&next.eligible).any(|replica| replica.node == node) {
         former(next, node)?;

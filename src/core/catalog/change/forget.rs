@@ -57,7 +57,7 @@ fn check_compared(catalog: &Catalog, node: NodeId) -> Result<()> {
         count => Err(Error::conflict(format!(
             "{count} partitions have restarted without a comparison with the copies of the node {node}, which may be newer"
         ))
-        .hint("start it again; or add `--force`, if no data folder was put back from a copy")),
+        .hint("start it again; or add `--force`, if no data directory was restored from a copy")),
     }
 }
 

@@ -95,7 +95,7 @@ fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
 }
 
 fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp) -> Change {
-    check_limit("jobs that are not over", active(catalog).count(), MAX_RUNNING_JOBS)?;
+    check_limit("unfinished jobs", active(catalog).count(), MAX_RUNNING_JOBS)?;
     let id = JobId(take(&mut catalog.next.job, "job")?);
     let job = Job {
         id,

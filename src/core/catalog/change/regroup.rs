@@ -19,8 +19,8 @@ impl Catalog {
     /// lost. The new id keeps the former members out.
     pub fn regroup(&mut self, survivor: NodeId, cluster: u64) -> Result<()> {
         if self.member(survivor).is_none() {
-            return Err(Error::conflict(format!("the node {survivor} is no member of its cluster"))
-                .hint("use the data folder of another node"));
+            return Err(Error::conflict(format!("the node {survivor} is not a member of its cluster"))
+                .hint("use the data directory of another node"));
         }
         self.cluster = cluster;
         self.members.retain(|node, _| *node == survivor);

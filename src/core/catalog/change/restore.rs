@@ -54,7 +54,7 @@ fn check_empty(catalog: &Catalog) -> Result<()> {
     check_closed(catalog)?;
     if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1))) || !catalog.models.is_empty() {
         return Err(Error::conflict("the cluster is not empty: it has models, or has had maps")
-            .hint("restore into a new cluster, whose nodes start with empty data folders"));
+            .hint("restore into a new cluster, whose nodes start with empty data directories"));
     }
     Ok(())
 }

@@ -140,7 +140,7 @@ fn check_order(left: Type, right: Type, left_tree: &Expr) -> Result<()> {
             error.hint("compare with TRUE or FALSE")
         }
         (Type::Str, other) | (other, Type::Str) if other.is_numeric() => {
-            error.hint("numbers stand without quotes, text in single quotes")
+            error.hint("write numbers without quotes, and text in single quotes")
         }
         _ => error,
     })

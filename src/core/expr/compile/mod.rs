@@ -93,8 +93,8 @@ impl Compiler<'_> {
             }
             Expr::Extract { field, expr, .. } => match Field::of(field) {
                 Some(field) => self.extract(field, expr, depth),
-                None => Err(Error::invalid(format!("EXTRACT knows no {field}{}", at(expr)))
-                    .hint("it knows YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH")),
+                None => Err(Error::invalid(format!("EXTRACT does not support {field}{}", at(expr)))
+                    .hint("expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH")),
             },
             Expr::Ceil { expr, field } => self.rounding("ceil", expr, field, depth),
             Expr::Floor { expr, field } => self.rounding("floor", expr, field, depth),
@@ -167,7 +167,11 @@ fn constant(literal: &ValueWithSpan) -> Result<Typed> {
             Ok(number) => (Value::Int(number), Type::Int),
             Err(_) => match digits.parse::<f64>() {
                 Ok(number) if number.is_finite() => (Value::Float(number), Type::Float),
-                _ => return Err(Error::invalid(format!("`{digits}` is no number that fits{position}"))),
+                _ => {
+                    return Err(Error::invalid(format!(
+                        "`{digits}` is not a number in the supported range{position}"
+                    )));
+                }
             },
         },
         Literal::SingleQuotedString(text) => (Value::Str(text.clone().into()), Type::Str),

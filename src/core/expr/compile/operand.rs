@@ -53,7 +53,9 @@ impl Compiler<'_> {
                 other
             }
             (a, _, b) if a.is_numeric() && b.is_numeric() => Type::Float,
-            _ => return Err(Error::invalid(format!("there is no arithmetic of {a} and {b}{}", at(left)))),
+            _ => {
+                return Err(Error::invalid(format!("arithmetic is not defined for {a} and {b}{}", at(left))));
+            }
         };
         Ok((Node::Arithmetic { op, left: left_node.boxed(), right: right_node.boxed() }, value_type))
     }
@@ -62,7 +64,7 @@ impl Compiler<'_> {
         let ((left_node, a), (right_node, b)) = (self.expr(left, depth)?, self.expr(right, depth)?);
         if let Some(other) = [a, b].into_iter().find(|side| !matches!(side, Type::Str | Type::Null)) {
             return Err(Error::invalid(format!("|| joins text, not {other}{}", at(left)))
-                .hint("CAST(.. AS VARCHAR) makes text of it"));
+                .hint("CAST(.. AS VARCHAR) converts it to text"));
         }
         Ok((Node::Concat { left: left_node.boxed(), right: right_node.boxed() }, Type::Str))
     }
@@ -101,8 +103,9 @@ impl Compiler<'_> {
     pub(super) fn cast(&self, of: &Expr, data_type: &DataType, or_null: bool, depth: usize) -> Result<Typed> {
         let (node, from) = self.expr(of, depth)?;
         let Some(to) = Target::of(data_type) else {
-            return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(of)))
-                .hint("casts go to BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP"));
+            return Err(Error::invalid(format!("there is no cast to {data_type}{}", at(of))).hint(
+                "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP",
+            ));
         };
         if !to.takes(from) {
             return Err(Error::invalid(format!("{from} cannot be cast to {data_type}{}", at(of))));
@@ -147,7 +150,7 @@ impl Compiler<'_> {
             return Err(Error::invalid(format!("this kind of function is not supported{position}")));
         };
         if list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
-            return Err(Error::invalid(format!("functions over many rows are not supported{position}")));
+            return Err(Error::invalid(format!("aggregate functions are not supported{position}")));
         }
         let arguments = list.args.iter().map(argument).collect::<Result<Vec<_>>>()?;
         let name = name.as_ident().map(|name| name.value.to_lowercase()).unwrap_or_default();
@@ -218,7 +221,7 @@ fn time_zone_named(name: &Expr) -> Result<TimeZone> {
     let name_of = |literal: &ValueWithSpan| literal.value.clone().into_string();
     match name {
         Expr::Value(literal) if let Some(text) = name_of(literal) => calendar::zone(&text),
-        _ => Err(Error::invalid(format!("a time zone is a text in quotes{}", at(name)))
+        _ => Err(Error::invalid(format!("expected a time zone name in quotes{}", at(name)))
             .hint("as in `at AT TIME ZONE 'Europe/Paris'`")),
     }
 }

@@ -25,14 +25,14 @@ fn refusals_name_position_and_nearest_name() {
             "COALESCE()",
             "coalesce takes one value at least at column 1 (COALESCE(x, ..) gives the first argument that is not null)",
         ),
-        ("name + 1", "there is no arithmetic of text and integer at column 1"),
-        ("flag + 1", "there is no arithmetic of bool and integer at column 1"),
+        ("name + 1", "arithmetic is not defined for text and integer at column 1"),
+        ("flag + 1", "arithmetic is not defined for bool and integer at column 1"),
         ("NOT small", "NOT takes no integer at column 5"),
         ("small AND flag", "expected a condition, not integer at column 1"),
         ("flag = 1", "bool cannot be compared with integer at column 1 (compare with TRUE or FALSE)"),
         (
             "name = 5",
-            "text cannot be compared with integer at column 1 (numbers stand without quotes, text in single quotes)",
+            "text cannot be compared with integer at column 1 (write numbers without quotes, and text in single quotes)",
         ),
         ("embedding = embedding", "vector cannot be compared with vector at column 1"),
         (
@@ -43,12 +43,12 @@ fn refusals_name_position_and_nearest_name() {
         ("small LIKE 'x'", "LIKE takes text, not integer at column 1"),
         (
             "CAST(small AS DATE)",
-            "there is no cast to DATE at column 6 (casts go to BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP)",
+            "there is no cast to DATE at column 6 (the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, VARCHAR and TIMESTAMP)",
         ),
         ("CAST(embedding AS INT)", "vector cannot be cast to INT at column 6"),
         (
             "EXTRACT(CENTURY FROM at)",
-            "EXTRACT knows no CENTURY at column 22 (it knows YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH)",
+            "EXTRACT does not support CENTURY at column 22 (expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH)",
         ),
         (
             "EXTRACT(HOUR FROM at AT TIME ZONE 'Paris')",
@@ -56,12 +56,12 @@ fn refusals_name_position_and_nearest_name() {
         ),
         ("EXTRACT(HOUR FROM small)", "EXTRACT takes a timestamp, not integer at column 19"),
         ("COUNT(*)", "arguments of functions are expressions"),
-        ("SUM(DISTINCT small)", "functions over many rows are not supported at column 1"),
+        ("SUM(DISTINCT small)", "aggregate functions are not supported at column 1"),
         ("EXISTS (SELECT 1)", "subqueries are not supported at column 9"),
         ("small IN (SELECT 1)", "subqueries are not supported at column 11"),
         ("a.b", "this kind of expression is not supported at column 1"),
         ("small & 1", "the operator & is not supported at column 1"),
-        ("1e999", "`1e999` is no number that fits at column 1"),
+        ("1e999", "`1e999` is not a number in the supported range at column 1"),
         ("X'0' = blob", "X'0' is not hexadecimal at column 1"),
         ("this", "`this` is the value of a plain map at column 1 (this map has columns: name one of them)"),
     ] {

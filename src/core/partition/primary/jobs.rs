@@ -60,7 +60,7 @@ impl JobResults<'_> {
             JobWork::Forget { .. } => true,
         });
         if !is_current {
-            return Err(Error::conflict("the map or its bindings are not what was scored"));
+            return Err(Error::conflict("the map or its bindings have changed since the rows were scored"));
         }
         if let JobWork::Forget { .. } = work {
             return Ok(());

@@ -152,7 +152,7 @@ impl LogWriter<'_> {
             return Err(Error::overloaded(format!(
                 "the disk of node {node}, which keeps partition {partition}, is full or has failed"
             ))
-            .hint("free some space in its data folder, and see its log; reads go on"));
+            .hint("free some space in its data directory, and see its log; reads go on"));
         }
         Ok(())
     }

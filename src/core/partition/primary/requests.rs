@@ -300,7 +300,7 @@ fn forgotten(number: u64) -> Error {
 /// The client waits for an answer that is gone. A conflict would tell it that nothing was done.
 fn evicted(number: u64) -> Error {
     Error::deadline(format!(
-        "request {number} was answered before, or may have been: its session was idle, and its answers made room"
+        "request {number} was answered before, or may have been: its session was idle, and its answers were evicted"
     ))
     .hint("it may have taken effect: read the row to find out")
 }

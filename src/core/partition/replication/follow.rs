@@ -102,7 +102,7 @@ impl Follower {
         if seq <= state.committed().seq {
             debug_assert!(
                 state.log.position_at(seq).is_none_or(|held| held == entry.position),
-                "what is committed stays: {} instead of {:?}",
+                "a committed entry was replaced: {} instead of {:?}",
                 entry.position,
                 state.log.position_at(seq)
             );
@@ -111,7 +111,10 @@ impl Follower {
         match state.tail.position_at(seq) {
             Some(held) if held == entry.position || Mutant::KeepsOwnEntries.is_on() => return,
             Some(_) => {
-                debug_assert!(seq > self.matched, "what was acknowledged in this epoch stays");
+                debug_assert!(
+                    seq > self.matched,
+                    "an entry that was acknowledged in this epoch was replaced"
+                );
                 state.tail.truncate(seq);
                 state.persistence.truncate(seq);
             }

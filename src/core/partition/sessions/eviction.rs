@@ -38,8 +38,7 @@ impl Sessions {
         if self.evicted.len() < MAX_EVICTED || self.evicted.contains_key(&session) {
             return Ok(());
         }
-        Err(Error::overloaded("the partition remembers as many sessions as it may")
-            .hint("retry after a pause"))
+        Err(Error::overloaded("the partition has reached its limit of sessions").hint("retry after a pause"))
     }
 
     /// Whether a session needs a record, and the table is full.

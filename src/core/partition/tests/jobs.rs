@@ -161,7 +161,7 @@ fn scores_of_another_model_or_schema_are_refused() {
     bench.cut_over();
     assert_eq!(
         job(&mut bench, batch),
-        ["reply 100 conflict: the map or its bindings are not what was scored"]
+        ["reply 100 conflict: the map or its bindings have changed since the rows were scored"]
     );
     let early = {
         bench.deploy(3);
@@ -169,7 +169,7 @@ fn scores_of_another_model_or_schema_are_refused() {
     };
     assert_eq!(
         job(&mut bench, early),
-        ["reply 100 conflict: the map or its bindings are not what was scored"]
+        ["reply 100 conflict: the map or its bindings have changed since the rows were scored"]
     );
     bench.cut_over();
     let batch = bench.scored_by_job(7, "risk", &[("a", 0.3)]);

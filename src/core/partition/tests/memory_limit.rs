@@ -50,7 +50,7 @@ fn what_is_refused_is_neither_scored_nor_recorded() {
     assert_eq!(bench.request(write()), ["score 1 risk@1 a"], "a retry may succeed");
     fill(&mut bench, &[1]);
     bench.scored(1, 0.5);
-    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@3 by 1:1", "it was admitted while there was room");
+    assert_eq!(bench.row(SCORED, "a"), "a=1/0.5/-@3 by 1:1", "it was admitted before the node was full");
     assert_eq!(bench.request(card(2, "a", 7.0)), ["score 2 risk@1 a"], "the next row is as long");
 }
 

@@ -108,7 +108,7 @@ fn an_evicted_session_is_told_that_its_retry_may_have_been_executed() {
     assert_eq!(
         other,
         ["publish 3 [evict 1 below 2]", "reply 2 applied v4", "publish 4 [put none -> b=x@4]"],
-        "an entry says who makes room"
+        "an entry names the evicted sessions"
     );
     bench.request(put(3, "a", "y"));
     let [refused] = &bench.request(of(1, 1, put(4, "a", "x")))[..] else { panic!("one answer") };

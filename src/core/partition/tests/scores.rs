@@ -265,6 +265,6 @@ fn an_update_computes_the_row_from_what_it_is_and_triggers_its_binding() {
     );
     assert_eq!(
         bench.request(op(4, SCORED, "a", foreign)),
-        ["reply 4 unavailable: the map `cards` has got another schema meanwhile"]
+        ["reply 4 unavailable: the map `cards` has changed its schema meanwhile"]
     );
 }

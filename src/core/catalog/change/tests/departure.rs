@@ -84,7 +84,7 @@ fn a_silent_primary_admits_nobody() {
     change(&mut catalog, 0, Step::AddLearner { node: NodeId(2) }).unwrap();
     applied(&mut catalog, &fail(1));
     let error = change(&mut catalog, 0, Step::Admit { join: JoinId(2) }).unwrap_err();
-    assert_eq!(error.message, "partition 0: its primary is taken to be down");
+    assert_eq!(error.message, "partition 0: its primary is marked as down");
     applied(&mut catalog, &fail(2));
     assert_eq!(held(&catalog, 0).learners, []);
 }

@@ -223,7 +223,7 @@ fn only_so_many_jobs_are_under_way() {
     columns[..MAX_RUNNING_JOBS].iter().for_each(|map| drop(catalog.apply(&start(map)).unwrap()));
     assert_eq!(
         refused(&mut catalog, &start(&columns[MAX_RUNNING_JOBS])),
-        "conflict: there are 16 jobs that are not over already, the limit"
+        "conflict: there are 16 unfinished jobs already, the limit"
     );
 }
 

@@ -86,13 +86,13 @@ fn an_appointment_ends_with_the_role_of_either() {
 fn a_replica_is_retired_when_it_is_one_too_many() {
     let mut catalog = one(2, 1);
     applied(&mut catalog, &start(3));
-    assert_eq!(refusal(&mut catalog, retire(2)), "replica 2 is not one too many");
+    assert_eq!(refusal(&mut catalog, retire(2)), "replica 2 is not a surplus replica");
     change(&mut catalog, 0, Step::AddLearner { node: NodeId(3) }).unwrap();
     change(&mut catalog, 0, Step::Admit { join: JoinId(3) }).unwrap();
     assert_eq!(refusal(&mut catalog, retire(1)), "replica 1 has no such role in it");
     assert_eq!(change(&mut catalog, 0, retire(2)), Ok(Epoch(4)));
     assert_eq!(held(&catalog, 0).in_sync, [replica(1, 1), replica(3, 3)]);
-    assert_eq!(refusal(&mut catalog, retire(3)), "replica 3 is not one too many");
+    assert_eq!(refusal(&mut catalog, retire(3)), "replica 3 is not a surplus replica");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_replica_is_not_retired_beside_a_learner() {
     change(&mut catalog, 0, Step::AddLearner { node: NodeId(3) }).unwrap();
     change(&mut catalog, 0, Step::Admit { join: JoinId(3) }).unwrap();
     change(&mut catalog, 0, Step::AddLearner { node: NodeId(4) }).unwrap();
-    assert_eq!(refusal(&mut catalog, retire(2)), "replica 2 is not one too many");
+    assert_eq!(refusal(&mut catalog, retire(2)), "replica 2 is not a surplus replica");
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_draining_node_can_be_stopped_when_nobody_needs_it() {
     assert_eq!(catalog.moves(&BTreeSet::new()), [(PartitionId(0), Move::HandOver(NodeId(2)))]);
     change(&mut catalog, 0, appoint(2)).unwrap();
     change(&mut catalog, 0, hand_over(2)).unwrap();
-    assert!(is_safe(&catalog), "nobody could take its place");
+    assert!(is_safe(&catalog), "no node could replace it");
     applied(&mut catalog, &start(3));
     assert!(!is_safe(&catalog), "somebody can now");
     assert_eq!(catalog.moves(&BTreeSet::new()), [(PartitionId(0), Move::Add(NodeId(3)))]);

@@ -122,7 +122,7 @@ fn what_no_cluster_could_be_is_refused() {
         assert_eq!(catalog, Catalog::default());
         error.to_string()
     };
-    assert_eq!(refusal(&|founding| founding.cluster = 0), "a cluster's id is not zero");
+    assert_eq!(refusal(&|founding| founding.cluster = 0), "a cluster's id must not be zero");
     assert_eq!(
         refusal(&|founding| founding.partition_count = 0),
         "a cluster cannot have 0 partitions (the count lies between 1 and 4096)"
@@ -214,11 +214,11 @@ fn a_change_is_judged_by_the_epoch_it_was_decided_at() {
     assert_eq!(
         shown,
         [
-            "partition 0 stands at generation 1, epoch 1, not at 1, 2",
-            "partition 0 stands at generation 1, epoch 1, not at 2, 1",
+            "partition 0 is at generation 1, epoch 1, not at 1, 2",
+            "partition 0 is at generation 1, epoch 1, not at 2, 1",
             "there is no partition 7",
             "epoch 2",
-            "partition 1 stands at generation 1, epoch 2, not at 1, 1",
+            "partition 1 is at generation 1, epoch 2, not at 1, 1",
         ]
     );
     assert_eq!(catalog.placement, PlacementVersion(2), "one command, one version");

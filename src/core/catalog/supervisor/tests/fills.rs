@@ -70,7 +70,7 @@ fn a_node_that_joins_is_filled_a_few_at_a_time() {
     bench.beacon(2);
     assert_eq!(bench.commands(), [], "one of a kind is under way");
     bench.apply(proposal, &command).unwrap();
-    assert_eq!(bench.commands(), [], "there is no room");
+    assert_eq!(bench.commands(), [], "there is no capacity");
     admit_all(&mut bench);
     let (proposal, command) = bench.proposal();
     assert_eq!(targets(&command), (8..16).map(|partition| (partition, 2)).collect::<Vec<_>>());

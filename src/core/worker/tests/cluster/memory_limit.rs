@@ -89,6 +89,6 @@ fn a_learner_whose_node_is_full_is_given_up() {
     cluster.request(1, put(2, "b", "x"));
     assert!(
         cluster.replied()[1].starts_with("reply 2 applied"),
-        "only who has to keep a row needs room for it"
+        "only nodes that store a row need memory for it"
     );
 }
