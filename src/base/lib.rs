@@ -1,4 +1,4 @@
-//! What every crate of Embergrid shares. Nothing here knows a thread, a socket or a clock.
+//! Types and logic that all crates of Embergrid share. This crate uses no threads, sockets or clocks.
 
 pub mod mutant;
 pub mod row;

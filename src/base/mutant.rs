@@ -1,9 +1,8 @@
-//! Faults that can be switched on, one at a time: whoever claims to see broken promises is tried with them.
+//! Mutation testing: protocol faults that can be switched on one at a time, to check that the simulator detects them.
 //!
-//! A mutant is one condition at the place of the rule that it breaks. Without the feature `mutants` the question whether it
-//! is on is answered when the crate is compiled, and nothing is left of it in what is built; a node that is built with the
-//! feature does not start. With it, `cargo test --release -p embergrid-core --features mutants --test sim -- --mutants` runs the simulator
-//! until each of them is caught.
+//! A mutant is one condition in the code of the rule that it breaks. Without the feature `mutants` that condition is a
+//! constant and is compiled out; a node that is built with the feature refuses to start. With it, `cargo test --release
+//! -p embergrid-core --features mutants --test sim -- --mutants` runs the simulator until each mutant is caught.
 
 #[cfg(feature = "mutants")]
 mod switch;
@@ -11,10 +10,10 @@ mod switch;
 #[cfg(feature = "mutants")]
 pub use switch::switch;
 
-/// Whether this build has the faults in it: then no node starts.
+/// Whether this build contains the mutants. If so, nodes refuse to start.
 pub const BUILT_IN: bool = cfg!(feature = "mutants");
 
-/// Lists the mutants, and keeps what is said of each.
+/// Defines the mutants, and keeps the doc comment of each as its description.
 macro_rules! mutants {
     ($($(#[doc = $says:literal])+ $name:ident,)+) => {
         /// A fault. Each says which rule of the protocol it breaks, and how.
@@ -43,21 +42,21 @@ mutants! {
     // Configurations.
     /// Rule 1: a proposal takes effect in whatever epoch the partition is by then.
     ChangesAnyEpoch,
-    /// Rule 1: frames of an epoch that is over are taken, from whoever was the primary then.
+    /// Rule 1: frames from the primary of an earlier epoch are accepted.
     AcceptsStaleEpochs,
     /// Rule 2: while the admission of a replica is proposed, commits do not need it.
     CommitsWithoutJoiner,
     /// Rule 2: while the admission of a replica is proposed, leases do not need it.
     ServesWithoutJoiner,
-    /// Rule 2: a backup counts no longer from when its removal is proposed.
+    /// Rule 2: commits stop waiting for a backup as soon as its removal is proposed.
     RemovesAtProposal,
-    /// Rules 2 and 18: that the outcome of a proposal does not come is taken for a refusal.
+    /// Rules 2 and 18: a proposal without an outcome is treated as refused.
     TakesSilenceForRefusal,
-    /// Rule 2: a learner is admitted that lacks what is committed.
+    /// Rule 2: a learner is admitted although it lacks committed entries.
     AdmitsBehind,
-    /// Rule 4: what was removed stays eligible though commits resume.
+    /// Rule 4: a removed replica stays eligible although commits resume.
     KeepsEligible,
-    /// Rule 4: what is removed becomes eligible though enough are left to commit.
+    /// Rule 4: a removed replica becomes eligible although enough are left to commit.
     MakesAllEligible,
     /// Rules 6 and 22: a node that has restarted stays in sync, beside others.
     CountsRestarted,
@@ -67,21 +66,21 @@ mutants! {
     SilentIsLost,
 
     // Promotion.
-    /// Rule 5: who is promoted does not wait for the lease to end that it granted.
+    /// Rule 5: a promoted backup serves before the lease that it granted has ended.
     ServesBeforeLeaseEnds,
-    /// Rule 5: who is promoted commits its tail before the lease has ended that it granted.
+    /// Rule 5: a promoted backup commits its tail before the lease that it granted has ended.
     CommitsBeforeLeaseEnds,
-    /// Rule 5: who is promoted drops its tail.
+    /// Rule 5: a promoted backup drops its tail.
     DropsTail,
-    /// Rule 5: who is promoted takes its tail for committed.
+    /// Rule 5: a promoted backup treats its tail as committed.
     TrustsTail,
-    /// Rule 5: who is promoted serves before its tail is committed.
+    /// Rule 5: a promoted backup serves before its tail is committed.
     ServesBeforeTail,
     /// Rule 5: a backup keeps its own entry where the new primary has another.
     KeepsOwnEntries,
-    /// Rule 5: a backup goes on from what it had of the primary before as if this one had it too.
+    /// Rule 5: a backup assumes that its log matches the new primary's as far as it matched the old one's.
     RemembersMatch,
-    /// Rules 5 and 18: a primary was handed its role once, and so none after it waits for leases.
+    /// Rules 5 and 18: after one hand-over, no later primary waits for leases.
     StaysHandedOver,
     /// Rule 21: a node that drains takes over though one that stays could.
     PromotesDraining,
@@ -91,7 +90,7 @@ mutants! {
     DecidesOverCommitted,
     /// Rule 7: a refusal does not wait for the commit of what it read.
     RefusesAtOnce,
-    /// Rule 7: a write that waits for its score does not hold its key.
+    /// Rule 7: a write that waits for its score does not lock its key.
     ScoresWithoutSlot,
     /// Rule 7: a row expires under a write that waits for its score.
     ExpiresBusyRows,
@@ -103,9 +102,9 @@ mutants! {
     IgnoresMinInSync,
     /// Rule 8: a backup applies what it holds, committed or not.
     AppliesPrepared,
-    /// Rule 9: a primary serves below its log's version of the catalog.
+    /// Rule 9: a primary serves although its catalog is older than its log's.
     ServesUninformed,
-    /// Rule 9: a primary that is behind cuts over to what it knows.
+    /// Rule 9: a primary with an outdated catalog cuts over to it.
     CutsBack,
     /// Rule 9: the catalog changes without an entry.
     CutsOverSilently,
@@ -113,29 +112,29 @@ mutants! {
     KeepsScoresAtCutover,
     /// Rule 10: a score changes the row's version.
     ScoreChangesVersion,
-    /// Rule 10: a score is stored though the row is another by then.
+    /// Rule 10: a score is stored although the row has changed meanwhile.
     ScoresAnotherRow,
 
     // Retries.
-    /// Rule 11: retries are not known while the first is under way.
+    /// Rule 11: a retry is not recognised while the first attempt is in progress.
     ForgetsUnderWay,
-    /// Rule 11: answers go below the watermark, and are not known to have been there.
+    /// Rule 11: answers below the watermark are dropped without recording the watermark.
     ForgetsWatermark,
     /// Rule 11: one answer more than the session has acknowledged is dropped.
     DropsAnswersEarly,
-    /// Rule 11: of a session that makes room nothing is remembered, and its retries are executed again.
+    /// Rule 11: an evicted session is forgotten, so its retries are executed again.
     ForgetsEvicted,
     /// Rule 11: a retry gets another number.
     Renumbers,
-    /// Rule 11: the session counts what is refused for the moment as settled.
+    /// Rule 11: the session treats a temporary refusal as final.
     SettlesRefused,
-    /// Rule 11: what was sent in a session that is lost is sent again in the next.
+    /// Rule 11: requests that were sent in a lost session are sent again in the next one.
     ResendsInNextSession,
     /// Rule 11: a block of session ids is granted twice.
     GrantsSessionsTwice,
 
     // Reading.
-    /// Rule 13: that there is a lease is seen before the read and not after it.
+    /// Rule 13: the lease is checked before the read and not after it.
     ChecksLeaseBefore,
     /// Rule 13: a new primary is read before it has a lease.
     ReadsBeforeLease,
@@ -151,37 +150,37 @@ mutants! {
     MovesBeforeGrantEnds,
     /// Rule 14: a sole replica is granted a lease while it is being moved.
     GrantsWhileMoving,
-    /// Rule 15: a lease counts from when the answer came.
+    /// Rule 15: a lease is measured from the arrival of the answer.
     LeasesFromAnswer,
     /// Rule 15: a grant lasts no longer than the lease.
     GrantsTooShort,
 
     // Moving.
-    /// Rule 17: the copy overwrites what entries have written since, and nobody compares.
+    /// Rule 17: the copy overwrites rows that entries have written since, and checksums are not compared.
     CopyOverwrites,
-    /// Rule 17: the copy brings back what entries have removed since, and nobody compares.
+    /// Rule 17: the copy restores rows that entries have removed since, and checksums are not compared.
     CopyRevives,
-    /// Rule 17: a learner counts as filled when the copy has begun, and nobody compares.
+    /// Rule 17: a learner counts as filled when the copy has begun, and checksums are not compared.
     AdmitsUnfilled,
     /// Rule 17: answers kept for retries are not copied.
     CopyLacksAnswers,
-    /// Rule 17: what sessions have settled is not copied.
+    /// Rule 17: the watermarks of sessions are not copied.
     CopyLacksWatermarks,
-    /// Rule 17: that sessions are over is not copied.
+    /// Rule 17: the record of ended sessions is not copied.
     CopyLacksEnded,
     /// Rule 18: the role is handed over before the tail is committed.
     HandsOverEarly,
     /// Rule 18: the role is handed over, and the lease kept.
     KeepsLease,
-    /// Rule 18: what waited for a hand-over is refused.
+    /// Rule 18: requests that waited for a hand-over are refused.
     RefusesAtHandOver,
-    /// Rule 18: what is forwarded loses its id.
+    /// Rule 18: a forwarded request loses its id.
     ForwardsWithoutId,
-    /// Rule 18: an answer to a question that does not stand any more is taken.
+    /// Rule 18: the result of an obsolete score request is accepted.
     TakesStaleScores,
     /// Rule 17: a move takes the last copy that should be there.
     DropsBeforeCopy,
-    /// Failure detection: who has slept takes its own silence for that of others.
+    /// Failure detection: a node that was paused mistakes the pause for the silence of others.
     BlamesOthers,
 
     // Scores and time.
@@ -193,27 +192,27 @@ mutants! {
     StoresUnmarked,
     /// Rule 23: a new primary does not look for marks.
     ForgetsDebts,
-    /// Rule 24: a row expires though it was given another life.
+    /// Rule 24: a row expires although its time to live was renewed.
     ExpiresAnyway,
     /// Rule 24: the primary's clock hides rows, without an entry.
     HidesByClock,
     /// Rule 24: partition time follows the clock back.
     TimeGoesBack,
-    /// Rule 24: a new primary does not look for what is to expire.
+    /// Rule 24: a new primary does not look for rows that are due to expire.
     ForgetsExpiry,
 
     // Change streams.
-    /// Rule 26: a token is good at any place of the log, whatever is gone before it.
+    /// Rule 26: a token is accepted at any log position, even if entries after it are gone.
     SkipsWhatIsGone,
-    /// Rule 26: a subscription that resumes is told again what it knows.
+    /// Rule 26: a subscription that resumes receives events again.
     ResumesTooEarly,
-    /// Rule 26: a message covers entries for which it had no room.
+    /// Rule 26: a message claims to cover entries that did not fit in it.
     SkipsWhatDoesNotFit,
-    /// Rule 26: an overrun is not said.
+    /// Rule 26: an overrun is not reported.
     HidesOverrun,
     /// Rule 26: changes are lost that come in while a snapshot is scanned.
     SnapshotLosesChanges,
-    /// Rule 26: that a row leaves the predicate is not told.
+    /// Rule 26: a row that stops matching the predicate is not reported.
     HidesLeaving,
 
     // Rolling features.
@@ -286,21 +285,21 @@ mutants! {
     /// Rule 49: a node whose disk stays full or hangs stays in sync.
     KeepsFaultyDisk,
 
-    /// Rule 55: a node goes by its own wall clock, whatever the others say.
+    /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,
-    /// Rule 55: a node that starts goes by its own wall clock until it hears a majority.
+    /// Rule 55: a starting node trusts its own wall clock until it hears a majority.
     StartsByOwnClock,
 }
 
 impl Mutant {
-    /// Whether the fault is there.
+    /// Whether this fault is switched on.
     #[cfg(not(feature = "mutants"))]
     #[inline(always)]
     pub const fn is_on(self) -> bool {
         false
     }
 
-    /// Whether copies that are spoilt are not to be found out by their checksum: it would hide every fault of a copy.
+    /// Whether a mutant that corrupts copies is on. Checksums are then not compared, because they would mask the fault.
     pub fn spoils_copies() -> bool {
         [
             Mutant::CopyOverwrites,

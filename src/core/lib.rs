@@ -1,7 +1,7 @@
-//! The deciding parts of Embergrid's grid.
+//! The decision logic of Embergrid's grid.
 //!
-//! Each module but [`store`], which readers share, is a pure machine: messages and the time in, effects out. That is what makes
-//! the protocol testable at a million steps a second. `embergrid-node` runs them.
+//! Every module but [`store`], which readers share, is a pure state machine: messages and the time in, effects out.
+//! That makes the protocol testable at a million steps a second. `embergrid-node` runs the machines.
 
 pub mod binding;
 pub mod catalog;

@@ -1,4 +1,4 @@
-//! Which mutant is on, in the whole process.
+//! The process-wide switch that selects the active mutant.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,13 +7,13 @@ use super::Mutant;
 /// The number of the mutant that is on, from 1; 0: none.
 static ON: AtomicUsize = AtomicUsize::new(0);
 
-/// Switches a mutant on, and the one that was on off.
+/// Selects the active mutant, replacing the previous one.
 pub fn switch(to: Option<Mutant>) {
     ON.store(to.map_or(0, |mutant| mutant as usize + 1), Ordering::SeqCst);
 }
 
 impl Mutant {
-    /// Whether the fault is there.
+    /// Whether this fault is switched on.
     pub fn is_on(self) -> bool {
         ON.load(Ordering::Relaxed) == self as usize + 1
     }

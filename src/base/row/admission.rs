@@ -1,9 +1,9 @@
-//! What the server asks of a row before it enters a map.
+//! Validation of a row before it is written to a map.
 
 use super::{Column, RowRef, Schema, convert};
 use crate::types::{Error, Result};
 
-/// Who writes a row.
+/// The origin of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// A client: score columns must be null.

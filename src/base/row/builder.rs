@@ -1,4 +1,4 @@
-//! Making a packed row.
+//! Builds packed rows.
 
 use super::{
     Kind, MAX_ROW_BYTES, Scalar, Schema, Writer, convert,
@@ -12,7 +12,7 @@ pub struct Builder<'s> {
     schema: &'s Schema,
     writer: Writer,
     time_unit: Option<TimeUnit>,
-    /// Where the fixed section starts.
+    /// The offset of the fixed section.
     fixed_at: usize,
     /// Header, bitmap, fixed section and offsets, as they will lie in the row.
     head: Vec<u8>,
@@ -73,7 +73,7 @@ impl<'s> Builder<'s> {
             && !column.is_computed()
             && column.admits(number)
         {
-            // The short way for what most features are.
+            // Fast path for the most common type of feature.
             let start = self.fixed_at + at;
             self.head[start..start + 8].copy_from_slice(&number.to_le_bytes());
             mark(&mut self.head, slot.rank(), false);

@@ -10,9 +10,9 @@ use crate::types::SchemaId;
 pub struct Column {
     /// Its name, unique within the schema.
     pub name: String,
-    /// What it holds.
+    /// The type of its values.
     pub kind: Kind,
-    /// Whether null is a value of it.
+    /// Whether it may be null.
     pub nullable: bool,
     /// The least value a client may write; only for numbers. NaN passes: whether it may be scored is the binding's
     /// decision.

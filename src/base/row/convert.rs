@@ -1,4 +1,4 @@
-//! What value a column takes for what it is offered.
+//! Converts values to the type of a column.
 //!
 //! A column takes what it can hold: integers that fit, numbers rounded to its precision (but no integer beyond 2^53), whole floats below
 //! 2^53 as integers, epoch numbers and RFC 3339 text as timestamps. All writers (builder, JSON, structs, files) share

@@ -19,7 +19,7 @@ pub fn from_row<T: DeserializeOwned>(row: RowRef<'_>) -> Result<T, Error> {
     T::deserialize(Columns { row, next: 0 }).map_err(|refusal| refusal.0)
 }
 
-/// [`Error`] as serde wants it.
+/// Wraps [`Error`] to implement serde's error trait.
 #[derive(Debug)]
 struct Refusal(Error);
 

@@ -170,7 +170,7 @@ mod tests {
         object
     }
 
-    /// What the column reads back as.
+    /// Stores a JSON value in the column and reads it back.
     fn stored(name: &str, value: Value) -> std::result::Result<Value, String> {
         let schema = samples::schema();
         let mut object = base();

@@ -73,7 +73,7 @@ struct RowReader<'a> {
     named: Option<&'a mut Vec<usize>>,
     /// The column after the last one. Most clients send them in order, which saves the search.
     next: usize,
-    /// Serde's errors have no room for a hint.
+    /// Kept here because serde's errors cannot carry a hint.
     refusal: Option<Error>,
 }
 

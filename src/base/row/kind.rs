@@ -1,4 +1,4 @@
-//! What a column holds.
+//! Column types.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use crate::types::{Error, nearest};
 /// The most elements of a vector column.
 pub(super) const MAX_VECTOR: u32 = 65_536;
 
-/// What a column holds. Written as in schema files: `f64`, `str`, `vector<f32,30>`.
+/// The type of a column. Written as in schema files: `f64`, `str`, `vector<f32,30>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Kind {
@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Bytes in the row's fixed-width section; `None` for what lives in the variable section.
+    /// Its width in the row's fixed section, in bytes; `None` for types that are stored in the variable section.
     pub fn fixed_bytes(self) -> Option<usize> {
         match self {
             Kind::Bool => Some(1),

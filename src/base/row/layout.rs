@@ -1,4 +1,4 @@
-//! Where a row's parts lie.
+//! The byte layout of a packed row.
 //!
 //! ```text
 //! schema id (u32 LE)
@@ -8,7 +8,7 @@
 //! variable section the bytes of `str` and `bytes` columns in slot order; a null takes none
 //! ```
 //!
-//! A column's *slot* is its rank by (schema that introduced it, place in the schema). An evolved schema only appends
+//! A column's *slot* is its rank by (schema that introduced it, index in the schema). An evolved schema only appends
 //! slots, so the sections of an older row are prefixes of the newer layout's: a row is read with nothing but the
 //! [`Layout`] of the schema id that it carries, and what it lacks reads as null.
 //!
@@ -23,13 +23,13 @@ pub(super) const HEADER_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
     pub(super) schema: SchemaId,
-    /// How many slots such rows have.
+    /// The number of slots.
     pub(super) slots: usize,
-    /// Where the fixed section starts.
+    /// The offset of the fixed section.
     pub(super) fixed_at: usize,
-    /// Where the offsets start.
+    /// The offset of the table of offsets.
     pub(super) offsets_at: usize,
-    /// Where the variable section starts: the length of a row without `str` and `bytes` values.
+    /// The offset of the variable section, which is also the length of a row without `str` and `bytes` values.
     pub(super) variable_at: usize,
 }
 
@@ -45,7 +45,7 @@ impl Layout {
     }
 }
 
-/// Where one column lies, whatever the layout. Small: reading a row goes through these alone.
+/// The location of one column, valid in every layout. Kept small, because reading a row touches only slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) kind: Kind,
@@ -59,7 +59,7 @@ enum Location {
     Variable { index: u32 },
 }
 
-/// Where a column's bytes are.
+/// The location of a column's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Span {
     /// At this distance from the start of the fixed section.

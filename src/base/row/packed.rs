@@ -88,7 +88,7 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    /// The short way to what most features are.
+    /// Fast path for the most common type of feature.
     #[inline]
     fn double(&self, i: usize) -> Option<f64> {
         let slot = self.schema.slot(i)?;
@@ -131,7 +131,7 @@ impl<'a> RowRef<'a> {
             Kind::F32 => Scalar::F32(f32::from_le_bytes(*cell.first_chunk()?)),
             Kind::F64 => Scalar::F64(f64::from_le_bytes(*cell.first_chunk()?)),
             Kind::Timestamp => Scalar::Timestamp(Timestamp(i64::from_le_bytes(*cell.first_chunk()?))),
-            // Checked on the way in; checking again costs little beside what text is read for.
+            // Already validated on input, but checking again is cheap compared with any use of the text.
             Kind::Str => Scalar::Str(std::str::from_utf8(cell).ok()?),
             Kind::Bytes => Scalar::Bytes(cell),
             Kind::Vector(_) => Scalar::Vector(VectorRef::from_le_bytes(cell)),
@@ -163,7 +163,7 @@ impl<'a> RowRef<'a> {
         self.bytes.get(HEADER_BYTES..self.layout.fixed_at).unwrap_or_default()
     }
 
-    /// Where an element of the variable section ends.
+    /// The end offset of an element of the variable section.
     fn end_of(&self, index: usize) -> Option<usize> {
         let raw = self.bytes.get(self.layout.offsets_at + 4 * index..)?.first_chunk()?;
         Some(u32::from_le_bytes(*raw) as usize)
@@ -197,7 +197,7 @@ impl<'a> RowRef<'a> {
         self.schema.fallible().try_for_each(|i| self.check_value(i))
     }
 
-    /// A null has no bytes but zeroes.
+    /// Checks that the bytes of a null are all zero.
     fn check_null(&self, i: usize) -> Result<()> {
         let bytes = self.schema.slot(i).and_then(|slot| self.bytes_of(slot)).unwrap_or_default();
         match bytes.iter().all(|byte| *byte == 0) && (bytes.is_empty() || self.is_fixed(i)) {

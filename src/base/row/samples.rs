@@ -1,4 +1,4 @@
-//! Schemas and rows for the room's tests.
+//! Sample schemas and rows for the tests of this module.
 
 use proptest::{collection::vec, option, prelude::*};
 

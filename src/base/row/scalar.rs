@@ -31,7 +31,7 @@ pub enum Scalar<'a> {
 }
 
 impl<'a> Scalar<'a> {
-    /// What kind of value it is; `None` for null.
+    /// The type of the value; `None` for null.
     pub fn kind(&self) -> Option<Kind> {
         Some(match self {
             Scalar::Null => return None,
@@ -133,12 +133,12 @@ impl fmt::Display for Scalar<'_> {
 pub struct VectorRef<'a>(&'a [[u8; 4]]);
 
 impl<'a> VectorRef<'a> {
-    /// The elements in these bytes; what is left of a number of bytes that four does not divide is not an element.
+    /// Views bytes as elements. Trailing bytes that do not fill an element are ignored.
     pub fn from_le_bytes(bytes: &'a [u8]) -> Self {
         VectorRef(bytes.as_chunks::<4>().0)
     }
 
-    /// How many elements.
+    /// The number of elements.
     pub fn len(&self) -> usize {
         self.0.len()
     }

@@ -19,7 +19,7 @@ pub struct Schema {
     columns: Vec<Column>,
     /// Columns by name, sorted by name.
     by_name: Vec<u16>,
-    /// Where each column lies.
+    /// The slot of each column.
     slots: Vec<Slot>,
     /// Columns by slot.
     by_slot: Vec<u16>,
@@ -32,7 +32,7 @@ pub struct Schema {
     affinity: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
-    /// Columns whose bytes may be wrong: bools and text.
+    /// Columns whose bytes need validation: bools and text.
     fallible: Vec<u16>,
 }
 
@@ -128,7 +128,7 @@ impl Schema {
         self.affinity
     }
 
-    /// How many columns clients write: they come before those that the grid fills.
+    /// The number of columns that clients write. They come before those that the grid fills.
     pub fn data_columns(&self) -> usize {
         self.columns.iter().take_while(|column| !column.is_computed()).count()
     }
@@ -151,7 +151,7 @@ impl Schema {
         self.slots.get(column).copied()
     }
 
-    /// The column at this place of the null bitmap.
+    /// The column that this bit of the null bitmap belongs to.
     pub(super) fn at_slot(&self, rank: usize) -> Option<usize> {
         self.by_slot.get(rank).copied().map(usize::from)
     }
@@ -171,7 +171,7 @@ impl Schema {
         self.ranged.iter().copied().map(usize::from)
     }
 
-    /// The columns whose bytes may be wrong.
+    /// The columns whose bytes need validation.
     pub(super) fn fallible(&self) -> impl Iterator<Item = usize> + '_ {
         self.fallible.iter().copied().map(usize::from)
     }

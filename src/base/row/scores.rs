@@ -10,7 +10,7 @@ use crate::types::Result;
 
 /// A copy of `row` with these columns replaced; the rest, and the schema id if it can, stay as they are.
 ///
-/// That costs one copy of the row and a store for each value. A row older than `schema` is packed anew under `schema`.
+/// That costs one copy of the row and a store for each value. A row older than `schema` is repacked under `schema`.
 pub fn with_scores(schema: &Schema, row: &[u8], scores: &[(usize, Scalar<'_>)]) -> Result<Vec<u8>> {
     let row = RowRef::trusted(schema, row)?;
     match patched(schema, row, scores)? {

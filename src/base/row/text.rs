@@ -38,7 +38,7 @@ pub fn set_text(builder: &mut Builder<'_>, i: usize, cell: &str) -> Result<()> {
     }
 }
 
-/// Sets the vector column `i` from a cell an element. All empty is null.
+/// Sets the vector column `i` from one cell per element. If all cells are empty, the column is null.
 pub fn set_elements<'a>(
     builder: &mut Builder<'_>,
     i: usize,
@@ -105,7 +105,7 @@ fn loses_digits(kind: Kind, cell: &str, number: f64) -> bool {
     }
 }
 
-/// Whether a cell holds a finite number that no float is: it was parsed as an infinite one.
+/// Whether a cell holds a finite number that overflowed to infinity when it was parsed.
 fn is_beyond(number: f64, cell: &str) -> bool {
     number.is_infinite() && cell.contains(|letter: char| letter.is_ascii_digit())
 }

@@ -16,7 +16,7 @@ use crate::types::{Class, Error, Key, Precedence, Result};
 #[derive(Debug)]
 pub struct Sequencer {
     last_token: u64,
-    /// The entities with an event that was given up, but would succeed another time. Later ones must not take its place.
+    /// The entities with an event that was given up after a transient error. Their later events must not overtake it.
     stopped: HashMap<u64, Class>,
 }
 

@@ -11,9 +11,9 @@ pub struct Limits {
     pub frame_bytes: usize,
     /// The longest frame that nodes accept, in bytes.
     pub max_frame_bytes: usize,
-    /// Delays before an operation is retried for which a node had no room.
+    /// Backoff for retries after a node was overloaded.
     pub retry: Backoff,
-    /// Delays before an operation is retried that found no serving primary. A new topology ends them early.
+    /// Backoff for retries after no serving primary was found. A new topology ends the delay early.
     pub misrouted_retry: Backoff,
     /// A node that was superseded as primary, still owes replies, and is silent for so long is disconnected.
     pub superseded_timeout_us: u64,

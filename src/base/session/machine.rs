@@ -24,7 +24,7 @@ pub struct Session<O> {
     pub(super) pending: Slab<Pending<O>>,
     /// Counts submitted operations.
     submitted: u64,
-    /// How many operations are [`State::Delayed`].
+    /// The number of operations in [`State::Delayed`].
     pub(super) delayed: usize,
     pub(super) numbers: RequestNumbers,
     pub(super) identity: Option<Identity>,
@@ -44,7 +44,7 @@ pub struct Session<O> {
 #[derive(Debug)]
 pub(super) struct Pending<O> {
     pub(super) op: O,
-    /// Its place among all submitted operations.
+    /// Its sequence number, in the order of submission.
     pub(super) order: u64,
     /// The request number of a write that was sent; otherwise 0.
     pub(super) number: u64,
@@ -92,7 +92,7 @@ impl<O: Operation> Session<O> {
         }
     }
 
-    /// Queues an operation for the next frame that has room. Refuses one that fits into no frame.
+    /// Queues an operation for sending. Refuses one that exceeds the frame size.
     pub fn submit(&mut self, op: O, caller: Caller, deadline_us: u64) -> Result<(), Error> {
         let (bytes, max) = (op.bytes(), self.limits.max_frame_bytes);
         if bytes > max {
@@ -154,7 +154,7 @@ impl<O: Operation> Session<O> {
         self.links.get(link.0).is_some_and(|link| link.is_open && !link.queue.is_empty())
     }
 
-    /// How many operations have no reply.
+    /// The number of operations without a reply.
     pub fn unanswered(&self) -> usize {
         self.pending.len()
     }

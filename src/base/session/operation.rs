@@ -12,12 +12,12 @@ pub trait Operation {
     fn is_write(&self) -> bool;
 }
 
-/// Where the answer to an operation goes. The session only hands it back.
+/// Identifies the recipient of an operation's answer. Opaque to the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The call.
     pub call: u32,
-    /// The operation's place in the call.
+    /// The operation's index within the call.
     pub index: u32,
 }
 

@@ -20,7 +20,7 @@ pub struct Identity {
     pub session: SessionId,
     /// The cluster that granted it.
     pub cluster: u64,
-    /// What takes the session up at other nodes.
+    /// The secret that resumes the session at other nodes.
     pub secret: SessionSecret,
 }
 

@@ -1,16 +1,16 @@
-//! Who is to hold what is placed anew.
+//! Chooses the nodes for new replicas.
 
 use std::collections::BTreeMap;
 
 use super::Zones;
 use crate::types::NodeId;
 
-/// How much each of the nodes that may be given something holds.
+/// The numbers of primaries and replicas on each candidate node.
 #[derive(Clone, Debug, Default)]
 pub struct Loads {
     nodes: BTreeMap<NodeId, Load>,
-    /// How many partitions of a primary's node have a replica at another: what that one takes over, if they have no
-    /// third, when the first fails.
+    /// By (primary's node, other node): the number of partitions that have a replica on the other node. Without a third
+    /// replica, that node takes all of them over when the first fails.
     pairs: BTreeMap<(NodeId, NodeId), usize>,
     zones: Zones,
 }
@@ -44,14 +44,15 @@ impl Loads {
         }
     }
 
-    /// Who gets a partition that nobody holds: the node with the fewest primaries.
+    /// The node for a partition that has no replicas yet: the one with the fewest primaries.
     pub fn next_primary(&self) -> Option<NodeId> {
         let least = |(node, load): &(&NodeId, &Load)| (load.primaries, load.replicas, **node);
         self.nodes.iter().min_by_key(least).map(|(node, _)| *node)
     }
 
-    /// Who gets one more replica of a partition: of the nodes that hold none of it those whose zone holds the least of it,
-    /// among these the one with the fewest replicas, and then the one that has the least to take over from that primary.
+    /// The node for one more replica of a partition, among those that hold none of it. Prefers the zone with the fewest
+    /// replicas of the partition, then the node with the fewest replicas, then the one that backs up the fewest
+    /// partitions of that primary.
     pub fn next_replica(&self, primary: NodeId, holders: &[NodeId]) -> Option<NodeId> {
         let shared = |node| self.pairs.get(&(primary, node)).copied().unwrap_or_default();
         let least = |(node, load): &(&NodeId, &Load)| {

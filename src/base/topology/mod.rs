@@ -1,7 +1,7 @@
-//! PURE: key to partition to replicas.
+//! PURE: maps keys to partitions, and partitions to nodes.
 //!
-//! [`partition_of`] is the way of every key. [`Loads`] says which node is to hold what is placed anew, [`share`] who
-//! becomes primary where several may, [`rebalance`] what moves when nodes come and go. Replicas of one partition are kept
+//! [`partition_of`] routes every key. [`Loads`] chooses the nodes for new replicas, [`share`] chooses primaries among
+//! several candidates, and [`rebalance`] plans the moves when nodes join or leave. Replicas of one partition are kept
 //! in different [`Zones`] first, and spread evenly second.
 
 mod loads;
@@ -16,7 +16,7 @@ pub use zones::Zones;
 
 use crate::types::{Key, PartitionId, placement_hash};
 
-/// How many partitions a cluster has unless its birth says otherwise; fixed from then on.
+/// The default number of partitions. The number is fixed when a cluster is founded.
 pub const DEFAULT_PARTITION_COUNT: u16 = 271;
 
 /// The partition that holds `key`: the key's placement hash modulo the number of partitions.
@@ -26,7 +26,7 @@ pub fn partition_of(key: &Key, partition_count: u16) -> PartitionId {
     partition_of_packed(key.packed(), partition_count)
 }
 
-/// The same of a packed key.
+/// Like [`partition_of`], for a packed key.
 pub fn partition_of_packed(key: &[u8], partition_count: u16) -> PartitionId {
     let partition = placement_hash(key) % u64::from(partition_count.max(1));
     // A remainder of a u16 fits a u16.

@@ -1,21 +1,21 @@
-//! Shares things out as evenly as their choices allow.
+//! Balanced assignment of items to nodes, where each item allows only some nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::NodeId;
 
-/// Gives each item to one of its choices, so that the loads end as even as the choices allow. An item without a choice
-/// gets none. The loads are those of before, and then those of after.
+/// Assigns each item to one of its choices, so that the loads end as even as possible. An item without a choice gets no
+/// node. `loads` is updated with the assignment.
 ///
-/// First each item goes to the least loaded of its choices. Then, as long as a chain of items can be handed on from a
-/// node to one with at least two fewer, it is: when there is no such chain, no other assignment is more even.
+/// Each item first goes to the least loaded of its choices. Then items are moved along augmenting paths, from a node to
+/// one with at least two fewer. When no such path is left, no other assignment is more even.
 pub fn share(loads: &mut BTreeMap<NodeId, usize>, choices: &[Vec<NodeId>]) -> Vec<Option<NodeId>> {
     let mut given = vec![None; choices.len()];
     share_rest(loads, choices, &mut given);
     given
 }
 
-/// The same where some items are given already, and counted: they move only as far as that is more even.
+/// Like [`share`], where some items are already assigned and counted in `loads`. They move only if that is more even.
 pub(super) fn share_rest(
     loads: &mut BTreeMap<NodeId, usize>,
     choices: &[Vec<NodeId>],
@@ -49,8 +49,8 @@ fn heaviest_first(loads: &BTreeMap<NodeId, usize>) -> Vec<NodeId> {
     nodes
 }
 
-/// The items to hand on, each with its new node, so that `from` has one fewer and the node of the first, with at least
-/// two fewer than `from`, one more.
+/// An augmenting path from `from` to a node with at least two fewer items: the items to move, each with its new node.
+/// The first of them moves to that node.
 fn chain(
     loads: &BTreeMap<NodeId, usize>,
     choices: &[Vec<NodeId>],

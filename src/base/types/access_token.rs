@@ -16,7 +16,7 @@ impl AccessToken {
         AccessToken(random)
     }
 
-    /// What the cluster keeps of it. No salt and no slow hash: random bytes cannot be guessed, as passwords can.
+    /// The digest that the cluster stores. It needs no salt and no slow hash: unlike a password, a token is random.
     pub fn digest(&self) -> Digest {
         Digest::of(&self.0)
     }
@@ -37,7 +37,7 @@ impl fmt::Debug for AccessToken {
 impl FromStr for AccessToken {
     type Err = Error;
 
-    /// The error does not repeat the text: it may be a secret with a slip of the pen.
+    /// The error does not repeat the text, which may be a mistyped secret.
     fn from_str(text: &str) -> Result<Self, Error> {
         let token = from_hex(text).and_then(|bytes| bytes.try_into().ok()).map(AccessToken);
         token.ok_or_else(|| {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the codes 0, 1, .. of a feature stand for. Rows hold the values, and models are given the codes.
+/// The categories that the codes 0, 1, .. of a feature stand for. Rows hold the values, and models are given the codes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Categories {
     /// The value of each code, in order.
@@ -28,14 +28,14 @@ pub struct TruncatedText {
 pub enum CategoryValues {
     /// Texts.
     Texts(Vec<String>),
-    /// Whole numbers; `false` and `true` are 0 and 1.
+    /// Integers; `false` and `true` are 0 and 1.
     Integers(Vec<i64>),
     /// Numbers of which some have fractions, as the bits of 64-bit floats.
     Floats(Vec<u64>),
 }
 
 impl CategoryValues {
-    /// How many there are.
+    /// The number of categories.
     pub fn len(&self) -> usize {
         match self {
             CategoryValues::Texts(texts) => texts.len(),

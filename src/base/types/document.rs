@@ -7,14 +7,14 @@ use super::{Error, Result, nearest};
 
 /// The largest TOML document read, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
-/// The most tokens of a document: room for a list of 65,536 names, one on each line.
+/// The most tokens of a document: enough for a list of 65,536 names, one on each line.
 const MAX_TOKENS: usize = 300_000;
 /// The most tables and arrays of a document. The parser takes over a kilobyte for each.
 const MAX_TABLES: usize = 8_192;
 
 /// Reads a TOML document into `T`, which denies unknown fields.
 ///
-/// `place` names the document in errors, which say `place:line` and suggest the nearest key.
+/// `origin` names the document in errors, which say `origin:line` and suggest the nearest key.
 pub fn read_toml<T: DeserializeOwned>(origin: &str, text: &str) -> Result<T> {
     check_size(text).map_err(|error| error.within(origin))?;
     toml::from_str(text).map_err(|error| explain(&error, text).within(position(origin, text, &error)))

@@ -14,29 +14,29 @@ const MAX_MISSPELT_BYTES: usize = 128;
 /// Pairs of bytes that are compared for one suggestion: some milliseconds at most.
 const MAX_COMPARISONS: usize = 1 << 20;
 
-/// What kind of failure it is. Every surface (gRPC, HTTP, exit codes) maps from this one enum.
+/// The class of a failure. Every interface (gRPC, HTTP, exit codes) maps from this one enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Class {
     /// The request can never succeed as it stands.
     Invalid,
-    /// The thing named is not there.
+    /// The named object does not exist.
     NotFound,
     /// The state is not what the request requires.
     Conflict,
-    /// This node does not hold the partition; the hint says who does.
+    /// This node does not hold the partition; the hint names the one that does.
     NotPrimary,
-    /// No room; the operation is untouched and may be retried after a pause.
+    /// Out of capacity. The operation had no effect, and may be retried after a pause.
     Overloaded,
     /// The partition or node cannot serve now.
     Unavailable,
     /// Not finished in time.
     Deadline,
-    /// Who is asking is unknown.
+    /// The caller is not authenticated.
     Unauthenticated,
-    /// Who is asking may not.
+    /// The caller lacks the permission.
     Denied,
-    /// A fault of ours.
+    /// An internal error.
     Internal,
 }
 
@@ -63,11 +63,11 @@ impl Class {
 /// The message says what and where; the hint says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Error {
-    /// What kind of failure.
+    /// The class of the failure.
     pub class: Class,
-    /// What happened, and where.
+    /// The description of the failure, with its location.
     pub message: Cow<'static, str>,
-    /// What to do about it.
+    /// Advice on how to resolve it.
     pub hint: Option<Cow<'static, str>>,
 }
 
@@ -85,7 +85,7 @@ impl Error {
         Error::new(Class::Invalid, message)
     }
 
-    /// The thing named is not there.
+    /// The named object does not exist.
     pub fn not_found(message: impl Into<Cow<'static, str>>) -> Self {
         Error::new(Class::NotFound, message)
     }
@@ -95,7 +95,7 @@ impl Error {
         Error::new(Class::Conflict, message)
     }
 
-    /// No room; retry after a pause.
+    /// Out of capacity; retry after a pause.
     pub fn overloaded(message: impl Into<Cow<'static, str>>) -> Self {
         Error::new(Class::Overloaded, message)
     }
@@ -110,7 +110,7 @@ impl Error {
         Error::new(Class::Deadline, message)
     }
 
-    /// A fault of ours.
+    /// An internal error.
     pub fn internal(message: impl Into<Cow<'static, str>>) -> Self {
         Error::new(Class::Internal, message)
     }
@@ -122,7 +122,7 @@ impl Error {
         matches!(self.class, Class::NotPrimary | Class::Overloaded | Class::Unavailable | Class::Deadline)
     }
 
-    /// The more telling reason why no node could be used: a refusal says more than a node out of reach.
+    /// The more informative of two connection errors: a refusal says more than an unreachable node.
     pub fn more_telling(before: Option<Error>, later: Error) -> Error {
         before.filter(|before| !before.is_transient()).unwrap_or(later)
     }
@@ -142,7 +142,7 @@ impl Error {
         self
     }
 
-    /// Says where it happened, in front of the message.
+    /// Prefixes the message with the context of the failure.
     #[must_use]
     pub fn within(mut self, context: impl fmt::Display) -> Self {
         self.message = bounded(format!("{context}: {}", self.message).into());
@@ -162,7 +162,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Why a call has no result, and whether it may have taken effect.
+/// The error of a call, and whether the call may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError {
     /// It has had no effect and will have none: it is safe to send again.

@@ -1,4 +1,4 @@
-//! Identifiers. Each is a newtype, so that one cannot be handed over for another.
+//! Identifiers. Each is a newtype, so that they cannot be confused.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ macro_rules! id {
     };
 }
 
-/// A node: random at its first start, kept in its data folder. Written with 16 hexadecimal digits everywhere.
+/// A node: random at its first start, kept in its data directory. Written with 16 hexadecimal digits everywhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
@@ -55,7 +55,7 @@ id!(
     JobId(u32)
 );
 id!(
-    /// A partition: 0..partition count, fixed at the cluster's birth.
+    /// A partition: 0..partition count, which is fixed when the cluster is founded.
     PartitionId(u16)
 );
 id!(
@@ -105,7 +105,7 @@ impl JobId {
     pub const NONE: JobId = JobId(0);
 }
 
-/// A place in a partition's history. Ordered by generation, then epoch, then seq; never recurs.
+/// A position in a partition's history. Ordered by generation, then epoch, then seq; never recurs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// Rises when an operator resets a lost partition.

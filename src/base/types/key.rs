@@ -20,7 +20,7 @@ pub const MAX_KEY_BYTES: usize = 1024;
 
 const WITH_AFFINITY: u8 = 0x80;
 
-/// What a map's keys are.
+/// The type of a map's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyKind {
@@ -32,7 +32,7 @@ pub enum KeyKind {
     Bytes = 2,
 }
 
-/// Why bytes are not a key.
+/// The reason why bytes are not a valid key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Longer than [`MAX_KEY_BYTES`].
@@ -66,7 +66,7 @@ impl<'a> KeyRef<'a> {
         parse(packed).map(|(_, payload)| payload)
     }
 
-    /// What kind of key this is.
+    /// The type of this key.
     pub fn kind(&self) -> KeyKind {
         match self {
             KeyRef::I64(_) => KeyKind::I64,
@@ -135,7 +135,7 @@ impl Key {
         self.parts().0
     }
 
-    /// What decides the partition: XXH3-64 of the affinity, or of the `{tag}` inside a string key, or of the
+    /// The hash that selects the partition: XXH3-64 of the affinity, or of the `{tag}` inside a string key, or of the
     /// payload's bytes.
     pub fn placement_hash(&self) -> u64 {
         placement_hash(&self.0)
@@ -182,7 +182,7 @@ fn split(packed: &[u8]) -> Option<Sections<'_>> {
     Some(Sections { kind: tag & !WITH_AFFINITY, affinity: Some(affinity), payload })
 }
 
-/// [`Key::placement_hash`] of a packed key that is nobody's `Key` yet. Any bytes have one.
+/// [`Key::placement_hash`] of a packed key that has not been validated. It is defined for any bytes.
 pub fn placement_hash(packed: &[u8]) -> u64 {
     match split(packed) {
         Some(Sections { affinity: Some(affinity), .. }) => xxh3_64(affinity),

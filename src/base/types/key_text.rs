@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use super::{Error, Key, KeyKind, KeyRef, Result};
 
 impl Key {
-    /// Reads a key by the kind of its map: a whole number, text (also where any kind will do) or base64.
+    /// Parses a key by the key type of its map: an integer, text (also if the map takes any type) or base64.
     pub fn parse(text: &str, kind: Option<KeyKind>, affinity: Option<&str>) -> Result<Key> {
         let affinity = affinity.map(str::as_bytes);
         let key = match kind {

@@ -12,7 +12,7 @@ pub fn is_same_class(a: &str, b: &str) -> bool {
     canonical_label(a) == canonical_label(b)
 }
 
-/// The number of a class whose label is a whole number from 0, in any of its spellings.
+/// The number of a class whose label is a non-negative integer, in any of its spellings.
 pub fn class_number(label: &str) -> Option<usize> {
     canonical_label(label).parse().ok()
 }

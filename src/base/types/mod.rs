@@ -1,4 +1,4 @@
-//! The words every room shares: keys, ids, positions, time and error classes.
+//! Basic types that all modules share: keys, ids, positions, time and error classes.
 
 mod access_token;
 mod backoff;

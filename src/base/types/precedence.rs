@@ -4,9 +4,9 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
-/// The place of a write in a chain of writes to one partition. The default is no constraint.
+/// The position of a write in a chain of writes to one partition. The default is no constraint.
 ///
-/// The client chooses the tokens, at random and anew for every attempt.
+/// The client chooses new random tokens for every attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Precedence {
     /// The token of the write that must have been decided before this one.

@@ -1,4 +1,4 @@
-//! Text from outside: cut to what a message has room for, and harmless on a terminal.
+//! Untrusted text: truncated for messages, and escaped for terminals.
 
 use std::{borrow::Cow, fmt::Write as _};
 

@@ -1,4 +1,4 @@
-//! Time as the pure rooms see it: an argument.
+//! Time, which the pure modules receive as an argument.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use super::Error;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// What the clocks said when an input was handed over.
+/// The clock readings at which an input is handled.
 ///
 /// `mono_us` measures durations (leases, deadlines) and never goes back within one incarnation; `wall` is the
 /// time of day, used for nothing but partition time and what users are shown.
@@ -41,7 +41,7 @@ impl Timestamp {
         (Timestamp::EARLIEST..=Timestamp::LATEST).contains(&self)
     }
 
-    /// This time, or the refusal of whatever needs it.
+    /// This time, or an error if it is unknown.
     pub fn known(self) -> Result<Self, Error> {
         if self != Timestamp::UNKNOWN {
             return Ok(self);

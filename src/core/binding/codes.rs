@@ -73,7 +73,7 @@ impl Codes {
         }
     }
 
-    /// Why the model has no code for a value, for errors.
+    /// The reason why the model has no code for a value, for error messages.
     pub fn why_unknown(&self) -> &'static str {
         match self.is_incomplete {
             true => {
@@ -83,7 +83,7 @@ impl Codes {
         }
     }
 
-    /// What the values are, for errors.
+    /// The type of the values, for error messages.
     pub(super) fn kind(&self) -> &'static str {
         match self.codes {
             ByValue::Text(_) => "text",

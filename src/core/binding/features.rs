@@ -66,7 +66,7 @@ impl Features {
         Features { rows: 0, inputs }
     }
 
-    /// Empties the batch and keeps its room.
+    /// Empties the batch and keeps its capacity.
     pub fn clear(&mut self) {
         self.truncate(0);
     }

@@ -86,7 +86,7 @@ impl Input<'_> {
         if nan && self.binding.nan == Nan::Reject { Err(self.nan(feature)) } else { Ok(value) }
     }
 
-    /// The code of a category: whole numbers up to 2^24, which floats hold exactly.
+    /// The code of a category: an integer up to 2^24, which floats hold exactly.
     fn category<E: Element>(&self, feature: &FeaturePlan, of: &Source, codes: &Codes) -> Result<E> {
         let code = |value: Scalar<'_>| match codes.of(value) {
             _ if matches!(value, Scalar::Null) || is_nan(value) => self.null(feature),

@@ -64,7 +64,7 @@ fn expression(text: &str, element: Element<'_>, key: Option<KeyKind>, schema: &S
     }
 }
 
-/// What one element of an input takes.
+/// The values that one element of an input accepts.
 #[derive(Clone, Copy)]
 struct Element<'a> {
     kind: ElementKind,

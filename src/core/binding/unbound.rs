@@ -49,7 +49,7 @@ impl Compiled {
 }
 
 impl OutputPlan {
-    /// All elements of all outputs in the model's order, with their places as columns.
+    /// All elements of all outputs in the model's order, each with its index as its column.
     pub fn all(model: &ModelVersion) -> Vec<OutputPlan> {
         let mut outputs = Vec::new();
         for (output, signature) in model.outputs.iter().enumerate() {

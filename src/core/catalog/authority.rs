@@ -1,11 +1,11 @@
-//! The authority whose certificates nodes show to clients.
+//! The cluster's certificate authority (CA), for TLS connections from clients.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A certificate authority of the cluster's own. Clients trust its certificate; every node has its key, and signs its own
-/// certificate with it. The network between the nodes does not accept it.
+/// The cluster's own CA. Clients trust its certificate; every node has its key, and signs its own certificate with it.
+/// Connections between nodes do not accept it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
     /// Its certificate, in PEM.

@@ -1,14 +1,14 @@
-//! The health of the cluster as one node finds it now. Status, health checks and metrics all show this.
+//! The health of the cluster as one node currently observes it. Status, health checks and metrics all show this.
 //!
-//! The catalog alone does not tell: it says who should serve a partition, and without a quorum it does not change,
-//! whoever fails.
+//! The catalog alone is not enough: it only says which node should serve a partition, and without a quorum it does not
+//! change when nodes fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, Configuration, Health, Member};
 use embergrid_base::types::{NodeId, PartitionId};
 
-/// What a node observes besides the catalog.
+/// A node's observations that are not in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     /// The nodes that have failed, by this node's own failure detector.
@@ -202,7 +202,7 @@ mod tests {
         let unavailable = unavailable.filter(|(_, health)| **health == Health::Unavailable);
         assert_eq!(unavailable.map(|(partition, _)| partition).collect::<Vec<_>>(), mine);
         assert!(seen.is_serving());
-        // What a former primary says of a partition counts for nothing.
+        // A former primary's report about a partition is ignored.
         let stale = led(&catalog, 1).into_iter().map(|partition| (NodeId(2), partition)).collect();
         let seen = ClusterHealth::new(&catalog, &Observations { unserved: stale, ..Default::default() });
         assert_eq!(seen.count(Health::Healthy), 6);

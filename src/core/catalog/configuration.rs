@@ -40,7 +40,7 @@ pub struct Configuration {
     pub former: Vec<FormerHolder>,
     /// No replica is in sync, and the best copy of the former holders will begin the next generation.
     pub is_recovering: bool,
-    /// How the generation began.
+    /// The start of the current generation.
     pub start: GenerationStart,
 }
 

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use super::Catalog;
 
-/// What an acknowledgement means for a node's disk.
+/// The state of a write on disk when a node acknowledges it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
     /// Rows are in memory only.
     #[default]
     Off,
-    /// The operating system has the write, and the disk has it within a second.
+    /// Acknowledged after `write()`; `fsync` follows within a second.
     Async,
-    /// The disk has the write.
+    /// Acknowledged after `fsync`.
     Sync,
 }
 
@@ -31,13 +31,13 @@ impl Durability {
     }
 }
 
-/// How much of what a replica has acknowledged its disk still has. Ordered from the best to the worst.
+/// The extent to which a disk still has the entries that its replica acknowledged. Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Integrity {
-    /// All of it.
+    /// Nothing is missing.
     Complete,
-    /// The machine has lost power: what was not synced may be missing.
+    /// The machine has lost power: unsynced entries may be missing.
     Unsynced,
     /// A file is damaged or missing: any amount may be missing.
     Damaged,
@@ -66,12 +66,12 @@ pub struct FoundReplica {
 }
 
 impl Inventory {
-    /// A folder that is missing.
+    /// The inventory of a missing directory.
     pub fn missing() -> Self {
         Inventory { replicas: BTreeMap::new(), others: Integrity::Damaged, catalog: CatalogVersion(0) }
     }
 
-    /// The same replicas in a folder that is known to be an old copy.
+    /// The same replicas in a directory that is known to be an old copy.
     pub fn outdated(mut self) -> Self {
         self.replicas.values_mut().for_each(|replica| replica.integrity = Integrity::Damaged);
         Inventory { others: Integrity::Damaged, ..self }
@@ -87,7 +87,7 @@ impl Inventory {
         !catalog.is_forced && (self.catalog > catalog.version || self.replicas.iter().any(is_later))
     }
 
-    /// What the disk has of a partition.
+    /// The state of a partition on this disk.
     pub fn of(&self, partition: PartitionId) -> FoundReplica {
         self.replicas.get(&partition).copied().unwrap_or(FoundReplica {
             generation: None,

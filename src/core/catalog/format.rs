@@ -14,7 +14,7 @@ pub struct Format(pub u16);
 
 impl Format {
     const FIRST: Format = Format(1);
-    /// That of this release.
+    /// The format of this release.
     pub const LATEST: Format = Format(if cfg!(feature = "next-release") { 2 } else { 1 });
 }
 

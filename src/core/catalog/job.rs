@@ -18,30 +18,30 @@ pub struct Job {
     pub map: MapId,
     /// The map's name.
     pub map_name: String,
-    /// What it computes.
+    /// The work that it does.
     #[serde(flatten)]
     pub task: JobTask,
     /// When it was started: the value of `now()` in its condition.
     pub started_at: Timestamp,
     /// Its state.
     pub state: JobState,
-    /// Why it failed.
+    /// The reason for its failure.
     pub reason: Option<String>,
-    /// The number of rows when the job began, which is about what there is to do.
+    /// The number of rows when the job began, as an estimate of the work.
     pub rows: u64,
     /// The results of the rows in finished partitions.
     pub tally: JobTally,
-    /// Why a row was refused, for the first one that was reported.
+    /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
     /// The finished partitions. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,
-    /// How long it has run, up to the last pause.
+    /// Its running time up to the last pause, in milliseconds.
     pub(super) ran_ms: u64,
     /// When it was started or resumed last; none while it does not run.
     pub(super) since: Option<Timestamp>,
 }
 
-/// What a job computes.
+/// The work that a job does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum JobTask {
@@ -95,7 +95,7 @@ pub struct JobPart {
     pub partition: PartitionId,
     /// The results of its rows.
     pub tally: JobTally,
-    /// Why a row was refused, if one was.
+    /// The reason for refusing a row, if any was refused.
     pub refusal: Option<String>,
 }
 
@@ -132,7 +132,7 @@ impl Job {
         self.rows.saturating_sub(self.tally.passed).max(seen)
     }
 
-    /// How long it has run by `now`, without pauses, in milliseconds.
+    /// Its running time until `now`, without pauses, in milliseconds.
     pub fn ran_ms(&self, now: Timestamp) -> u64 {
         let present = self.since.map_or(0, |since| now.0.saturating_sub(since.0));
         // The clocks of two nodes may differ.

@@ -8,7 +8,7 @@ use embergrid_base::types::{Incarnation, NodeId};
 /// A node, as it registers at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its id: chosen at random at its first start, and kept in its data folder.
+    /// Its id: chosen at random at its first start, and kept in its data directory.
     pub id: NodeId,
     /// Its name in status reports and logs.
     pub name: String,
@@ -18,11 +18,11 @@ pub struct Node {
     pub peer_address: String,
     /// Its zone: a group of nodes that may fail together.
     pub zone: Option<String>,
-    /// What its acknowledgements mean.
+    /// Its durability setting.
     pub durability: Durability,
     /// The latest format that its release knows.
     pub format: Format,
-    /// A random id of this start, which its data folder keeps: a folder without it is an older copy.
+    /// A random id of this start, which is stored in its data directory: a directory without it is an older copy.
     pub start_id: u64,
 }
 

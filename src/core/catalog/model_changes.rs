@@ -14,7 +14,7 @@ impl Model {
         self.versions.range(..version).next_back().map(|(_, before)| &**before)
     }
 
-    /// How a version's format, inputs and outputs differ from those of the version before it.
+    /// Describes the differences in format, inputs and outputs between a version and the one before it.
     pub fn changes(&self, version: &ModelVersion) -> Vec<String> {
         let mut changes = Changes::default();
         if let Some(before) = self.version_before(version.version) {

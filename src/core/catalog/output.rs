@@ -15,13 +15,13 @@ pub struct OutputSignature {
     pub kind: ElementKind,
     /// The name of each element of a row, in order: labels, or `0`, `1`, ..
     pub elements: Vec<String>,
-    /// What its elements stand for.
+    /// The meaning of its elements.
     pub role: OutputRole,
     /// The first class of a binary classifier whose only element is the probability of the second.
     pub negative_class: Option<String>,
 }
 
-/// What the elements of an output stand for.
+/// The meaning of the elements of an output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OutputRole {
     /// The probabilities of classes.

@@ -1,4 +1,4 @@
-//! What a score column holds, whatever the version of the model.
+//! The meaning of a score column, independent of the model's version.
 //!
 //! The text in a binding file is resolved once, when the binding is applied. From then on the column follows the class label and the
 //! role of the output, wherever a version has them.
@@ -32,7 +32,7 @@ enum Element {
     Position { at: usize, width: usize },
 }
 
-/// Where one version of a model has a quantity.
+/// The location of a quantity in the outputs of one model version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
     /// The index of the output.

@@ -14,7 +14,7 @@ pub struct FormerHolder {
     pub node: NodeId,
     /// The partition is not known to have gone on without it, so its copy may be the newest. A recovery waits for it.
     pub is_awaited: bool,
-    /// What it has, once no replica is in sync any more.
+    /// Its offer for a recovery, made once no replica is in sync.
     pub offer: Option<Offer>,
     /// While there is one, the node gets no replica of the partition, which would overwrite its copy.
     pub divergence: Option<Divergence>,
@@ -69,7 +69,7 @@ pub enum Offer {
     UpTo(Position),
 }
 
-/// How a generation began.
+/// The point at which a generation began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GenerationStart {
     /// The seq before its first entry.

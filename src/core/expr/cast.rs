@@ -11,7 +11,7 @@ use super::{
 };
 use embergrid_base::types::{TimeUnit, Timestamp};
 
-/// What a value is cast to.
+/// The target type of a cast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Bool,

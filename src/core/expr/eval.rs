@@ -13,12 +13,12 @@ use embergrid_base::{
     types::{Error, KeyRef, Timestamp, WrongUnit, shown_name},
 };
 
-/// Why an expression has no value.
+/// An evaluation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Overflow,
     DivisionByZero,
-    /// The value is not one of what it is cast to.
+    /// The value cannot be cast to this type.
     Cast(&'static str),
     /// A number that is cast to a timestamp is implausible as milliseconds, and likely of this unit.
     Unit(WrongUnit),

@@ -32,7 +32,7 @@ pub struct Expr {
 }
 
 impl Expr {
-    /// Parses and type-checks `text`. Errors name the place in the text and the nearest column.
+    /// Parses and type-checks `text`. Errors give the position in the text and the nearest column name.
     pub fn parse(text: &str, scope: &Scope<'_>) -> Result<Expr> {
         Expr::compile(text.into(), &parse::expression(text)?, scope)
     }
@@ -63,7 +63,7 @@ impl Expr {
         &self.text
     }
 
-    /// What its values are: integers are `I64`, floats `F64`; `None` if it is always null.
+    /// The result type: integers are `I64`, floats `F64`; `None` if it is always null.
     pub fn kind(&self) -> Option<Kind> {
         self.value_type.kind()
     }

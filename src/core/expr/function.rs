@@ -1,4 +1,4 @@
-//! The function table: what each function is called, what it takes, and how it is computed.
+//! The function table: the names, arguments and implementation of each function.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use super::{
     value::{Type, Value},
 };
 
-/// What a name in front of parentheses calls.
+/// The implementation that a function name resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Callee {
     /// The first argument that is not null.
@@ -31,7 +31,7 @@ pub(super) struct Entry {
     pub(super) callee: Callee,
     /// A call, as documentation writes it.
     pub(super) usage: &'static str,
-    /// What the call gives.
+    /// A description of the result.
     pub(super) gives: &'static str,
 }
 

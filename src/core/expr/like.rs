@@ -12,9 +12,9 @@ const SEARCH_STEPS: usize = 50;
 /// A pattern: `%` is any text, `_` any one character.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
-    /// What the text begins with; the whole text if there is no `%`.
+    /// The part that the text must begin with; the whole text if there is no `%`.
     first: Part,
-    /// What follows each `%`. The last part ends the text.
+    /// The part after each `%`. The last one must end the text.
     others: Vec<Part>,
     /// Whether case is ignored (`ILIKE`).
     folded: bool,
@@ -61,7 +61,7 @@ impl Pattern {
         let text = if self.folded { Cow::Owned(folded(text, source)?) } else { Cow::Borrowed(text) };
         let Some(mut rest) = self.first.strip_from(&text, source)? else { return Ok(false) };
         let Some((last, between)) = self.others.split_last() else { return Ok(rest.is_empty()) };
-        // The first place of each part leaves the most text to those after it.
+        // Matching each part at its first occurrence leaves the most text for the parts after it.
         for part in between {
             match part.find_in(rest, source)? {
                 Some(after) => rest = after,
@@ -112,7 +112,7 @@ impl Part {
         Ok(Some(text))
     }
 
-    /// The text after the first place of this part.
+    /// The text after the first occurrence of this part.
     fn find_in<'t>(&self, text: &'t str, source: &Source<'_>) -> Result<Option<&'t str>, Fault> {
         let Piece { skip, literal } = &self.head;
         let mut rest = skipped(text, *skip);

@@ -93,7 +93,7 @@ pub(super) enum Node {
     },
 }
 
-/// What an operand is compared with that is compared several times, and evaluated once.
+/// One of several values that an operand is compared with. The operand is evaluated only once.
 #[derive(Clone, Debug)]
 pub(super) struct Comparand {
     pub(super) node: Node,

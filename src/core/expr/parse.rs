@@ -16,12 +16,12 @@ use embergrid_base::types::{Error, Result};
 const MAX_TEXT_BYTES: usize = 16 << 10;
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.
 pub(super) const MAX_TOKENS: usize = 4096;
-/// How deep sqlparser may nest.
+/// The recursion limit of sqlparser.
 const MAX_NESTING: usize = 64;
-/// How many operands sqlparser may begin to read for each token. It goes back where a text can be read in two ways: nested, that
-/// would double the work with each level.
+/// The number of operands that sqlparser may begin to read per token. It backtracks where a text is ambiguous, which
+/// would double the work with each level of nesting.
 const OPERANDS_A_TOKEN: usize = 4;
-/// What begins a query. Expressions have none, and sqlparser takes exponential time over some that it cannot read.
+/// Keywords that begin a query. Expressions have no queries, and sqlparser takes exponential time on some invalid ones.
 const QUERY_WORDS: [Keyword; 8] = [
     Keyword::SELECT,
     Keyword::VALUES,
@@ -44,7 +44,7 @@ impl Dialect for Sql {
     fn parse_prefix(&self, _: &mut Parser<'_>) -> Option<std::result::Result<Expr, ParserError>> {
         let left = self.operands_left.get().checked_sub(1);
         self.operands_left.set(left.unwrap_or_default());
-        // The only error after which the parser does not go back.
+        // The only error after which the parser does not backtrack.
         left.is_none().then_some(Err(ParserError::RecursionLimitExceeded))
     }
 
@@ -88,7 +88,7 @@ pub(super) fn assignments(text: &str) -> Result<Vec<(Ident, Expr)>> {
     Ok(assignments)
 }
 
-/// For messages.
+/// Formats a position in the text for error messages.
 pub(super) fn position(location: Location) -> String {
     match location {
         Location { line: 0, .. } => String::new(),
@@ -125,7 +125,7 @@ fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
     Ok(Parser::new(dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens))
 }
 
-/// Where a text that cannot be read has a query.
+/// The position of a subquery in a text that failed to parse.
 fn query(text: &str) -> Option<Location> {
     let dialect = Sql::default();
     let tokens = Tokenizer::new(&dialect, text).tokenize_with_location().ok()?;
@@ -142,7 +142,7 @@ fn end(parser: &Parser<'_>) -> Result<()> {
     }
 }
 
-/// sqlparser writes places as " at Line: 1, Column: 5".
+/// sqlparser writes positions as " at Line: 1, Column: 5".
 fn explain(error: ParserError, text: &str) -> Error {
     match error {
         ParserError::RecursionLimitExceeded => {

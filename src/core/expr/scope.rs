@@ -1,4 +1,4 @@
-//! What an expression may name, and what it is evaluated on.
+//! The names that an expression may use, and the row that it is evaluated on.
 
 use embergrid_base::{
     row::{MAX_ROW_BYTES, RowRef, Schema},
@@ -7,7 +7,7 @@ use embergrid_base::{
 
 use super::{eval::Fault, steps::StepBudget};
 
-/// What an expression may name.
+/// The names that an expression may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'s> {
     /// `None` for a plain map.
@@ -44,7 +44,7 @@ impl<'s> Scope<'s> {
     }
 }
 
-/// What an expression is evaluated on.
+/// The row and key that an expression is evaluated on.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     pub(super) value: Stored<'a>,

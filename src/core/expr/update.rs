@@ -89,7 +89,7 @@ impl Update {
     }
 }
 
-/// What can never fit is refused before any row is seen; what may fit is tried on each.
+/// Refuses an assignment that can never fit the column. Values that may fit are checked row by row.
 fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
     if column.is_score {
         return Err(Error::invalid(format!(

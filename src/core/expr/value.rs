@@ -1,4 +1,4 @@
-//! What an expression evaluates to.
+//! The values and types of expressions.
 
 use std::{borrow::Cow, fmt};
 
@@ -7,7 +7,7 @@ use embergrid_base::{
     types::{KeyKind, KeyRef, Timestamp},
 };
 
-/// What an expression evaluates to, borrowed from row, key and expression where it can be.
+/// The result of an expression, borrowed from the row, the key or the expression where possible.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value<'a> {
     /// No value.
@@ -29,7 +29,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The same value as the row room knows it: integers as `I64`, floats as `F64`.
+    /// The value as a row's [`Scalar`]: integers as `I64`, floats as `F64`.
     pub fn scalar(&self) -> Scalar<'_> {
         match self {
             Value::Null => Scalar::Null,
@@ -122,7 +122,7 @@ impl<'a> From<Scalar<'a>> for Value<'a> {
     }
 }
 
-/// What an expression's values are.
+/// The static type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     /// Always null.
@@ -160,7 +160,7 @@ impl Type {
         }
     }
 
-    /// What the row room calls it; `None` if it is always null.
+    /// The corresponding column type; `None` if it is always null.
     pub(super) fn kind(self) -> Option<Kind> {
         Some(match self {
             Type::Null => return None,

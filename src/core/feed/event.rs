@@ -1,11 +1,11 @@
-//! What subscribers are told.
+//! The events and messages that subscribers receive.
 
 use serde::{Deserialize, Serialize};
 
 use crate::store::Record;
 use embergrid_base::types::{Position, RowVersion};
 
-/// What happened to a row, as seen through the subscription's predicate.
+/// The kind of change to a row, as seen through the subscription's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
     /// It was there when the subscription began.
@@ -44,7 +44,7 @@ const CREDIT_BYTES: usize = 256;
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// What happened.
+    /// The kind of change.
     pub kind: EventKind,
     /// The packed key belongs to this record: the row as it is, or as it last was.
     pub row: Record,
@@ -57,7 +57,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// How many credits it takes. They bound the bytes that wait for a subscriber.
+    /// Its cost in credits, which bound the bytes that wait for a subscriber.
     pub fn cost(&self) -> u32 {
         u32::try_from(self.row_bytes().div_ceil(CREDIT_BYTES)).unwrap_or(u32::MAX)
     }
@@ -71,27 +71,27 @@ impl Event {
 /// One delivery to a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Rows of the snapshot and changes that came in while it was scanned. To resume here is to begin anew.
+    /// Rows of the snapshot, and changes that were made during its scan. Resuming here restarts the snapshot.
     Snapshot {
         /// In scan order, then in log order.
         events: Vec<Event>,
     },
     /// The snapshot is complete as of this position.
     SnapshotEnd {
-        /// From here on every change is told.
+        /// Every change after this position is delivered.
         at: Position,
     },
     /// All changes after `after` up to and including `upto`; none of those left out is of interest to the subscriber.
     /// Without events it is a bookmark.
     Changes {
-        /// What the subscriber knew before.
+        /// The subscriber's position before this message.
         after: Position,
-        /// What it knows now.
+        /// Its position after this message.
         upto: Position,
         /// In log order.
         events: Vec<Event>,
     },
-    /// The log no longer reaches back to the subscriber's place: changes were missed. A snapshot follows.
+    /// The log no longer reaches back to the subscriber's position: changes were missed. A snapshot follows.
     Overrun,
     /// The next row or entry costs more than all credits of the subscriber. It is sent when it gets these in addition.
     Blocked {
@@ -101,7 +101,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// How many credits it takes.
+    /// Its cost in credits.
     pub fn cost(&self) -> u32 {
         match self {
             Message::Snapshot { events } | Message::Changes { events, .. } => cost(events),
@@ -110,7 +110,7 @@ impl Message {
     }
 }
 
-/// How many credits events take together.
+/// The total cost of events, in credits.
 pub(super) fn cost(events: &[Event]) -> u32 {
     events.iter().fold(0, |cost: u32, event| cost.saturating_add(event.cost()))
 }

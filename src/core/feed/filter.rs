@@ -47,9 +47,9 @@ impl RowFilter {
         }))
     }
 
-    /// What a change of the entry at `at` means to the subscription.
+    /// The event that a change in the entry at `at` causes for the subscription, if any.
     pub(super) fn event(&self, change: &Change, at: Position, steps: &StepBudget) -> Result<Option<Event>> {
-        // A row that lives longer is the same row.
+        // A change of the expiry alone is no event.
         if matches!(change, Change::Ttl { .. }) {
             return Ok(None);
         }

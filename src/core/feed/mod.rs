@@ -1,9 +1,9 @@
 //! PURE: subscriptions over committed entries (protocol rule 26).
 //!
-//! A subscriber reads the partition's log at its own pace: it holds a place in the log and credits, and nothing is
-//! buffered for it. While it keeps up, entries reach it in the tick that committed them; when it is slow, the log
-//! is its buffer; when the log has moved past its place, it is told of the overrun and starts from a fresh
-//! snapshot. Credits count bytes, so that what is on its way to a subscriber is bounded however long the rows are.
+//! A subscriber reads the partition's log at its own pace: it holds a position in the log and credits, and nothing is
+//! buffered for it. While it keeps up, entries reach it in the tick that committed them; when it is slow, the log is
+//! its buffer; when the log has moved past its position, it is told of the overrun and starts from a fresh snapshot.
+//! Credits count bytes, so that what is on its way to a subscriber is bounded however long the rows are.
 //!
 //! A snapshot is scanned one shard at a time, each between two entries, so that the feed knows for every shard
 //! the seq at which it was scanned. Changes that came in meanwhile follow each shard, but for those that its scan
@@ -46,7 +46,7 @@ use subscriber::Subscriber;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriberId(pub u64);
 
-/// Where a subscription begins.
+/// The starting point of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
     /// With the rows as they are.
@@ -57,27 +57,27 @@ pub enum Start {
     After(Position),
 }
 
-/// What a feed is asked to do.
+/// An input of a feed.
 #[derive(Debug)]
 pub enum Input {
     /// A subscription begins.
     Subscribe {
         /// Its name.
         id: SubscriberId,
-        /// Which rows it is about.
+        /// Selects the rows.
         filter: RowFilter,
-        /// Which of their events are sent.
+        /// The kinds of events to send.
         kinds: EventKinds,
-        /// Where it begins.
+        /// The starting point.
         start: Start,
-        /// What it can take at a time, see [`Event::cost`].
+        /// The initial credits, see [`Event::cost`].
         credits: u32,
     },
-    /// A subscriber can take more.
+    /// A subscriber grants more credits.
     Credit {
         /// Its name.
         id: SubscriberId,
-        /// How much more.
+        /// The additional credits.
         credits: u32,
     },
     /// A subscription ends.
@@ -94,38 +94,38 @@ pub enum Input {
         /// As many of them as the disk has.
         entries: Vec<Arc<Entry>>,
     },
-    /// Time to tell idle subscribers how far they are.
+    /// Sends idle subscribers their current position.
     Bookmark,
 }
 
-/// What the feed wants done.
+/// An action that the caller carries out for a feed.
 #[derive(Debug)]
 pub enum Effect {
-    /// Something for a subscriber.
+    /// Send a message to a subscriber.
     Deliver {
-        /// Whom.
+        /// The subscriber.
         to: SubscriberId,
-        /// What.
+        /// The message.
         message: Message,
     },
     /// The subscription is over.
     End {
-        /// Whose.
+        /// The subscriber.
         to: SubscriberId,
-        /// Why.
+        /// The reason.
         error: Error,
     },
 }
 
-/// What a feed reads: the committed entries and rows of its partition.
+/// The committed entries and rows of the partition, which a feed reads.
 pub struct Source<'a> {
-    /// Entries from the retention's floor on.
+    /// The retained entries.
     pub log: &'a Log,
     /// Rows as of the last entry.
     pub reader: &'a Reader,
     /// The catalog that reads them: at least that of the last entry, or nothing is read.
     pub view: &'a View,
-    /// The budget of this turn. What it is too short for is told in the next: see [`Feed::is_interrupted`].
+    /// The budget of this turn. Work beyond it is left for the next one: see [`Feed::is_interrupted`].
     pub steps: &'a StepBudget,
 }
 
@@ -140,7 +140,7 @@ impl Source<'_> {
 #[derive(Debug, Default)]
 pub struct Feed {
     subscribers: BTreeMap<SubscriberId, Subscriber>,
-    /// Where the next turn begins, if the last one was too short for everybody.
+    /// The subscriber that the next turn begins with, if the last turn did not serve all.
     next: Option<SubscriberId>,
     /// Older entries may be on disk.
     is_durable: bool,
@@ -168,7 +168,7 @@ impl Feed {
                     return;
                 }
                 if start == Start::Now {
-                    // Who begins here can only resume if it knows where here is.
+                    // Send the starting position, without which the subscriber could not resume.
                     let (after, upto) = (source.log.last(), source.log.last());
                     let message = Message::Changes { after, upto, events: Vec::new() };
                     effects.push(Effect::Deliver { to: id, message });
@@ -195,7 +195,8 @@ impl Feed {
                 self.subscribers.remove(&id);
             }
             Input::Bookmark => {
-                // What a new primary commits before it serves cannot be read yet, and nothing later may tell of it.
+                // Entries that a new primary commits before it serves cannot be read at that time, and no later commit
+                // may follow to deliver them.
                 self.advance(source, effects);
                 for (id, subscriber) in &mut self.subscribers {
                     let bookmark = subscriber.bookmark();
@@ -205,12 +206,12 @@ impl Feed {
         }
     }
 
-    /// Entries were committed: everybody who waits for them is served.
+    /// Delivers newly committed entries to the subscribers that wait for them.
     pub fn advance(&mut self, source: &Source<'_>, effects: &mut Vec<Effect>) {
         let first = self.next.take();
         let (mut next, mut last) = (None, None);
         let mut serve = |id: SubscriberId, subscriber: &mut Subscriber| {
-            // Round robin: who uses up this turn comes last in the next one.
+            // Round robin: the subscriber that exhausts this turn comes last in the next one.
             let resume_at = if source.steps.is_exhausted() { &mut next } else { &mut last };
             let served = subscriber.serve(source);
             if served.is_interrupted {
@@ -225,7 +226,7 @@ impl Feed {
         self.next = next.or(last);
     }
 
-    /// Whether the last turn was too short to tell everything: then [`Feed::advance`] is to be called again.
+    /// Whether the last turn ran out of budget. If so, call [`Feed::advance`] again.
     pub fn is_interrupted(&self) -> bool {
         self.next.is_some()
     }
@@ -237,7 +238,7 @@ impl Feed {
         self.next = None;
     }
 
-    /// Whether nobody listens.
+    /// Whether there are no subscribers.
     pub fn is_idle(&self) -> bool {
         self.subscribers.is_empty()
     }
@@ -254,7 +255,7 @@ impl Feed {
     }
 }
 
-/// Passes on what a subscriber is served; false if it is over.
+/// Turns the result of serving a subscriber into effects. Returns false if the subscription has ended.
 fn keep(id: SubscriberId, served: subscriber::Served, effects: &mut Vec<Effect>) -> bool {
     let subscriber::Served { messages, end, .. } = served;
     effects.extend(messages.into_iter().map(|message| Effect::Deliver { to: id, message }));

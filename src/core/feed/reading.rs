@@ -1,4 +1,4 @@
-//! One message in the making.
+//! Builds one message from rows or log entries.
 
 use std::mem;
 
@@ -33,20 +33,20 @@ pub(super) struct Batch<'a> {
     bytes: usize,
     /// The credits that are left.
     credits: u32,
-    /// What the next row or entry costs, which takes more than these.
+    /// The cost of the next row or entry, if it exceeds the remaining credits.
     pub(super) unaffordable: Option<u32>,
-    /// What is left of the feed's turn.
+    /// The remaining budget of the feed's turn.
     steps: &'a StepBudget,
 }
 
-/// What was read of an entry when the turn ended within it: a job changes many rows in one.
+/// The progress within an entry when a turn ended: one entry of a job changes many rows.
 #[derive(Debug, Default)]
 pub(super) struct Partial {
     changes: usize,
     events: SmallVec<[Event; 1]>,
 }
 
-/// How far the log was read.
+/// The result of reading the log.
 #[derive(Debug)]
 pub(super) enum Reading {
     /// Up to this entry, included.
@@ -82,7 +82,8 @@ impl<'a> Batch<'a> {
         Ok(true)
     }
 
-    /// Adds the changes after `from` that are news, until the message is full or the turn is over. `partial` is of the first entry.
+    /// Adds the changes after `from` that the subscriber has not seen, until the message is full or the turn is over.
+    /// `partial` is the progress within the first entry.
     pub(super) fn read(
         &mut self,
         filter: &mut RowFilter,
@@ -134,7 +135,7 @@ impl<'a> Batch<'a> {
             || self.steps.is_exhausted()
     }
 
-    /// Adds events that stay together. False if the credits do not reach.
+    /// Adds events that must stay together. Returns false if they cost more than the remaining credits.
     fn push(&mut self, events: impl IntoIterator<Item = Event>) -> bool {
         let first = self.events.len();
         self.events.extend(events);

@@ -1,4 +1,4 @@
-//! One subscription's place in one partition.
+//! The state of one subscription in one partition.
 
 use std::{mem, vec};
 
@@ -19,7 +19,7 @@ use embergrid_base::{
 pub(super) struct Subscriber {
     filter: RowFilter,
     kinds: EventKinds,
-    /// What it can take, see [`Event::cost`](super::Event::cost).
+    /// Its remaining credits, see [`Event::cost`](super::Event::cost).
     credits: u32,
     /// The credits with which it began: it has them all again once it has read everything.
     window: u32,
@@ -32,7 +32,7 @@ pub(super) struct Subscriber {
     pub(super) backlog: Option<Backlog>,
 }
 
-/// Where it is.
+/// The phase of a subscription.
 #[derive(Debug)]
 enum Phase {
     /// Must be given a snapshot, after being told of the overrun if there was one.
@@ -43,12 +43,12 @@ enum Phase {
     Following { told: Position, read: Position },
 }
 
-/// What one call came to.
+/// The result of serving a subscriber once.
 #[derive(Debug, Default)]
 pub(super) struct Served {
     pub(super) messages: Vec<Message>,
     pub(super) end: Option<Error>,
-    /// The turn was over before everything was told.
+    /// The turn ended before everything was sent.
     pub(super) is_interrupted: bool,
 }
 
@@ -89,7 +89,7 @@ impl Subscriber {
         self.is_asked = false;
     }
 
-    /// Tells how far it is, if that is news.
+    /// A bookmark, if the position has advanced since the last message.
     pub(super) fn bookmark(&mut self) -> Option<Message> {
         let Phase::Following { told, read } = &mut self.phase else { return None };
         if told == read || self.credits == 0 {
@@ -98,7 +98,7 @@ impl Subscriber {
         Some(Message::Changes { after: mem::replace(told, *read), upto: *read, events: Vec::new() })
     }
 
-    /// Gives it what is there, as far as its credits reach.
+    /// Sends the pending events, as far as its credits allow.
     pub(super) fn serve(&mut self, source: &Source<'_>) -> Served {
         let mut served = Served::default();
         while self.credits > 0 && source.is_readable() {
@@ -118,7 +118,7 @@ impl Subscriber {
         served
     }
 
-    /// False when there is nothing to tell.
+    /// Returns false when there is nothing to send.
     fn step(&mut self, source: &Source<'_>, messages: &mut Vec<Message>) -> Result<bool, Error> {
         match &self.phase {
             Phase::Beginning { overrun } => {
@@ -211,8 +211,8 @@ impl Subscriber {
         true
     }
 
-    /// The next row or entry costs more than there is. Mostly the subscriber gives back enough once it has read what
-    /// it was sent; else it is told. False, as nothing more can be sent.
+    /// Handles a row or entry that costs more than the remaining credits. Usually the subscriber returns enough once it
+    /// has read its messages; otherwise it is asked for more. Returns false, as nothing more can be sent.
     fn wait_for_credits(&mut self, cost: u32, messages: &mut Vec<Message>) -> bool {
         if self.credits >= self.window && !std::mem::replace(&mut self.is_asked, true) {
             messages.push(Message::Blocked { credits: cost - self.credits });

@@ -250,7 +250,7 @@ fn slow_snapshot() -> (Stream, Vec<String>) {
     (stream, told)
 }
 
-/// What a client has after these messages, by key.
+/// The rows that a client holds after these messages, by key.
 fn state(told: &[String]) -> std::collections::BTreeMap<String, String> {
     let mut rows = std::collections::BTreeMap::new();
     for line in told.iter().filter(|line| !line.starts_with("snapshot end")) {

@@ -20,7 +20,7 @@ const MAX_PARTITIONS: usize = 1 << 16;
 /// The longest token accepted, in characters.
 pub const MAX_TOKEN_BYTES: usize = 1 << 20;
 
-/// What tokens are signed with; the same on every node of a cluster.
+/// The key that signs tokens; the same on every node of a cluster.
 #[derive(Clone)]
 pub struct TokenKey([u8; 32]);
 
@@ -45,7 +45,7 @@ impl std::fmt::Debug for TokenKey {
     }
 }
 
-/// Where a subscription stands.
+/// The position of a subscription in every partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The cluster it is of.

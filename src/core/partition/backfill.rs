@@ -6,7 +6,7 @@
 //!    barrier. After [`BackfillStep::Activate`], new rows get the features.
 //! 2. [`Replay::rows`] computes the features of the rows that were written before that.
 //!
-//! Every step is idempotent, so a job that is cut short begins anew.
+//! Every step is idempotent, so an interrupted job starts over.
 
 use std::{collections::BTreeMap, iter::Peekable, sync::Arc, vec};
 
@@ -27,7 +27,7 @@ use crate::{
 const STEP_ROWS: usize = 256;
 const STEP_BYTES: usize = 256 << 10;
 
-/// What a backfill asks of the primary.
+/// A request of a backfill to the primary.
 #[derive(Clone, Debug)]
 pub enum BackfillStep {
     /// The reply comes when all earlier entries are committed. Its version is the seq of the last of them, and it says `applied`
@@ -99,7 +99,7 @@ pub struct Replay {
     history: Vec<u8>,
     /// The rows that were replayed.
     pub tally: JobTally,
-    /// Why the first row was left out that a write would have been refused for.
+    /// The error of the first row that was skipped because a write of it would have been refused.
     pub refusal: Option<Error>,
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Context {
     pub(super) granted_until_us: u64,
     /// The end of the lease that the control leader has granted, which a sole replica serves by.
     pub(super) control_lease_us: u64,
-    /// The nodes that have no room for more rows, and whether caches make room on them.
+    /// The nodes that have reached their memory limit, and whether caches are evicted to free memory on them.
     pub(super) full: Arc<BTreeMap<NodeId, WhenFull>>,
     /// The nodes whose disks are full.
     pub(super) full_disks: Arc<BTreeSet<NodeId>>,

@@ -39,8 +39,8 @@ impl Dormant {
         Some(Dormant { state })
     }
 
-    /// Replays a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have committed others
-    /// in their place. False if the entry does not follow.
+    /// Replays a [`DiskWrite::Entry`]. Entries after the commit point are not applied: another primary may have
+    /// committed others instead. False if the entry does not follow.
     pub fn replay(&mut self, entry: Arc<Entry>, committed: Seq) -> bool {
         let (state, seq) = (&mut self.state, entry.position.seq);
         if seq <= state.committed().seq || seq.0 - 1 > state.end().seq.0 {
@@ -78,7 +78,7 @@ impl Dormant {
         self.state.log.catalog()
     }
 
-    /// How it compares with a log that ends here.
+    /// Compares it with a log that ends at `end`.
     pub fn standing(&self, end: Position) -> Standing {
         Standing::of(&self.state, end)
     }

@@ -23,7 +23,7 @@ pub enum Effect {
     Score(ScoreTask),
     /// Send a reply to a client.
     Reply {
-        /// Where the request came from.
+        /// The origin of the request.
         origin: Origin,
         /// The answer.
         answer: Result<Outcome, Error>,

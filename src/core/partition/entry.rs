@@ -36,7 +36,7 @@ pub struct Answered {
     pub answer: Answer,
 }
 
-/// A session whose answers make room for others.
+/// A session whose kept answers are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvictedSession {
     /// The session.
@@ -94,7 +94,7 @@ pub enum Change {
     },
     /// The cut-over to a version of the catalog (rule 9).
     Catalog(Arc<Cutover>),
-    /// The answers that are kept for these sessions make room for others (rule 11).
+    /// The answers that are kept for these sessions are evicted (rule 11).
     EvictSessions(Box<[EvictedSession]>),
     /// A session has ended.
     EndSession(SessionId),

@@ -38,7 +38,7 @@ pub enum HistoryChange {
     Backfill(Record),
     /// The history is dropped.
     Drop(Record),
-    /// This history, from a backup, takes its place.
+    /// The history is replaced by this one from a backup.
     Restore(Record),
 }
 

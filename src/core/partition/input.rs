@@ -46,8 +46,8 @@ pub enum Input {
         /// The end of the lease, on the clock of [`Now::mono_us`](embergrid_base::types::Now::mono_us).
         until_us: u64,
     },
-    /// These nodes have no room for more rows, and all others have. A primary refuses writes that add bytes
-    /// at one that has to keep them, unless caches make room there.
+    /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on one of
+    /// them, unless caches are evicted there.
     Full(Arc<BTreeMap<NodeId, WhenFull>>),
     /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
     FullDisks(Arc<BTreeSet<NodeId>>),
@@ -82,7 +82,7 @@ pub enum Input {
 /// A client's request for a change.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Where the reply goes.
+    /// The recipient of the reply.
     pub origin: Origin,
     /// Identifies the request across retries; without it, a retry is another request.
     pub id: Option<RequestId>,
@@ -96,11 +96,11 @@ pub struct Request {
     pub op: Op,
     /// When the client stops waiting, on the clock of [`embergrid_base::types::Now::mono_us`].
     pub deadline_us: Option<u64>,
-    /// Its place among other writes of its client.
+    /// Its order relative to other writes of its client.
     pub precedence: Precedence,
 }
 
-/// Where a reply goes. It is opaque to the core.
+/// Identifies the recipient of a reply. It is opaque to the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     /// A connection of the node.

@@ -26,7 +26,7 @@ use embergrid_base::{
 /// The results of a job for one map.
 #[derive(Debug)]
 pub struct JobBatch {
-    /// Where the reply goes.
+    /// The recipient of the reply.
     pub origin: Origin,
     /// The map and its bindings as the job knew them. If the partition has others, the batch is refused.
     pub map: Arc<MapView>,
@@ -34,7 +34,7 @@ pub struct JobBatch {
     pub work: JobWork,
 }
 
-/// What a job has computed.
+/// The results in a batch.
 #[derive(Debug)]
 pub enum JobWork {
     /// Rows with the scores of one binding. The reply says `applied` if every row was stored. Otherwise the rows tell which

@@ -7,14 +7,13 @@ pub struct Limits {
     pub ops: usize,
     /// Their bytes.
     pub op_bytes: usize,
-    /// Sessions whose answers are kept for retries. Idle ones make room for others.
+    /// Sessions whose answers are kept for retries. Beyond this, idle ones are evicted.
     pub sessions: usize,
     /// Answers kept for one session, together with its requests in progress.
     pub session_answers: usize,
     /// Their bytes.
     pub session_bytes: usize,
-    /// Bytes of the answers that all partitions keep together which one node leads. Idle sessions make room for
-    /// others.
+    /// Bytes of kept answers, summed over all partitions that one node leads. Beyond this, idle sessions are evicted.
     pub node_answer_bytes: usize,
     /// Committed entries that are retained for subscriptions that resume.
     pub log_entries: usize,

@@ -27,7 +27,7 @@ const MAX_RETRIES: usize = 8;
 pub(super) struct Operation {
     pub(super) request: Box<Request>,
     pub(super) hash: KeyHash,
-    /// Where retries of the request came from, which get the same answer.
+    /// The origins of the request's retries, which get the same answer.
     pub(super) retries: SmallVec<[Origin; 1]>,
     pub(super) admitted_us: u64,
 }

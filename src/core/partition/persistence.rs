@@ -1,4 +1,4 @@
-//! What a replica has its node write to disk, and how far that is (protocol rules 37 and 38).
+//! The disk writes that a replica requests, and their progress (protocol rules 37 and 38).
 
 use std::{mem, sync::Arc};
 
@@ -33,7 +33,7 @@ pub enum DiskWrite {
         /// The receipt.
         receipt: Receipt,
     },
-    /// The log begins anew, and counts once it is followed by a [`DiskWrite::Save`].
+    /// Start a new log, which counts once it is followed by a [`DiskWrite::Save`].
     Anchor,
     /// Save the state at the end of the log, and hand back the receipt once that is synced.
     Save {
@@ -59,7 +59,7 @@ enum Done {
     Saved { number: u64 },
 }
 
-/// How the replica's state relates to the disk.
+/// The relation between the replica's state and its files on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// The node keeps no rows on disk.
@@ -220,7 +220,7 @@ impl Persistence {
         self.push(DiskWrite::Sync(receipt));
     }
 
-    /// Has the disk begin anew with a snapshot and the entries after it.
+    /// Replaces the state on disk by a snapshot and the entries after it.
     pub(super) fn replace<'a>(
         &mut self,
         snapshot: Snapshot,

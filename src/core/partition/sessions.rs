@@ -9,7 +9,7 @@
 //! Only committed answers are kept here. Requests in progress are noted beside them, and forgotten when the
 //! primary steps down, so that a truncated entry leaves no answer behind.
 //!
-//! When there is no room, the sessions that were idle for the longest time lose their answers ([`eviction`]).
+//! When the limits are reached, the sessions that were idle for the longest time lose their answers ([`eviction`]).
 
 mod copy;
 mod eviction;
@@ -43,7 +43,7 @@ pub(super) enum RequestStatus<'a> {
     Answered(&'a Answer),
     /// The session has acknowledged the answer, or has ended.
     Forgotten,
-    /// It may have been executed, and its answer has made room for others.
+    /// It may have been executed, and its answer was evicted.
     Evicted,
 }
 
@@ -51,7 +51,7 @@ pub(super) enum RequestStatus<'a> {
 #[derive(Debug)]
 pub(super) struct Sessions {
     open: IntMap<SessionId, Session>,
-    /// Of sessions that have made room: the number below which requests may have been executed.
+    /// For each evicted session, the number below which requests may have been executed.
     evicted: IntMap<SessionId, u64>,
     /// The primary has appended an eviction that is not committed yet.
     is_evicting: bool,
@@ -244,8 +244,8 @@ impl Sessions {
         self.leaving.remove(&session);
     }
 
-    /// Starts anew as the target of a copy. What the node knows of sessions that are over is not in the copy,
-    /// and stays.
+    /// Clears the sessions before a copy is received. Those that this node knows to have ended are not in the copy, and
+    /// are kept.
     pub(super) fn reset(&mut self, limits: &Limits) {
         let leaving = std::mem::take(&mut self.leaving);
         *self = Sessions { leaving, ..Sessions::new(limits) };
@@ -273,7 +273,7 @@ impl Sessions {
 
 impl Session {
     fn position(&self, number: u64) -> Result<usize, usize> {
-        // Requests arrive almost in order, so the end is the likely place.
+        // Requests arrive almost in order, so try the end first.
         match self.answers.back() {
             Some(last) if last.number >= number => {
                 self.answers.binary_search_by_key(&number, |kept| kept.number)

@@ -44,8 +44,7 @@ impl ReplicaState {
         }
     }
 
-    /// Starts anew as the target of a copy: entries after `at` will follow, and the state up to there will be
-    /// copied.
+    /// Clears the state before a copy is received: entries after `at` will follow, and the state up to there will be copied.
     pub(super) fn reset(
         &mut self,
         at: Position,
@@ -99,7 +98,7 @@ impl ReplicaState {
         }
     }
 
-    /// Has the disk get the state of a learner that is complete.
+    /// Saves the state of a complete learner to disk.
     pub(super) fn save(&mut self) {
         match self.persistence.mode {
             Mode::Volatile => share_rows(self),

@@ -1,4 +1,4 @@
-//! Why the scores of a row are null.
+//! The reasons why the scores of a row are null.
 
 use embergrid_base::row::RowRef;
 
@@ -10,11 +10,11 @@ use crate::{binding::Compiled, store::Record};
 pub struct Unscored<'a> {
     /// The binding.
     pub binding: &'a Compiled,
-    /// Why the row lacks them.
+    /// The reason.
     pub cause: Cause<'a>,
 }
 
-/// Why a row lacks the scores of a binding.
+/// The reason why a row lacks the scores of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause<'a> {
     /// They are owed, and will come (protocol rule 23).

@@ -28,7 +28,8 @@ const OUTLIER_MS: i64 = 30 * 86_400_000;
 const LATENESS_BYTES: usize = 5;
 const HEADER_BYTES: usize = size_of::<i64>() + LATENESS_BYTES;
 
-/// How far an event must be ahead of another to be an outlier for it. A time that was replaced says nothing about the others.
+/// The lead, in milliseconds, beyond which an event is an outlier relative to another. A time that was replaced says
+/// nothing about the others.
 fn outlier_ms(is_replaced: bool) -> i64 {
     if is_replaced { 0 } else { OUTLIER_MS }
 }
@@ -115,7 +116,7 @@ impl<'a> History<'a> {
         Some(i64::from_le_bytes([a, b, c, d, e, 0, 0, 0]))
     }
 
-    /// How much older than the newest one an event may be and still get features.
+    /// The longest time by which an event may precede the newest one and still get features.
     pub(super) fn lateness_ms(self, layout: &Layout) -> i64 {
         self.packed_lateness_ms().map_or(layout.lateness_ms, |packed| packed.min(layout.lateness_ms))
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 const WINDOW_STEPS: i64 = 48;
 /// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
-/// How far an event may be ahead of partition time, in milliseconds.
+/// The longest time by which an event may be ahead of partition time, in milliseconds.
 pub(super) const MAX_AHEAD_MS: i64 = 60_000;
 
 /// The series of a map's histories. A later layout of the map appends series, retires them, or has another lateness or `keep`.
@@ -27,7 +27,7 @@ pub(super) struct Series {
     pub(super) keep: usize,
 }
 
-/// What a series keeps of an event, beside its time.
+/// The data that a series keeps of an event, besides its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SeriesKind {
     /// Nothing.

@@ -63,7 +63,7 @@ pub(super) struct FeaturePlan {
     pub(super) window_ms: i64,
 }
 
-/// How an event is out of order (protocol rule 31).
+/// The ways in which an event can be out of order (protocol rule 31).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Untimely {
     /// Older than its entity's newest event, within the lateness: it gets the features of its own time.
@@ -98,7 +98,7 @@ impl Plan {
         has_features.then_some(self.stated_time(row).0.saturating_add(self.layout.lateness_ms + 1))
     }
 
-    /// How an event of this time is out of order at partition time `now`; none if it is in order.
+    /// Classifies an event of this time at partition time `now`; none if it is in order.
     pub fn untimely(&self, history: History<'_>, time: Timestamp, now: Timestamp) -> Option<Untimely> {
         if time.0.saturating_sub(now.0) > MAX_AHEAD_MS {
             return Some(Untimely::Future);

@@ -22,7 +22,7 @@ const SAMPLE_EVERY: usize = 128;
 /// during a lateness of many windows.
 pub(super) const MAX_OCCURRENCES: usize = 16_384;
 pub(super) const HASH_BYTES: usize = 5;
-/// In place of a hash: the series was cut off here, and a window that reaches this far is unknown.
+/// A sentinel hash: the series was cut off here, and a window that reaches this far is unknown.
 const CUT_OFF: u64 = 0;
 
 #[derive(Clone, Copy)]

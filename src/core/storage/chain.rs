@@ -42,7 +42,7 @@ impl Chain {
         Chain { first, last: first, index: VecDeque::new(), unindexed_bytes: 0 }
     }
 
-    /// An entry was appended, maybe in place of others.
+    /// Records an appended entry, which may replace others.
     pub(super) fn push(&mut self, seq: Seq, at: Lsn, bytes: usize) {
         while self.index.back().is_some_and(|(indexed, _)| *indexed >= seq) {
             self.index.pop_back();
@@ -67,12 +67,12 @@ impl Chain {
     }
 }
 
-/// What the log knows of one partition.
+/// The log's state for one partition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slot {
     /// None while nothing of it is logged.
     pub(super) chain: Option<Chain>,
-    /// Where its replay begins; none if its snapshot has everything.
+    /// The start of its replay; none if its snapshot has everything.
     pub(super) pin: Option<Lsn>,
     /// Its snapshots that are yet to be written.
     pub(super) saving: u32,

@@ -1,4 +1,4 @@
-//! The file system as the storage uses it: one folder.
+//! The file system interface of the storage: one directory.
 
 use std::{fmt, io};
 
@@ -17,40 +17,41 @@ pub enum File {
     NextManifest,
     /// The snapshot that is being written.
     NextSnapshot,
-    /// The synced end of the log. It lies beside the folder, so that it also exposes an old copy of the whole folder.
+    /// The synced end of the log. It is stored outside the directory, so that it also exposes an old copy of the whole
+    /// directory.
     Watermark,
 }
 
 /// The size of a file system, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
-    /// What is left.
+    /// The free bytes.
     pub free: u64,
-    /// All of it.
+    /// The total bytes.
     pub total: u64,
 }
 
-/// A folder. Contents survive a loss of power after [`Disk::sync`], names after [`Disk::sync_folder`].
+/// A directory. File contents survive a loss of power after [`Disk::sync`], file names after [`Disk::sync_directory`].
 pub trait Disk: Send + Sync {
     /// The files, with their lengths.
     fn list(&self) -> io::Result<Vec<(File, u64)>>;
-    /// Creates an empty file, in place of one of that name.
+    /// Creates an empty file, replacing any of that name.
     fn create(&self, file: File) -> io::Result<()>;
     /// Writes to a file that this process has created. After an error a part may be written.
     fn write(&self, file: File, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Reads exactly so many bytes.
     fn read(&self, file: File, offset: u64, length: usize) -> io::Result<Vec<u8>>;
-    /// Waits until the device has the file's content.
+    /// Syncs the file's content to the device (`fsync`).
     fn sync(&self, file: File) -> io::Result<()>;
     /// Replaces `to`, atomically.
     fn rename(&self, from: File, to: File) -> io::Result<()>;
     /// Removes a file, if it is there.
     fn remove(&self, file: File) -> io::Result<()>;
-    /// Waits until the device has the folder's names.
+    /// Syncs the directory's entries to the device.
     fn sync_directory(&self) -> io::Result<()>;
     /// The size of the file system.
     fn space(&self) -> io::Result<Space>;
-    /// The folder's path, for messages.
+    /// The directory's path, for messages.
     fn path(&self) -> String;
 }
 
@@ -76,7 +77,7 @@ impl File {
     }
 }
 
-/// Its path from the folder.
+/// Its path relative to the directory.
 impl fmt::Display for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

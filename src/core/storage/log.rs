@@ -17,7 +17,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// The state of the log. All workers share it, under one lock.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// The operating system has everything before.
+    /// Everything before this was passed to `write()`.
     pub(super) written: Lsn,
     /// The records after that. They stay here while the disk is full.
     buffer: Vec<u8>,

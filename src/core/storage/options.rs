@@ -4,7 +4,7 @@ use embergrid_base::types::NodeId;
 
 use crate::catalog::Durability;
 
-/// Settings of the storage, and whose it is.
+/// Settings of the storage, and the node that owns it.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The node.
@@ -17,7 +17,7 @@ pub struct Options {
     pub segment_bytes: u64,
     /// The log that a start has to replay may grow to this, or to twice the snapshots, before they are renewed.
     pub replay_bytes: u64,
-    /// How long older segments are kept for subscriptions, in milliseconds.
+    /// The retention of older segments for subscriptions, in milliseconds.
     pub retain_ms: i64,
     /// They are deleted sooner while the log is longer than this.
     pub retain_bytes: u64,

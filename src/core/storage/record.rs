@@ -9,8 +9,8 @@
 //! body checksum (4)     XXH3
 //! ```
 //!
-//! Both checksums are seeded with the record's own address, so a record is valid in one place only. The header has its own, so
-//! that a damaged body is known to be of one partition.
+//! Both checksums are seeded with the record's own address, so a record is valid only at that address. The header has
+//! its own, so that a damaged body is known to be of one partition.
 
 use std::io;
 
@@ -45,7 +45,7 @@ impl Lsn {
     }
 }
 
-/// Whose a record is.
+/// The partition of a record, and its predecessor in the chain.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Link {
     pub(super) partition: PartitionId,
@@ -53,7 +53,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// For the first record of a file, which names the node in place of a predecessor.
+    /// For the first record of a file, which names the node instead of a predecessor.
     pub(super) fn owner(node: NodeId) -> Self {
         Link { previous: Lsn(node.0), ..Link::default() }
     }

@@ -38,18 +38,18 @@ pub struct Recovery {
     pub(super) foreign: BTreeSet<File>,
     /// With all segments sealed that are there.
     pub(super) manifest: Manifest,
-    /// The best that a replica can be; none if the folder is new.
+    /// The best that a replica can be; none if the directory is new.
     pub(super) integrity: Option<Integrity>,
 }
 
 impl Recovery {
     /// Reads the manifest, and finds the end of the log.
     ///
-    /// # Errors
-    /// If the folder cannot be read or written, or its files are of another node or a later release. Damage is no error.
+    /// # Errors If the directory cannot be read or written, or its files are of another node or a later release. Damage
+    /// is no error.
     pub fn open(disk: Arc<dyn Disk>, options: Options, now: Timestamp) -> Result<Self> {
         let failed = |error| unusable(&*disk, &error);
-        // Whether it can be written has to be known before the cluster counts on this node.
+        // Check that the disk is writable before the cluster relies on this node.
         disk.create(File::NextSnapshot).and_then(|()| disk.remove(File::NextSnapshot)).map_err(failed)?;
         let files: BTreeMap<File, u64> = disk.list().map_err(failed)?.into_iter().collect();
         let foreign = check_preambles(&*disk, &files, &options)?;
@@ -146,7 +146,7 @@ impl Recovery {
         self.manifest.snapshot_bytes() + sealed.map(|sealed| sealed.bytes).sum::<u64>()
     }
 
-    /// What the node reports when it starts; none if the folder is new.
+    /// The inventory that the node reports when it starts; none if the directory is new.
     pub fn inventory(&self, replayed: &Replayed) -> Option<Inventory> {
         let intact = self.integrity?;
         let integrity = |is_damaged| if is_damaged { Integrity::Damaged } else { intact };
@@ -218,7 +218,7 @@ fn check_preambles(
     Ok(foreign)
 }
 
-/// In place of a manifest that cannot be read.
+/// Rebuilds an unreadable manifest from the list of files.
 fn rebuilt(files: &BTreeMap<File, u64>, options: &Options) -> Manifest {
     let replay_from = files.keys().find_map(|file| file.segment()).unwrap_or(1);
     Manifest { node: options.node, replay_from, ..Manifest::default() }

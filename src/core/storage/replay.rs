@@ -60,7 +60,7 @@ impl Replayed {
         self.damage = self.damage.take().max(other.damage);
     }
 
-    /// What is damaged, and where.
+    /// Descriptions of all damage that was found, with its locations.
     pub fn damages(&self) -> BTreeSet<&str> {
         let of_replicas = self.replicas.values().flat_map(|replica| &replica.damage);
         of_replicas.chain(&self.damage).map(|damage| damage.what.as_str()).collect()

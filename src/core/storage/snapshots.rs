@@ -32,7 +32,7 @@ enum Work {
     Remove,
 }
 
-/// Where a snapshot lies in the log.
+/// The position of a snapshot in the log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Head {
     /// It has every record before this.
@@ -72,7 +72,7 @@ impl Task {
         self.partition
     }
 
-    /// What a worker is to be handed once the task is done.
+    /// The receipt to hand to the worker once the task is done.
     pub fn receipt(&self) -> Option<(PartitionId, Receipt)> {
         Some((self.partition, self.receipt?))
     }

@@ -62,7 +62,7 @@ impl Storage {
         Lsn(self.durable.load(Ordering::Acquire))
     }
 
-    /// Why the disk is not used any more, if it has failed.
+    /// The error that took the disk out of use, if it has failed.
     pub fn failure(&self) -> Option<&Error> {
         self.failure.get()
     }

@@ -1,4 +1,4 @@
-//! Reference-counted bytes behind a handle of one word. This is the only place with manual memory management.
+//! Reference-counted bytes behind a handle of one word. This is the only module with manual memory management.
 //!
 //! ```text
 //! holders (4)    reference count
@@ -57,8 +57,8 @@ impl CountedBytes {
         // SAFETY: the size of the layout is not zero, since it includes the head.
         let memory = unsafe { alloc::alloc(layout) };
         let Some(head) = NonNull::new(memory.cast::<Head>()) else { alloc::handle_alloc_error(layout) };
-        // SAFETY: the memory is new, so it is not shared and does not overlap `bytes`. It is aligned for a
-        // head, and has room for the head and the bytes after it.
+        // SAFETY: the memory is new, so it is not shared and does not overlap `bytes`. It is aligned for a head, and is
+        // large enough for the head and the bytes after it.
         unsafe {
             head.write(Head { holders: AtomicU32::new(1), len });
             head.add(1).cast().copy_from_nonoverlapping(NonNull::from(bytes).cast::<u8>(), bytes.len());
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!((holders(&second), &*second), (1, &b"row"[..]));
     }
 
-    /// What the sanitizers are run on: whichever thread is the last has read bytes that another wrote.
+    /// A workload for the sanitizers: the thread that frees the memory has read bytes that another wrote.
     #[test]
     fn threads_come_and_go() {
         for round in 0..200_u8 {

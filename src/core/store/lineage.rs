@@ -34,13 +34,13 @@ pub struct Lineage<'a> {
     pub job: Option<JobId>,
     /// The row version that was scored, if later writes have kept the score.
     pub kept_from: Option<RowVersion>,
-    /// Why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255 bytes.
+    /// The reason why the model cannot take the row, with [`Lineage::REFUSED`]. A record holds the first 255 bytes.
     pub refusal: Option<&'a str>,
 }
 
 impl<'a> Lineage<'a> {
-    /// In place of a model version: the model cannot take the row, which is stored without the score. Only a job, or a write that
-    /// changes an input, tries it again (protocol rule 23).
+    /// A sentinel model version: the model cannot take the row, which is stored without the score. Only a job, or a
+    /// write that changes an input, tries it again (protocol rule 23).
     pub const REFUSED: u32 = 0;
 
     /// Of a score that a write has requested.
@@ -96,7 +96,7 @@ impl<'a> Lineage<'a> {
     }
 }
 
-/// Whether the entries need room for the id of a job.
+/// Whether the entries need a field for the id of a job.
 pub(super) fn is_by_job(lineage: &[Lineage<'_>]) -> bool {
     lineage.iter().any(|from| from.job.is_some())
 }

@@ -48,7 +48,7 @@ fn is_record(bytes: &[u8]) -> Option<bool> {
     Some(is_of_lineage && fits && is_shortest && KeyRef::from_packed(key).is_ok())
 }
 
-/// The bytes before the lineage. The lineage must not be empty, and must have no room that it does not need.
+/// The bytes before the lineage. The lineage must not be empty, and must be packed in its shortest form.
 fn without_lineage(bytes: &[u8], by_job: bool) -> Option<&[u8]> {
     let (left, packed) = PackedLineage::split(bytes, by_job)?;
     let unpacked: SmallVec<[Lineage<'_>; 2]> = packed.unpack().collect();

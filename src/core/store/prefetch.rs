@@ -1,9 +1,9 @@
 //! Software prefetch for a batch of lookups.
 //!
-//! A lookup waits for memory several times: for the slot in the table, for the handle, for the bytes of the
-//! row. A processor can wait for many places at once, but it does not look past the locks and atomic counters
-//! between two operations. So a caller that has many operations prefetches all their rows first: it takes all
-//! locks, then reads all slots, then all rows.
+//! A lookup waits for memory several times: for the slot in the table, for the handle, for the bytes of the row. A
+//! processor can wait for many addresses at once, but it does not look past the locks and atomic counters between two
+//! operations. So a caller that has many operations prefetches all their rows first: it takes all locks, then reads all
+//! slots, then all rows.
 
 use embergrid_base::types::MapId;
 use smallvec::SmallVec;

@@ -10,7 +10,7 @@ use embergrid_base::{
     types::{Epoch, Error, JoinId, MapId},
 };
 
-/// Why nothing can be read here now. It must not be taken for an empty map.
+/// The reason why this replica cannot be read now. It must not be mistaken for an empty map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotServing {
     /// This replica does not serve: the lease of the reader's tenure has run out, or there was none yet.

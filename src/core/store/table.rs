@@ -24,7 +24,7 @@ pub(crate) const SHARDS: usize = 4;
 const STAGGERED_BUCKETS: usize = 64;
 /// Rows among which one is chosen to be evicted. More would come closer to the least used of all, and take longer.
 const SAMPLES: usize = 5;
-/// Random places that are looked at for them. One in ten has a row; fewer, where many rows were removed.
+/// The number of random probes for those samples. One in ten finds a row; fewer, if many rows were removed.
 const PROBES: usize = 256;
 
 /// The content of a `DashMap` shard, which has a lock of its own.
@@ -53,7 +53,7 @@ impl Seed {
     }
 }
 
-/// What one record adds to the sums over a table.
+/// One record's contribution to a table's checksum and size.
 #[derive(Clone, Copy, Default)]
 struct Share {
     digest: u64,

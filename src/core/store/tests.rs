@@ -64,9 +64,9 @@ fn nothing_is_read_before_the_tenures_first_lease() {
     writer.begin_tenure(Epoch(2));
     let (reader, key) = (writer.reader(), Key::from(1));
     assert_eq!(reader.begun(), Err(NotServing::NoLease));
-    // Whatever the clock says by the time that the read is over.
+    // The read fails at any clock reading.
     assert_eq!(reader.read(MAP, key.packed(), || 0), Err(NotServing::NoLease));
-    // What the tenure before had committed is applied, and only then does the lease begin.
+    // The lease begins only after the previous tenure's commits are applied.
     put(&mut writer, MAP, record(&key, b"a", 1));
     writer.lease(100);
     assert_eq!(reader.read(MAP, key.packed(), || 99), Ok(Some(record(&key, b"a", 1))));

@@ -1,7 +1,7 @@
-//! How often rows are read, approximately: a small counter for each group of keys with equal hashes, as in TinyLFU.
+//! Approximate read frequencies: a small counter for each group of keys with equal hashes, as in TinyLFU.
 //!
-//! It serves eviction alone, and begins with the first one. Counters are read and written without synchronisation: a use that is
-//! lost between two threads does not matter.
+//! They are used only for eviction, and created at the first one. Counters are read and written without
+//! synchronisation: a lost increment does not matter.
 
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
@@ -33,7 +33,7 @@ impl Uses {
         }
     }
 
-    /// How often the row was read lately, with all others of its group.
+    /// The recent read count of the row, together with all others of its group.
     pub(super) fn of(&self, hash: KeyHash) -> u8 {
         self.counter(hash).load(Ordering::Relaxed)
     }

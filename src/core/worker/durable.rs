@@ -130,7 +130,8 @@ impl Worker {
         }
     }
 
-    /// For a unit without a replica: discards its copy unless this node is a former holder, and tells what it has if that is awaited.
+    /// For a unit without a replica: discards its copy unless this node is a former holder, and reports the copy if the
+    /// partition waits for that.
     pub(super) fn tend_dormant(
         &mut self,
         now: Now,

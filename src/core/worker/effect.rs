@@ -1,4 +1,4 @@
-//! What a worker decides.
+//! Effects: the output of a worker.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::{
 };
 use embergrid_base::types::{Error, NodeId, PartitionId, PlacementVersion};
 
-/// Something to be done for the worker. Frames for other nodes are no effects: see
+/// An action that the caller carries out for the worker. Frames for other nodes are not effects: see
 /// [`Worker::send_frames`](super::Worker::send_frames).
 pub enum Effect {
     /// Answer a request.
     Reply {
-        /// Where the answer goes.
+        /// The recipient of the answer.
         origin: Origin,
         /// The answer.
         answer: Result<Outcome, Error>,
@@ -47,8 +47,8 @@ pub enum Effect {
     Fill(FillKind),
 }
 
-/// A request that waited while its primary handed over its role (protocol rule 18). Nothing was decided on it, and it keeps its
-/// id: who cannot send it may refuse it as one for another primary.
+/// A request that waited while its primary handed over its role (protocol rule 18). Nothing was decided on it, and it
+/// keeps its id: a caller that cannot send it may refuse it as one for another primary.
 #[derive(Clone, Debug)]
 pub struct Forward {
     /// The node of the new primary.

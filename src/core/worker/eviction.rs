@@ -1,11 +1,12 @@
 //! Eviction: caches pay for the writes to a full node.
 //!
-//! A worker keeps a balance in bytes for each full node. What its primaries commit to the node is debited, and what they evict
-//! from it is credited. At the end of a tick they evict in turn, until every balance is positive. So a write is paid for by any
-//! cache in any partition of its worker, and is refused only while there is a debt.
+//! A worker keeps a balance in bytes for each full node. Bytes that its primaries commit to the node are debited, and
+//! bytes that they evict from it are credited. At the end of a tick they evict in turn, until every balance is
+//! positive. So a write is paid for by any cache in any partition of its worker, and is refused only while there is a
+//! debt.
 //!
 //! While a node stays full, every worker also evicts a little in the background. That makes up for fragmentation, and
-//! makes room for the writes of other workers and for jobs, which do not begin on a full node.
+//! frees memory for the writes of other workers and for jobs, which do not begin on a full node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +67,7 @@ impl Balances {
         self.bytes.is_empty()
     }
 
-    /// The full nodes, and what becomes of a write that adds bytes to each.
+    /// The full nodes, each with the policy for writes that add bytes to it.
     pub(super) fn policies(&self) -> impl Iterator<Item = (NodeId, WhenFull)> {
         let policy = |bytes: i64| if bytes > 0 { WhenFull::Evict } else { WhenFull::Refuse };
         self.bytes.iter().map(move |(node, bytes)| (*node, policy(*bytes)))

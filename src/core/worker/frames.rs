@@ -1,4 +1,4 @@
-//! Frame coalescing: what a tick has to say to another node leaves in one message, where it fits.
+//! Frame coalescing: the frames of one tick for another node are sent in one message, where they fit.
 
 use std::vec::Drain;
 
@@ -58,7 +58,7 @@ impl Frames {
     }
 }
 
-/// How many of the frames fit into one message: one at least.
+/// The number of leading frames that fit into one message: at least one.
 fn fitting(frames: &[Frame]) -> usize {
     let mut bytes = 0;
     let fits = frames.iter().take_while(|frame| {

@@ -1,4 +1,4 @@
-//! Room for more rows: the cores of a worker are told which nodes have none.
+//! Tracks the nodes that have reached their memory limit, and tells the worker's cores.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +9,12 @@ use super::{Effect, Worker};
 use crate::{catalog::WhenFull, partition};
 use embergrid_base::types::{NodeId, Now};
 
-/// The nodes that have no room for more rows.
+/// The nodes that have reached their memory limit.
 #[derive(Debug, Default)]
 pub(super) struct FullNodes {
     /// The limit that this worker's rows have reached; this node is one of them then.
     reached: Option<u64>,
-    /// What the cores were told last.
+    /// The set that was last sent to the cores.
     nodes: Arc<BTreeMap<NodeId, WhenFull>>,
     /// Those whose disks are full.
     pub(super) disks: Arc<BTreeSet<NodeId>>,
@@ -28,9 +28,9 @@ impl FullNodes {
 }
 
 impl Worker {
-    /// Takes the limit of this worker's rows. What was written since memory was measured counts, so it does not matter how
-    /// fast rows come. A limit that was reached stays so until another is measured: evictions, which free what writes add, would
-    /// have all replicas told twice a tick.
+    /// Sets the limit of this worker's rows. Rows written since memory was measured count against it, so it holds at
+    /// any write rate. Once reached, it stays reached until another limit is measured: otherwise evictions, which free
+    /// what writes add, would notify all replicas twice a tick.
     pub(super) fn limit_rows(&mut self, now: Now, bytes: u64, effects: &mut Vec<Effect>) {
         let reached = Some(bytes).filter(|_| self.rows.total() >= bytes || self.full.reached == Some(bytes));
         let before = std::mem::replace(&mut self.full.reached, reached);
@@ -39,7 +39,7 @@ impl Worker {
         }
     }
 
-    /// Tells the cores which nodes have no room. Whether this one has, the worker knows best.
+    /// Tells the cores which nodes are full. For this node, the worker's own row limit decides.
     pub(super) fn tell_full(&mut self, now: Now, mut nodes: BTreeSet<NodeId>, effects: &mut Vec<Effect>) {
         match self.full.reached.is_some() {
             true => nodes.insert(self.setup.me),

@@ -1,4 +1,4 @@
-//! What a worker is told.
+//! The inputs of a worker.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::{
 };
 use embergrid_base::types::{NodeId, PartitionId, Result, SessionId};
 
-/// Something that happened.
+/// An event that a worker handles.
 #[derive(Debug)]
 pub enum Input {
     /// A client's write.
@@ -24,7 +24,7 @@ pub enum Input {
     Frame(Frame),
     /// A proposed configuration change will never take effect.
     Refused(Refused),
-    /// Who holds the partitions. Replicas start and end with it.
+    /// A new placement of partitions. Replicas are started and dropped to match it.
     Placement(Arc<Catalog>),
     /// The maps and bindings, compiled. A version that is not newer than the present one is ignored.
     View(Arc<View>),
@@ -34,7 +34,7 @@ pub enum Input {
         /// Its end, on the clock of `mono_us`.
         until_us: u64,
     },
-    /// These nodes have no room for more rows, by their heartbeats. What this node says of itself does not count: see
+    /// The nodes that have reached their memory limit, by their heartbeats. The entry for this node is ignored: see
     /// [`Input::RowLimit`].
     Full(Arc<BTreeSet<NodeId>>),
     /// The disks of these nodes are full, by their heartbeats.
@@ -43,7 +43,7 @@ pub enum Input {
     Written(PartitionId, Receipt),
     /// The result of an [`Effect::ReadLog`](super::Effect::ReadLog): as many of the entries as the disk has.
     LogRead(LogRead, Vec<Arc<Entry>>),
-    /// The rows of this worker may take so many bytes; beyond that the node has no room for more.
+    /// The limit of this worker's rows, in bytes. Beyond it the node counts as full.
     RowLimit(u64),
     /// A client session is over.
     EndSession(SessionId),

@@ -23,22 +23,22 @@ use crate::{
 };
 use embergrid_base::types::{Error, JoinId, NodeId, Now, PartitionId};
 
-/// What a worker is made with.
+/// The parameters of a new worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
     /// The node.
     pub me: NodeId,
     /// The worker's number on its node: it owns partition `number`, `number + workers`, and so on.
     pub number: usize,
-    /// How many workers share the node's partitions.
+    /// The number of workers that share the node's partitions.
     pub workers: usize,
-    /// How many partitions the cluster has.
+    /// The number of partitions of the cluster.
     pub partitions: u16,
-    /// What each replica may hold.
+    /// The limits of each replica.
     pub limits: Limits,
-    /// How long things take between replicas.
+    /// The timeouts and intervals of replication.
     pub timing: Timing,
-    /// The steps in which feeds may evaluate conditions within one tick. What is left is told in the next ones.
+    /// The step budget of feeds for evaluating conditions in one tick. Work beyond it is left for later ticks.
     pub feed_steps: u64,
     /// Decides the order of scans and nothing else.
     pub seed: u64,
@@ -51,7 +51,7 @@ pub struct Worker {
     /// By unit: when its core has to be woken.
     pub(super) due_us: Vec<u64>,
     pub(super) view: Arc<View>,
-    /// Who holds the partitions, as this worker last heard.
+    /// The latest placement that this worker has received.
     pub(super) placement: Arc<Catalog>,
     pub(super) full: FullNodes,
     pub(super) balances: Balances,
@@ -69,7 +69,7 @@ pub struct Worker {
     pub(super) touched: Vec<usize>,
     /// Units whose feeds have something to tell, in turn.
     published: VecDeque<usize>,
-    /// What is left of `feed_steps` in this tick.
+    /// The remaining step budget of feeds in this tick.
     feed_steps: StepBudget,
     /// The last tick was too short for all feeds.
     has_feeds_left: bool,
@@ -147,7 +147,7 @@ impl Worker {
         }
     }
 
-    /// The tick is over: appends what the cores that took part have to say.
+    /// Ends the tick: flushes the cores that took an input, and appends their effects.
     pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if !self.balances.is_empty() {
             self.evict_for_full_nodes(now, effects);
@@ -174,8 +174,8 @@ impl Worker {
         self.touched = touched;
     }
 
-    /// Hands out the frames for other nodes, coalesced into messages. What finds no room may be dropped; the cores repeat what
-    /// matters.
+    /// Hands out the frames for other nodes, coalesced into messages. The caller may drop messages when its queues are
+    /// full; the cores retransmit.
     pub fn send_frames(&mut self, send: impl FnMut(NodeId, Traffic, std::vec::Drain<'_, Frame>)) {
         self.frames.send(send);
     }
@@ -234,7 +234,7 @@ impl Worker {
         &self.view
     }
 
-    /// How far the replicas are of the partitions that are led here.
+    /// The status of the partitions that are led here.
     pub fn accounts(&self) -> Vec<Account> {
         let replicas = self.units.iter().filter_map(|unit| unit.replica.as_ref());
         replicas.filter_map(|replica| replica.core.account()).collect()
@@ -246,7 +246,7 @@ impl Worker {
         self.units.get(unit).is_some_and(|unit| unit.partition == partition).then_some(unit)
     }
 
-    /// Hands a core what has to be answered; without one, the caller is sent to the primary.
+    /// Passes an input that needs a reply to a core. Without a core, the client is redirected to the primary.
     fn ask(
         &mut self,
         now: Now,
@@ -261,7 +261,7 @@ impl Worker {
         }
     }
 
-    /// Hands a core what concerns nobody if there is none.
+    /// Passes an input to a core, and drops it if there is none.
     pub(super) fn tell(
         &mut self,
         now: Now,
@@ -328,7 +328,7 @@ impl Worker {
         }
     }
 
-    /// Does what a core wants done, as far as it can be done here.
+    /// Carries out the effects of a core that the worker can handle itself, and passes on the others.
     pub(super) fn perform(&mut self, unit: usize, effects: &mut Vec<Effect>) {
         let Unit { partition, replica, .. } = &mut self.units[unit];
         let partition = *partition;
@@ -374,7 +374,7 @@ impl Worker {
     ) {
         let elsewhere = || Primaries::elsewhere(partition, primary_of(&self.placement, partition));
         let Some(unit) = self.unit(partition) else { return };
-        // Where feeds wait for their turn, this one joins them.
+        // If other feeds are waiting for their turn, this one queues behind them.
         let none = StepBudget::new(0);
         let steps = if self.has_feeds_left { &none } else { &self.feed_steps };
         match (&mut self.units[unit].replica, input) {

@@ -1,13 +1,14 @@
-//! Whether a node has room for more rows and replicas, by samples of its memory.
+//! Derives a node's headroom for rows and replicas from samples of its memory.
 //!
-//! The system's figure alone would keep a node full for ever: the allocator reuses the memory of removed rows, but gives back only
-//! pages on which nothing is left. So what was removed counts as free until the system's figure shows it.
+//! The resident set size alone would keep a node full forever: the allocator reuses the memory of removed rows, but
+//! returns only pages that are entirely free. So removed rows count as free memory until the resident set size reflects
+//! them.
 
 use crate::catalog::supervisor::{Headroom, MemoryUse};
 
 /// Thresholds are counted in parts of the limit.
 const PARTS: u64 = 32;
-/// A full node takes rows again below this part: less than a whole, so that it does not change its mind with every row.
+/// A full node accepts rows again below this part. The hysteresis keeps it from flapping with every row.
 const ROWS_AGAIN: u64 = 31;
 /// No more replicas are placed from this part on: the copies under way, and the rows written meanwhile, need the rest.
 const NO_REPLICAS: u64 = 30;
@@ -19,9 +20,9 @@ const FRAGMENTED: u64 = 34;
 /// The memory of a process at one moment, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// What the process holds, as the system says.
+    /// The resident set size.
     pub resident: u64,
-    /// What its rows take.
+    /// The size of its rows.
     pub rows: u64,
 }
 
@@ -84,7 +85,7 @@ mod tests {
         MemoryGauge::new(Some(320 * MIB))
     }
 
-    /// Megabytes that are resident, and those of the rows: megabytes in use, and what there is room for.
+    /// Samples the resident size and the size of the rows, in MiB. Returns the MiB in use, and the headroom.
     fn update(gauge: &mut MemoryGauge, resident: u64, rows: u64) -> (u64, Headroom) {
         let MemoryUse { used, headroom, .. } =
             gauge.update(Sample { resident: resident * MIB, rows: rows * MIB });
@@ -110,7 +111,7 @@ mod tests {
         // New rows take the same memory, until all of it is taken.
         assert_eq!(update(&mut gauge, 323, 180), (303, Headroom::Rows));
         assert_eq!(update(&mut gauge, 322, 199), (321, Headroom::Full));
-        // What the system gets back counts once.
+        // Memory that is returned to the system is counted once.
         assert_eq!(update(&mut gauge, 300, 150), (272, Headroom::Replicas));
         assert_eq!(update(&mut gauge, 270, 150), (270, Headroom::Replicas));
         assert_eq!(update(&mut gauge, 290, 170), (290, Headroom::Replicas));
@@ -121,7 +122,7 @@ mod tests {
         let mut gauge = gauge();
         update(&mut gauge, 320, 200);
         assert_eq!(update(&mut gauge, 320, 100), (220, Headroom::Replicas));
-        // Rows of another size are written, and each takes memory anew.
+        // Rows of another size are written, and each needs new memory.
         assert_eq!(update(&mut gauge, 335, 115), (250, Headroom::Replicas));
         assert_eq!(update(&mut gauge, 341, 121), (341, Headroom::Full));
         // Requests that took it for a moment have ended.

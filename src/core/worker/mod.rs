@@ -1,6 +1,6 @@
-//! PURE: the workers of a node: which replicas it holds, and what becomes of each message for them.
+//! PURE: the workers of a node, which own its replicas and dispatch the messages for them.
 //!
-//! Three state machines decide; threads, sockets, timers and models belong to whoever drives them (a node's runtime, or the
+//! Three state machines decide; threads, sockets, timers and models belong to their driver (a node's runtime, or the
 //! simulator's scheduler):
 //!
 //! - [`Worker`]: owns a share of the partitions. It feeds their cores, starts and drops replicas as the placement says, serves
@@ -12,7 +12,7 @@
 //!
 //! 1. [`Worker::handle`], once for each message; scores that are there at once are handed back before the tick ends;
 //!    so are the receipts for [`Worker::take_writes`];
-//! 2. [`Worker::flush`]: caches make room on full nodes, and the cores that took part append what they have to send;
+//! 2. [`Worker::flush`]: caches are evicted on full nodes, and the cores that took part append what they have to send;
 //! 3. [`Worker::send_frames`]: one message for each node, where it fits;
 //! 4. [`Worker::serve_feeds`]: subscribers hear of what was committed, as far as the tick's step budget goes.
 //!

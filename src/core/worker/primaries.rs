@@ -1,4 +1,4 @@
-//! Which node is the primary of each partition, as this node last heard.
+//! The node of each partition's primary, by the latest placement that this node knows.
 
 use crate::catalog::Catalog;
 use embergrid_base::types::{Class, Error, NodeId, PartitionId, PlacementVersion};
@@ -12,7 +12,7 @@ pub struct Primaries {
 }
 
 impl Primaries {
-    /// What the catalog says.
+    /// The primaries in a catalog.
     pub fn of(catalog: &Catalog) -> Self {
         let nodes = catalog.configurations().iter().map(|held| held.primary_node());
         Primaries { placement: catalog.placement, ..Primaries::at(nodes) }
@@ -35,7 +35,7 @@ impl Primaries {
 }
 
 impl Primaries {
-    /// The refusal of whoever asks here for a partition of which this node is not the primary.
+    /// The error for a request to a partition whose primary is not on this node.
     pub fn elsewhere(partition: PartitionId, primary: Option<NodeId>) -> Error {
         match primary {
             Some(node) => {

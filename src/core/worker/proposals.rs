@@ -12,9 +12,9 @@ use crate::{
 };
 use embergrid_base::types::{Epoch, Generation, JoinId, PartitionId};
 
-/// Commands that may be under way at one time. A primary that hands over serves nobody until it is decided, and so does not wait
-/// for what was proposed before; what comes while all of them are under way goes into the next one, so that a few commands
-/// remove a node that hangs from all its partitions.
+/// The most commands in flight. Several are allowed because a primary that hands over serves nobody until that is
+/// decided, so it should not wait for earlier proposals. Changes that arrive at the limit are batched into the next
+/// command, so a few commands remove a hanging node from all its partitions.
 const UNDER_WAY: usize = 4;
 
 /// A configuration change that a primary proposes.
@@ -45,7 +45,7 @@ pub struct Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchId(u64);
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// It was applied.
@@ -56,7 +56,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// What follows from an outcome.
+/// The consequences of an outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
     /// To be handed to the workers.
@@ -114,7 +114,7 @@ impl Proposals {
 #[derive(Debug, Default)]
 struct Batch {
     changes: Vec<Proposed>,
-    /// How often each was asked for.
+    /// The number of times that each change was proposed.
     copies: HashMap<Proposed, usize>,
 }
 

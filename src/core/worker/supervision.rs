@@ -17,9 +17,9 @@ use crate::catalog::{
 };
 use embergrid_base::types::{Incarnation, NodeId, Now, PartitionId, Timestamp};
 
-/// How often a node sends heartbeats, in microseconds: see [`Supervision::beacon`].
+/// The interval of heartbeats, in microseconds: see [`Supervision::beacon`].
 pub const BEACON_EVERY_US: u64 = 50_000;
-/// How long a report of unserved partitions counts. It is repeated with every heartbeat.
+/// The lifetime of a report of unserved partitions. It is repeated with every heartbeat.
 const REPORT_US: u64 = 10 * BEACON_EVERY_US;
 
 /// A one-way message between nodes.
@@ -49,7 +49,7 @@ impl Message {
     }
 }
 
-/// Something to be done for the supervision.
+/// An action that the caller carries out for the supervision.
 #[derive(Debug)]
 pub enum Effect {
     /// Hand the placement to every worker, before anything that comes after it.
@@ -59,7 +59,7 @@ pub enum Effect {
         /// Its end, on the clock of `mono_us`.
         until_us: u64,
     },
-    /// Tell every worker which nodes have no room for more rows.
+    /// Tell every worker which nodes have reached their memory limit.
     Full(Arc<BTreeSet<NodeId>>),
     /// Tell every worker whose disks are full.
     FullDisks(Arc<BTreeSet<NodeId>>),
@@ -89,7 +89,7 @@ pub enum Effect {
     },
 }
 
-/// Which partitions another node does not serve, and until when that counts.
+/// The partitions that another node does not serve, and the expiry of that report.
 struct Report {
     partitions: Vec<PartitionId>,
     until_us: u64,
@@ -214,7 +214,7 @@ impl Supervision {
         }));
     }
 
-    /// What this node observes of the others at this moment.
+    /// This node's current observations of the others.
     pub fn observe(&self, now: Now) -> Observations {
         let reports = self.reports.iter().filter(|(_, report)| now.mono_us < report.until_us);
         let unserved =

@@ -51,7 +51,7 @@ impl Offset {
 pub struct ClockStatus {
     /// Its wall clock minus cluster time; none while it does not know cluster time.
     pub skew_ms: Option<i64>,
-    /// How far partition time is ahead of cluster time in the partitions that it leads, if that is more than clocks may differ.
+    /// The lead of partition time over cluster time in the partitions that it leads, if it is more than clocks may differ.
     pub partitions_ahead_ms: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ impl Timekeeper {
         self.peers.insert(from, Peer { sent_us, wall, status: reading.status, valid_until_us });
     }
 
-    /// Reads the wall clock, and takes cluster time anew. Returns by how much the wall clock has stepped, if it has.
+    /// Reads the wall clock, and recomputes cluster time. Returns by how much the wall clock has stepped, if it has.
     pub(super) fn tick(&mut self, now: Now, members: usize) -> Option<i64> {
         let own = Offset::of(now.wall, now.mono_us);
         self.offset = self.decide(own, now.mono_us, members);

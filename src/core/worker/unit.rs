@@ -1,4 +1,4 @@
-//! One partition in a worker's hands.
+//! The state of one partition in a worker.
 
 use crate::{
     expr::StepBudget,
@@ -49,8 +49,8 @@ impl Replica {
         self.with_feed(steps, |feed, source| feed.advance(source, events));
     }
 
-    /// Hands a subscription to the feed. One begins only where the partition is led and the lease stands: elsewhere more may be
-    /// committed already, and whoever resumed from a position would be taken for a subscriber that missed something.
+    /// Hands a subscription to the feed. A subscription begins only at a primary with a valid lease: any other replica
+    /// may be behind, and would report an overrun to a subscriber that resumes from a later position.
     pub(super) fn handle_feed(
         &mut self,
         input: feed::Input,

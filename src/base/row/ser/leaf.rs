@@ -5,7 +5,7 @@ use serde::ser::{self, Impossible, Serialize};
 use super::{Done, Refusal};
 use crate::types::Error;
 
-/// What has no parts.
+/// A value without nested values.
 pub(super) enum Leaf {
     Text(String),
     /// Of up to 64 bits, signed or not.

@@ -28,7 +28,7 @@ pub fn to_row<T: Serialize + ?Sized>(schema: &Schema, value: &T) -> Result<Vec<u
     builder.finish()
 }
 
-/// [`Error`] as serde wants it.
+/// Wraps [`Error`] to implement serde's error trait.
 #[derive(Debug)]
 struct Refusal(Error);
 
@@ -53,7 +53,7 @@ struct Fields<'b, 's> {
     builder: &'b mut Builder<'s>,
     /// The column of the map key just read.
     key: Option<usize>,
-    /// Where the next field is looked for first: structs tend to have their fields in the order of the columns.
+    /// The column to try first for the next field: structs tend to have their fields in column order.
     next: usize,
 }
 

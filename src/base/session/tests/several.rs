@@ -60,7 +60,7 @@ fn while_the_primary_is_disconnected_another_node_forwards() {
     let a = rig.open(A);
     rig.put_in(2, 0);
     assert_eq!(rig.sent(a), [(2, 3)]);
-    // What is under way stays where it is.
+    // Operations in flight are not rerouted.
     assert_eq!(rig.sent(b), []);
     assert_eq!(rig.reply(b, 0, Ok("done")), [(caller(0), Ok("done"))]);
 }

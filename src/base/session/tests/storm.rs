@@ -41,7 +41,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// What the nodes and the callers see.
+/// The observations of the nodes and the callers.
 #[derive(Default)]
 struct Seen {
     links: BTreeMap<NodeId, LinkId>,

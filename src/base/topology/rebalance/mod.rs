@@ -1,9 +1,9 @@
-//! The way back to balance: what moves when nodes join, leave or come back.
+//! Rebalancing: plans the moves after nodes join, leave or return.
 //!
-//! First it is decided where the replicas of each partition are to be at last: what is held stays, as far as that leaves
-//! a partition in as many zones as it can be, and every node with as many replicas as any other, or one more; then, who of those that are in sync is to be the primary, again so
-//! that what is stays. What is to be done next follows from both, one thing a partition at a time. Done in whatever order,
-//! and asked for again after each, the moves come to an end.
+//! The plan first chooses the target nodes of each partition. Replicas stay where they are, provided that the partition
+//! spans as many zones as possible and the replica counts of nodes differ by at most one. It then chooses each primary
+//! among the in-sync replicas, again preferring the current one. The next step of each partition follows from both. The
+//! moves converge in whatever order they are done, if the plan is recomputed after each.
 
 mod targets;
 #[cfg(test)]
@@ -21,20 +21,20 @@ use crate::{
 /// The nodes of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holders {
-    /// The primary's.
+    /// The node of the primary.
     pub primary: NodeId,
-    /// Those of the replicas that have everything, the primary included, in the order in which they came.
+    /// The nodes of the in-sync replicas, including the primary, in the order in which they joined.
     pub in_sync: Vec<NodeId>,
-    /// Those that are being filled.
+    /// The nodes of the replicas that are being filled.
     pub learners: Vec<NodeId>,
-    /// To which the primary is handing its role.
+    /// The node that the primary is handing its role to.
     pub successor: Option<NodeId>,
 }
 
-/// Something to be done with one partition.
+/// One rebalancing step of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Move {
-    /// The replica of that node is one too many.
+    /// Drop the surplus replica on this node.
     Drop(NodeId),
     /// The primary hands its role to that node, which has a replica in sync.
     HandOver(NodeId),
@@ -42,15 +42,15 @@ pub enum Move {
     Add(NodeId),
 }
 
-/// What is to be done next so that the replicas and the primaries of all partitions end on these nodes alone, each as even
-/// as can be: no node has two more than another. Partitions have so many replicas, or as many as there are nodes.
+/// Plans the next moves towards an even spread of all replicas and primaries over `nodes`: in the end no node has two
+/// more than another. Each partition gets `wanted` replicas, or one on each node if there are fewer nodes.
 ///
-/// Primaries of other nodes are handed over first. Partitions of which nothing is known are left alone, and so are those
-/// with which something is being done; what that will come to counts. No partition is left with fewer replicas in sync
-/// than it has, unless it has more than wanted. Those that have fewer than wanted are for others to fill.
+/// Primaries on other nodes are handed over first. Partitions whose holders are unknown are skipped. So are those with
+/// a move in progress, whose result is already counted. No move reduces the in-sync replicas of a partition, unless it
+/// has more than wanted. Under-replicated partitions are left for others to fill.
 ///
-/// Nodes that are `crowded` keep what they have, and get nothing that has to be copied to them. The replicas of a partition
-/// end in different zones as far as there are any, even if nodes of a small zone then hold more than others.
+/// Nodes that are `crowded` keep their replicas, and get none that would have to be copied. The replicas of a partition
+/// end in different zones where possible, even if nodes of a small zone then hold more than others.
 pub fn rebalance(
     nodes: &BTreeSet<NodeId>,
     crowded: &BTreeSet<NodeId>,
@@ -76,7 +76,7 @@ pub fn rebalance(
     moves
 }
 
-/// What is urgent comes first, and what takes long last.
+/// The priority of a move, lowest first: urgent moves come first, slow ones last.
 fn rank(to: Move, is_primary_leaving: bool) -> u8 {
     match to {
         Move::HandOver(_) if is_primary_leaving => 0,
@@ -86,7 +86,7 @@ fn rank(to: Move, is_primary_leaving: bool) -> u8 {
     }
 }
 
-/// The next step of one partition, if nothing is being done with it.
+/// The next step of one partition, unless it has a move in progress.
 fn next(
     held: &Holders,
     nodes: &BTreeSet<NodeId>,
@@ -111,7 +111,7 @@ fn next(
     if is_step_first { step.or(hand_over) } else { hand_over.or(step) }
 }
 
-/// Where the primaries are to be: at one of the nodes at which the partition is to stay and is in sync now.
+/// The target primary of each partition: one of its target nodes that is in sync now.
 fn primaries(
     nodes: &BTreeSet<NodeId>,
     held: &[Option<Holders>],
@@ -137,7 +137,7 @@ fn primaries(
     given
 }
 
-/// Who may be the primary of a partition.
+/// The candidates for a partition's primary.
 fn heirs(held: &Holders, target: &[NodeId]) -> Vec<NodeId> {
     if let Some(successor) = held.successor {
         return vec![successor];

@@ -1,4 +1,4 @@
-//! Where the replicas of each partition are to be at last.
+//! Chooses the nodes on which the replicas of each partition should end up.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -11,18 +11,18 @@ use super::{
 };
 use crate::types::NodeId;
 
-/// Where the replicas of each partition are to be.
+/// The target nodes of each partition.
 pub(super) struct Targets<'a> {
     nodes: &'a BTreeSet<NodeId>,
-    /// Those of them that get no more.
+    /// The nodes that get no more replicas.
     crowded: &'a BTreeSet<NodeId>,
     zones: &'a Zones,
     held: &'a [Option<Holders>],
     /// By partition.
     pub(super) assigned: Vec<Vec<NodeId>>,
-    /// How many replicas each node is to have.
+    /// The target number of replicas of each node.
     loads: BTreeMap<NodeId, usize>,
-    /// How many partitions of a primary's node are to have a replica at another.
+    /// By (primary's node, other node): the target number of partitions that have a replica on the other node.
     pairs: BTreeMap<(NodeId, NodeId), usize>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Targets<'a> {
         targets
     }
 
-    /// What is held, or about to be, at these nodes.
+    /// Starts from the replicas and learners that the nodes already have.
     fn keep(&mut self) {
         let nodes = self.nodes;
         for (partition, held) in self.held.iter().enumerate() {
@@ -56,8 +56,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// Where there are too many, the zone that has the most loses a replica, at the node that has the most. Of those that have no
-    /// more than their share it is not the one that came last: a replica that was copied there to move is not thrown away.
+    /// Drops surplus replicas, from the most loaded node of the zone that has the most. Among nodes with no more than
+    /// their share, the newest replica is spared, so that the copy made for a move is not wasted.
     fn trim(&mut self, wanted: usize) {
         let held = self.assigned.iter().map(|assigned| assigned.len().min(wanted)).sum::<usize>();
         let share = held.div_ceil(self.nodes.len());
@@ -73,8 +73,7 @@ impl<'a> Targets<'a> {
         self.exchange(trimmed);
     }
 
-    /// Of the replicas of a partition another may go in the stead of the one that was to, if that is more even: it costs
-    /// nothing.
+    /// Drops a different replica of a trimmed partition where that is more even. This needs no copying.
     fn exchange(&mut self, mut trimmed: Vec<(usize, NodeId)>) {
         trimmed.dedup_by_key(|(partition, _)| *partition);
         let most = self.loads.values().copied().max().unwrap_or_default();
@@ -113,7 +112,7 @@ impl<'a> Targets<'a> {
         self.assigned[partition].iter().copied().max_by_key(rank)
     }
 
-    /// Where there are too few, the node that has the fewest gets one.
+    /// Assigns missing replicas to the least loaded nodes.
     fn fill(&mut self, wanted: usize) {
         for partition in 0..self.assigned.len() {
             while self.held[partition].is_some()
@@ -148,8 +147,8 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// From the node that has the most to the one that has the fewest, until that is one fewer. One that has more than
-    /// another has a partition that the other has not; but zones may keep it where it is.
+    /// Moves replicas from the most loaded node to the least loaded, until they differ by at most one. A node with more
+    /// replicas always has a partition that the other lacks, but zones may prevent the move.
     fn even_out(&mut self) {
         let mut givers = self.nodes.clone();
         while let Some(from) = givers.iter().copied().max_by_key(|node| (self.load(*node), Reverse(*node))) {
@@ -206,7 +205,7 @@ impl<'a> Targets<'a> {
         }
     }
 
-    /// The other places of a partition in the zone of a node.
+    /// The number of the partition's other target nodes in the zone of `node`.
     fn neighbours(&self, partition: usize, node: NodeId) -> usize {
         self.zones.neighbours(node, &self.assigned[partition])
     }

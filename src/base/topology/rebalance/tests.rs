@@ -99,7 +99,7 @@ impl Grid {
         }
     }
 
-    /// What is missing is filled, wherever.
+    /// Fills missing replicas on any free node.
     fn refill(&mut self) {
         let nodes = &self.nodes;
         for (at, held) in self.held.iter_mut().flatten().enumerate() {
@@ -191,7 +191,7 @@ fn nodes_that_come_and_go_move_what_must_move() {
             let done = grid.settle();
             grid.check();
             let added = count(&done, is_add);
-            // A few more than there must be, for who comes first takes where there is most room.
+            // A few more moves than the minimum, because the assignment is greedy.
             assert!(
                 added <= held + held / 20 + 2,
                 "{partitions} {wanted} {node}: {added} added, {held} held"
@@ -219,7 +219,7 @@ fn who_leaves_hands_over_first_and_then_gives_up_what_others_have() {
     let first = done.iter().take_while(|(_, to)| is_hand_over(to)).count();
     assert_eq!(first, 2, "{}", shown(&done));
     grid.check();
-    // Two nodes of three copies: nobody can take its place.
+    // Three replicas, and only two nodes left: no node can replace it.
     let mut grid = Grid::new(3, 6, 3);
     grid.nodes.remove(&NodeId(1));
     let done = grid.settle();
@@ -303,8 +303,7 @@ proptest! {
         }
     }
 
-    /// Whatever comes and goes, and in whatever order moves are begun and ended, it ends in balance; the same state gives
-    /// the same plan.
+    /// Any sequence of joins and departures converges to balance, in any order of moves. The plan is deterministic.
     #[test]
     fn it_comes_to_rest_in_balance(
         nodes in 1..7_u64,
@@ -353,7 +352,7 @@ proptest! {
     }
 }
 
-/// Which replica is the surplus depends on the primary, so the role could go back and forth for ever.
+/// The choice of the surplus replica depends on the primary, so the role could oscillate forever.
 #[test]
 fn a_surplus_replica_is_dropped_before_primaries_are_evened_out() {
     let holders = |nodes: &[u64]| {

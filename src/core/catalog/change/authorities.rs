@@ -1,4 +1,4 @@
-//! The authorities for clients' connections: the one in force, and the one that will replace it.
+//! CA rotation for client connections: the active CA, and the announced one that will replace it.
 
 use std::sync::Arc;
 

@@ -62,7 +62,7 @@ pub(super) fn compare(next: &mut Configuration, node: NodeId, committed: Positio
     let Some(Divergence::Possible(end)) = former.divergence else {
         return Err(Error::conflict(format!("the copy of the node {node} is not to be compared")));
     };
-    // The uncommitted entries of an old disk may be of a later epoch than those that were committed in their place.
+    // The uncommitted entries of an old disk may be of a later epoch than those that were committed instead.
     let is_longer = committed.generation == end.generation && committed.seq > end.seq;
     former.divergence = (committed > end || is_longer).then_some(Divergence::Found);
     Ok(())

@@ -13,7 +13,7 @@ use embergrid_base::{
     types::{NodeId, PartitionId},
 };
 
-/// Why a node leaves its partitions.
+/// The reason why a node leaves its partitions.
 #[derive(Clone, Copy)]
 pub(super) enum Cause<'a> {
     /// It does not respond, but may still have its rows.

@@ -42,7 +42,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     Ok((Response::Started { incarnation, new_generation: false }, true))
 }
 
-/// Places a new partition. It is empty, so all its replicas are in sync.
+/// Assigns the replicas of a new partition to nodes. It is empty, so all of them are in sync.
 fn assign_replicas(catalog: &mut Catalog, loads: &mut Loads, founder: NodeId) -> Configuration {
     let wanted = catalog.replicas_wanted();
     let next_join = &mut catalog.next.join;
@@ -112,8 +112,8 @@ fn admit(catalog: &mut Catalog, node: &Node) -> Change {
     Ok((Response::Started { incarnation, new_generation: false }, false))
 }
 
-/// A member that is down and holds nothing, and so can be forgotten. Such members accumulate, because a node
-/// without a data folder gets a new id at each start.
+/// A member that is down and holds nothing, and so can be forgotten. Such members accumulate, because a node without a
+/// data directory gets a new id at each start.
 fn forgettable(catalog: &Catalog) -> Option<NodeId> {
     let holds = |node| catalog.configurations.iter().any(|held| held.replica_at(node).is_some());
     let silent = catalog.members.values().filter(|member| !member.is_up());

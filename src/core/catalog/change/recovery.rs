@@ -44,7 +44,7 @@ fn integrity(held: &Configuration, found: FoundReplica) -> Integrity {
     }
 }
 
-/// A complete replica keeps its place. As a primary it begins another tenure: it may have sent entries that it had not logged.
+/// A complete replica keeps its role. A primary begins a new tenure: it may have sent entries that it had not logged.
 fn resume(held: &mut Configuration, node: NodeId) {
     if held.primary_node() == Some(node) {
         held.promote(node);

@@ -1,7 +1,7 @@
-//! A new cluster from the catalog of one node, after most others have lost their data folders.
+//! Creates a new cluster from the catalog of one node, after most others have lost their data directories.
 //!
-//! The node's log may lack the last decisions of the old cluster, of which its rows and its clients may know. So every counter
-//! leaps, and nothing that the old cluster has given out is given again.
+//! The node's log may lack the last decisions of the old cluster, although its rows and its clients may reflect them.
+//! So every counter skips ahead, and no id or version of the old cluster is reused.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use super::bump_placement;
 use crate::catalog::{Catalog, Configuration, Inventory, Member};
 use embergrid_base::types::{Error, NodeId, Result};
 
-/// The leap of the catalog's version, and of the ids of definitions and jobs.
+/// The amount by which the catalog's version, and the ids of definitions and jobs, skip ahead.
 const SKIPPED_IDS: u32 = 1_000;
-/// The leap of session ids.
+/// The amount by which session ids skip ahead.
 const SKIPPED_SESSIONS: u64 = 1 << 32;
 
 impl Catalog {

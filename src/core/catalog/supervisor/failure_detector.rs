@@ -152,7 +152,7 @@ impl FailureDetector {
         record.is_some_and(|record| now_us < record.any_us.saturating_add(self.timeout_us(record)))
     }
 
-    /// Whether a node has room for more replicas, as it said last.
+    /// Whether a node has capacity for more replicas, according to its last heartbeat.
     pub(super) fn has_capacity(&self, node: NodeId) -> bool {
         let last = self.nodes.get(&node).and_then(|record| record.beacon);
         last.is_none_or(|received| {

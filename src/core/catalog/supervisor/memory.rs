@@ -1,21 +1,21 @@
-//! The memory of a node, as its heartbeats tell the others.
+//! The memory and disk usage that a node reports in its heartbeats.
 
 use serde::{Deserialize, Serialize};
 
-/// What a node uses of its memory limit, in bytes.
+/// The memory usage of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryUse {
-    /// What it uses.
+    /// The bytes in use.
     pub used: u64,
-    /// What it may use; none if it has no limit.
+    /// The limit in bytes, if there is one.
     pub limit: Option<u64>,
-    /// What there is room for.
+    /// The kind of growth that still fits.
     pub headroom: Headroom,
-    /// What its rows take on disk.
+    /// The disk usage of its rows.
     pub disk: DiskUse,
 }
 
-/// What a node's log and snapshots take.
+/// The disk usage of a node's log and snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUse {
     /// Their bytes.
@@ -24,7 +24,7 @@ pub struct DiskUse {
     pub is_full: bool,
 }
 
-/// What a node has room for.
+/// The kind of growth that a node still has memory for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Headroom {
     /// More rows and more replicas.
@@ -48,13 +48,13 @@ impl Headroom {
 }
 
 impl MemoryUse {
-    /// Whether there is no room for more rows.
+    /// Whether there is no memory for more rows.
     pub fn is_full(&self) -> bool {
         self.headroom == Headroom::Full
     }
 
-    /// The bytes by which the rows may grow until memory is measured again; none if they may not. A row of few bytes takes
-    /// twice as many.
+    /// The bytes by which the rows may grow until memory is measured again; none if they may not. It is half of the
+    /// free memory, because a small row takes twice its size.
     pub fn row_budget(&self) -> Option<u64> {
         match self.limit {
             _ if self.is_full() => None,

@@ -57,7 +57,7 @@ pub struct Beacon {
     /// Whether the sender receives the heartbeats of the receiver. A node that sends but does not receive (a
     /// one-way partition) counts as failed, because it cannot follow configurations.
     pub hears_you: bool,
-    /// The sender's memory: who has no room is given no replica, and no row that adds bytes.
+    /// The sender's memory usage. A node without capacity gets no new replicas, and no writes that add bytes.
     pub memory: MemoryUse,
 }
 

@@ -7,7 +7,7 @@ use embergrid_base::{topology::Move, types::NodeId};
 /// The next steps of moves: to begin, continue or finish them within the limits for the cluster and for each
 /// node. Missing replicas are filled first, and no move copies anything meanwhile.
 pub(super) fn due(context: &Context<'_>, budget: &mut TransferBudget) -> Vec<ConfigurationChange> {
-    // What is even depends on where they return to.
+    // The balance depends on the nodes that former holders return to, so wait for them.
     if !context.placement.returning.is_empty() {
         return Vec::new();
     }

@@ -64,14 +64,14 @@ impl PlacementIndex {
         PlacementIndex { needed, sole, returning, lacking, orphaned, crowded, moves, catalog }
     }
 
-    /// The same for a later catalog. Who is crowded stays so until it says otherwise.
+    /// Updates the index for a later catalog. A crowded node stays so until it reports otherwise.
     pub(super) fn follow(&mut self, catalog: Arc<Catalog>) {
         let mut crowded = std::mem::take(&mut self.crowded);
         crowded.retain(|node| catalog.member(*node).is_some());
         *self = PlacementIndex { crowded, ..PlacementIndex::of(catalog) };
     }
 
-    /// Notes whether a node has memory for more replicas. What is to move depends on it.
+    /// Records whether a node has memory for more replicas. The planned moves depend on it.
     pub(super) fn note_capacity(&mut self, node: NodeId, has_capacity: bool) {
         let changed = if has_capacity { self.crowded.remove(&node) } else { self.crowded.insert(node) };
         if changed {
@@ -79,7 +79,7 @@ impl PlacementIndex {
         }
     }
 
-    /// Whether a node has memory for more replicas, as it said last.
+    /// Whether a node has memory for more replicas, according to its last heartbeat.
     pub(super) fn has_capacity(&self, node: NodeId) -> bool {
         !self.crowded.contains(&node)
     }

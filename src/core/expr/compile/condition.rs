@@ -154,7 +154,7 @@ fn adapted(value: Typed, other: Type, tree: &Expr) -> Result<Typed> {
 /// A literal as it is compared with values of the type `other`; `None` if it stays as it is.
 fn literal_as(other: Type, literal: &Node, tree: &Expr) -> Result<Option<(Value<'static>, Type)>> {
     Ok(match (literal, other) {
-        // What was stored as 0.1 in an f32 column is found as 0.1.
+        // Rounds the literal to f32, so that a value stored as 0.1 in an f32 column equals 0.1.
         (Node::Constant(Value::Float(number)), Type::Single) => {
             Some((Value::Float(f64::from(*number as f32)), Type::Float))
         }

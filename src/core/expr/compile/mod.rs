@@ -23,7 +23,7 @@ use super::{
 };
 use embergrid_base::types::{Error, KeyRef, Result, Timestamp, from_hex};
 
-/// How deep a tree may nest; a chain of `AND` or `OR` is one level, one of `+` as many as it has terms.
+/// The maximum depth of a tree. A chain of `AND` or `OR` is one level; a chain of `+` has one level per term.
 const MAX_DEPTH: usize = 100;
 /// The most operations. Each takes a token at least and is compiled once, so that only a part that is compiled over and over can
 /// exceed this.
@@ -222,11 +222,11 @@ fn widened(node: Node, from: Type, to: Type) -> Node {
 }
 
 fn unsupported(tree: &Expr) -> Error {
-    // The tree's text may be long, and deeper than this stack: say where, not what.
+    // The tree may be long, and too deep to format on this stack, so report only its position.
     Error::invalid(format!("this kind of expression is not supported{}", at(tree)))
 }
 
-/// Where a tree starts in the text, as far as its leftmost leaf knows.
+/// The position of a tree in the text, taken from its leftmost leaf.
 fn start(mut tree: &Expr) -> Location {
     loop {
         tree = match tree {
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(compiled("__key = 'a' OR __key = 'b'", 7), Ok(()));
         let error = compiled("__key = 'a' OR __key = 'b'", 6).unwrap_err();
         assert!(error.message.starts_with("the expression has more than"), "{error}");
-        // What comes after the last operation is not looked at.
+        // Compilation stops at the operation limit, so the unknown column is not reported.
         assert_eq!(compiled("__key = 'a' OR absent = 'b'", 4).unwrap_err(), error);
     }
 }

@@ -44,10 +44,10 @@ fn whatever_is_nested_is_compiled_and_evaluated_once() {
     }
 }
 
-/// What is compared several times is compared as if it were written several times.
+/// Forms that compare one operand several times equal their expansions.
 #[test]
 fn short_forms_mean_what_they_stand_for() {
-    // What cannot be compared is refused at another column.
+    // A type error is reported at a different column in each form, so drop the position.
     let outcome = |text: &str| value(text).split(" at column").next().unwrap().to_owned();
     let families: [&[&str]; 4] = [
         &["small", "7", "zero", "absent", "NULL", "1.5", "nan", "big", "0 * small"],
@@ -85,7 +85,7 @@ fn long(letters: usize) -> Vec<u8> {
     builder.finish().unwrap()
 }
 
-/// What the text comes to on a row with a long `name`.
+/// Evaluates the text on a row with a long `name`.
 fn on_long(letters: usize, text: &str) -> String {
     let (schema, bytes, steps) = (schema(), long(letters), StepBudget::for_row());
     let source = Source::row(RowRef::new(&schema, &bytes).unwrap(), KeyRef::I64(42), &steps);

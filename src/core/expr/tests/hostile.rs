@@ -33,7 +33,7 @@ fn deep_and_long_texts_are_refused_or_evaluated() {
             ("INTERVAL (", "1", ")"),
             ("SELECT (", "1", ")"),
             ("EXISTS (SELECT ", "1", ")"),
-            // What can be read in two ways at each level.
+            // Constructs that are ambiguous at each level.
             ("POSITION(SUBSTRING(small FROM ", "1", "))"),
             ("small IN (SELECT - ", "1", ")"),
             ("EXISTS (SELECT * FROM (a JOIN ", "b", "))"),

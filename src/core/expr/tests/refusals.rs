@@ -1,4 +1,4 @@
-//! What is no expression.
+//! Invalid expressions.
 
 use super::value;
 

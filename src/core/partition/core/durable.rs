@@ -63,7 +63,7 @@ impl Core {
         self.state.persistence.is_filling()
     }
 
-    /// What is left when the replica is removed.
+    /// The state that remains when the replica is removed.
     pub fn into_dormant(mut self) -> Dormant {
         if self.is_filling() {
             self.state.persistence.discard();

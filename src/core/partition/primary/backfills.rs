@@ -25,7 +25,7 @@ use crate::{
     store::{Parts, Record},
 };
 
-/// The bytes of events at which a journal is given up: its job was cancelled, or has to begin anew.
+/// The size in bytes at which a journal is dropped: its job was cancelled, or has to start over.
 const MAX_JOURNAL_BYTES: usize = 8 << 20;
 
 /// For each map that is being backfilled, the events that were appended since the barrier.

@@ -72,7 +72,7 @@ impl Primary<'_> {
         for (id, WaitingOperation { op, scoring, .. }) in affected {
             let event = scoring.map(|scoring| scoring.write).filter(|write| write.event.is_some());
             match event.zip(view.maps.get(&op.request.map)) {
-                // An admitted event keeps its features and its place (rule 29).
+                // An admitted event keeps its features and its position in its entity's order (rule 29).
                 Some((write, map)) => requests.scoring.begin(op, Some(id), write, None, map.clone(), effects),
                 None => requests.start(op, Some(id), effects),
             }

@@ -1,6 +1,6 @@
-//! Eviction: a primary removes rows of a cache, so that a full node has room. Backups get ordinary removals.
+//! Eviction: a primary removes rows of a cache to free memory on a full node. Backups get ordinary removals.
 //!
-//! How much is evicted, and in which partitions, is decided by the [worker](crate::worker).
+//! The [worker](crate::worker) decides how much is evicted, and in which partitions.
 
 use embergrid_base::types::{MapId, Seq};
 
@@ -24,11 +24,11 @@ const TRIES: usize = 4;
 pub struct Eviction {
     /// The bytes that are wanted. One eviction may free fewer, or a row more.
     pub bytes: u64,
-    /// Rows that were written by this entry or later stay: they are what room is made for.
+    /// Rows that were written by this entry or later are spared: the eviction frees memory for them.
     pub spares_from: Seq,
 }
 
-/// What an [`Eviction`] has removed.
+/// The result of an [`Eviction`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evicted {
     /// The number of rows.
@@ -57,7 +57,7 @@ impl Operations<'_> {
     fn victims(&self, map: MapId, eviction: Eviction) -> Vec<Record> {
         let store = &self.log.state.store;
         let most = store.len(map).div_ceil(ROWS_PER_EVICTED).min(MAX_EVICTED);
-        // Replicas are told what was chosen, so it does not matter by what.
+        // Replicas receive the chosen rows, so the choice need not be reproducible.
         let first = self.log.next_seq().0.wrapping_mul((MAX_EVICTED * TRIES) as u64);
         let candidates = (0..(most * TRIES) as u64)
             .map_while(|attempt| store.eviction_candidate(map, first.wrapping_add(attempt)))

@@ -38,7 +38,7 @@ pub(super) fn forget(
     }
     let is_applied = !changes.is_empty();
     if is_applied {
-        // A backfill under way begins anew: it may hold events of rows that were removed since.
+        // A running backfill starts over: it may hold events of rows that were removed since.
         log.maintenance.journals.end(map);
     }
     Ok(Stored::new(changes, is_applied))

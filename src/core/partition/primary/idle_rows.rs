@@ -37,8 +37,8 @@ struct RowSweep {
 }
 
 impl IdleRows {
-    /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep begins anew: ages count
-    /// steps of another length.
+    /// Begins the sweeps of new maps, and ends those of dropped ones. With another `max_idle` a sweep restarts: ages
+    /// count steps of another length.
     pub(super) fn cut_over(&mut self, view: &View, context: &Context, store: &Writer) {
         let ended = self.0.extract_if(.., |map, sweep| view.max_idle_ms.get(map) != Some(&sweep.max_idle_ms));
         ended.for_each(|(map, _)| store.reset_ages(map));

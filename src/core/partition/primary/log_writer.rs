@@ -127,8 +127,8 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// A node that has to keep the bytes that a write adds, and has no room for them (rule 12). An expiry or a
-    /// missing score, which take a few, are always taken.
+    /// A node that would have to store the bytes that a write adds, and has reached its memory limit (rule 12). An
+    /// expiry or a missing score, which add only a few bytes, are always accepted.
     pub(in crate::partition) fn full_node(&self, before: Option<&Record>, value: &[u8]) -> Option<NodeId> {
         let full = &self.context.full;
         if full.is_empty() || before.is_some_and(|before| value.len() <= before.value().len()) {
@@ -157,7 +157,7 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// The refusal of a write for which a node has no room.
+    /// The error for a write that is refused because a node has reached its memory limit.
     #[cold]
     pub(in crate::partition) fn memory_limit_error(&self, node: NodeId) -> Error {
         let partition = self.context.partition;
@@ -259,9 +259,8 @@ impl LogWriter<'_> {
         effects.push(Effect::Publish(entry.clone()));
     }
 
-    /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their
-    /// requests need no place among the operations in progress: the entries are committed before any request
-    /// is admitted.
+    /// Takes over the entries that a previous primary left uncommitted, as if they were appended here. Their requests
+    /// do not count as operations in progress: the entries are committed before any request is admitted.
     pub(super) fn adopt_tail(&mut self) {
         let entries: Vec<_> = self.state.tail.iter().cloned().collect();
         for entry in entries {

@@ -229,7 +229,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Writes the row, if there is room for it: at once, or together with its features and scores.
+    /// Writes the row, if memory allows: at once, or together with its features and scores.
     fn write(
         &self,
         op: &Operation,

@@ -147,7 +147,7 @@ impl Scoring<'_> {
         }
     }
 
-    /// Prepares a write to wait: it holds the lock of its key, and as an event its place among those of its entity.
+    /// Prepares a write to wait: it holds the lock of its key and, if it is an event, its position in its entity's queue.
     fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
         let table = &mut self.operations.table;
         let id = held.unwrap_or_else(|| table.new_id());
@@ -193,7 +193,7 @@ impl Scoring<'_> {
         self.operations.complete(op, held, completion, effects);
     }
 
-    /// Decides anew which scores a write keeps: one that the old row was owed may have come while the write waited.
+    /// Decides again which scores a write keeps: a missing score of the old row may have arrived while the write waited.
     fn completion(
         &self,
         op: &Operation,

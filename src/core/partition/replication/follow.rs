@@ -95,8 +95,7 @@ impl Follower {
         self.is_ack_due = true;
     }
 
-    /// Appends one entry. An uncommitted entry of an earlier epoch in its place is truncated, with all after
-    /// it.
+    /// Appends one entry. An uncommitted entry of an earlier epoch at the same seq is truncated, with all after it.
     fn append_one(&self, entry: Arc<Entry>, committed: Seq, state: &mut ReplicaState) {
         let Position { seq, .. } = entry.position;
         if seq <= state.committed().seq {

@@ -61,7 +61,7 @@ pub enum Body {
     },
     /// From the primary to a learner: a part of the copy that the learner starts from.
     Fill {
-        /// The epoch in which this fill began. A fill of a later one starts anew.
+        /// The epoch in which this fill began. A fill of a later epoch starts over.
         fill: Epoch,
         /// The number of the part, from 0.
         number: u32,
@@ -100,7 +100,7 @@ pub enum Body {
         node: NodeId,
         /// Its commit point, if it is a finished copy.
         committed: Option<Position>,
-        /// How the copy compares.
+        /// The copy's standing relative to the primary's log.
         standing: Standing,
     },
     /// From an unverified backup: its log does not have the entry that the primary's frame follows.
@@ -119,7 +119,7 @@ pub enum Verdict {
     Missed,
     /// The rows differ from the primary's: the fill has failed.
     Differs,
-    /// The learner has the state up to this entry, and has not begun anew.
+    /// The learner has kept its state up to this entry.
     Has(Position),
     /// The part, or the complete copy, is on its way to the disk.
     Saving,

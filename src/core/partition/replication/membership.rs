@@ -38,7 +38,7 @@ pub enum Proposal {
         /// The replica.
         join: JoinId,
     },
-    /// The appointed backup becomes the primary in place of this one.
+    /// The appointed backup replaces this primary.
     HandOver {
         /// The backup.
         join: JoinId,
@@ -48,7 +48,7 @@ pub enum Proposal {
         /// The backup.
         join: JoinId,
     },
-    /// The copy on a node has more than this unverified primary, and takes its place.
+    /// The copy on a node has more than this unverified primary, and becomes the primary.
     Yield {
         /// The node.
         node: NodeId,
@@ -162,8 +162,8 @@ impl Membership<'_> {
         self.log.advance(effects);
     }
 
-    /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node has
-    /// no room for the rest of its copy.
+    /// Proposes to remove a replica that has not responded for the failure timeout, and a learner whose node has no
+    /// capacity for the rest of its copy.
     fn report(&mut self, index: usize, effects: &mut Vec<Effect>) {
         let context = self.log.context;
         let peer = &mut self.log.peers.all[index];

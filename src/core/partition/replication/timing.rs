@@ -17,7 +17,7 @@ pub struct Timing {
     pub proposal_us: u64,
     /// Interval of anti-entropy.
     pub compare_us: u64,
-    /// How long an unverified primary waits for silent nodes that may have a newer copy.
+    /// The time for which an unverified primary waits for silent nodes that may have a newer copy.
     pub survey_us: u64,
 }
 

@@ -18,7 +18,7 @@ use crate::{
     partition::{Effect, context::Context, state::ReplicaState},
 };
 
-/// How a copy compares with the log of an unverified primary.
+/// The result of comparing a copy with the log of an unverified primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// It has entries that the primary lacks, and that may be committed.
@@ -30,8 +30,8 @@ pub enum Standing {
 }
 
 impl Standing {
-    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they are committed: the
-    /// primary may have committed others in their place.
+    /// Compares a copy with a log that ends at `end`. Entries that conflict with that log count only if they are
+    /// committed: the primary may have committed others instead.
     pub(in crate::partition) fn of(copy: &ReplicaState, end: Position) -> Self {
         let extends = copy.end() > end && copy.position_at(end.seq) == Some(end);
         if extends || copy.committed() > end { Standing::Ahead } else { Standing::NotAhead }
@@ -73,7 +73,7 @@ impl Survey {
         standing: Standing,
         state: &mut ReplicaState,
     ) {
-        // The uncommitted entries of an old disk may be of a later epoch than those that were committed in their place.
+        // The uncommitted entries of an old disk may be of a later epoch than those that were committed instead.
         let own = state.committed();
         let is_missed = |at: Position| {
             at > own

@@ -1,4 +1,4 @@
-//! Eviction: when there is no room, the sessions that were idle for the longest time lose their answers.
+//! Eviction: when the limits are reached, the sessions that were idle for the longest time lose their answers.
 //!
 //! The primary chooses them, and an entry of the log names them with their watermarks, so that every replica drops
 //! the same. A request below the watermark may have been executed: it is refused for as long as the session
@@ -18,12 +18,12 @@ const MAX_EVICTED: usize = 65_536;
 /// The search for idle sessions goes through all of them. So it evicts a share of them, which is one in this many.
 const SHARE: usize = 16;
 
-/// What an eviction makes room for.
+/// The purpose of an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::partition) enum EvictionGoal {
-    /// Another session.
+    /// Admit another session.
     Session,
-    /// Other answers: half of those that are kept go.
+    /// Free half of the bytes of the kept answers.
     Answers,
 }
 
@@ -205,7 +205,7 @@ mod tests {
         answer(&mut sessions, id(1, 1), 1);
         assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
         assert_eq!(sessions.choose_idle(EvictionGoal::Session), None);
-        // Another primary decides anew.
+        // A new primary decides again.
         sessions.forget_in_progress();
         assert!(sessions.choose_idle(EvictionGoal::Session).is_some());
     }

@@ -26,7 +26,7 @@ use embergrid_base::{
 
 pub(crate) const PLAIN: MapId = MapId(1);
 pub(crate) const SCORED: MapId = MapId(2);
-/// What the wall clock says when the bench's own clock says zero.
+/// The wall-clock time at which the bench's monotonic clock is zero.
 pub(crate) const WALL: i64 = 1_000_000;
 
 pub(crate) struct Bench {

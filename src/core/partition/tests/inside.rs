@@ -1,4 +1,4 @@
-//! What the tests of other rooms look at, or spoil, inside a replica.
+//! Lets the tests of other modules inspect or corrupt the state of a replica.
 
 use crate::partition::{Core, Limits, admission::Admission, sessions::RequestStatus};
 use embergrid_base::types::{Key, MapId, RequestId, SessionId};

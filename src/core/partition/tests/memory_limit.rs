@@ -1,4 +1,4 @@
-//! Rule 12 and memory: a write that adds bytes is refused while a node that has to keep them has no room.
+//! Rule 12 and memory: a write that adds bytes is refused while a node that has to keep them is full.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use embergrid_base::types::{MapId, NodeId, Now, Seq};
 
 const NOTHING: [&str; 0] = [];
 
-/// These nodes have no room, and all others have.
+/// Marks exactly these nodes as full.
 fn fill(bench: &mut Bench, nodes: &[u64]) {
     let nodes = nodes.iter().map(|node| (NodeId(*node), WhenFull::Refuse)).collect();
     assert_eq!(bench.input(Input::Full(Arc::new(nodes))), NOTHING);

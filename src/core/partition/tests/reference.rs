@@ -104,7 +104,7 @@ struct Reference {
     requests: Vec<(Request, Option<Result<Outcome, Error>>)>,
     /// By key, in order of arrival, who is not answered.
     waiting: BTreeMap<String, VecDeque<usize>>,
-    /// What has been asked, by nonce: the amount.
+    /// The amount in each score request, by nonce.
     asked: BTreeMap<u64, f64>,
     /// Whether the latest result of the model was a refusal.
     is_refusing: bool,

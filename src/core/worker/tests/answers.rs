@@ -1,4 +1,4 @@
-//! What is kept for retries is bounded for all partitions of a node together (protocol rule 11).
+//! The answers kept for retries are bounded over all partitions of a node (protocol rule 11).
 
 use super::sole::{PARTITIONS, sole_holder, tick};
 use crate::{

@@ -1,4 +1,4 @@
-//! Caches make room on a full node, for any map in any partition (protocol rule 12).
+//! Caches are evicted on a full node, for writes to any map in any partition (protocol rule 12).
 
 use std::{ops::Range, sync::Arc};
 

@@ -25,7 +25,7 @@ fn proposals(asked: impl IntoIterator<Item = Proposed>) -> Proposals {
     proposals
 }
 
-/// How many changes a command has.
+/// The number of changes in a command.
 fn changes(command: &Command) -> usize {
     let Command::Configure(changes) = command else { panic!("{command:?}") };
     changes.len()

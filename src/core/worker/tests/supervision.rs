@@ -130,7 +130,7 @@ fn partitions_without_a_lease_are_reported_until_they_are_served_again() {
     handle(&mut here, Input::Catalog(Arc::new(founded())));
     handle(&mut there, Input::Catalog(Arc::new(founded())));
     let at = |ms: u64| Now { mono_us: ms * 1_000, ..Now::default() };
-    // What node 2 finds unserved, after node 1 has reported these partitions.
+    // The partitions that node 2 considers unserved, after node 1 has reported these.
     let mut heard = |ms, unserved: &[PartitionId]| {
         let mut effects = Vec::new();
         here.report(at(ms), unserved, &mut effects);

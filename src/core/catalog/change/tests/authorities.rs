@@ -1,4 +1,4 @@
-//! A new authority is announced before it is in force.
+//! A new CA is announced before it becomes active.
 
 use super::placement::{applied, node};
 use crate::catalog::{Authority, Catalog, Command, Founding, Response};

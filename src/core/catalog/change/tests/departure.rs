@@ -103,7 +103,7 @@ fn who_falls_away_stays_eligible_while_nothing_can_commit() {
     assert_eq!(short.eligible, [one], "a primary that falls away has every committed entry");
     assert_eq!(health(&catalog, 0), Health::Unavailable, "no write can commit");
 
-    // It is not filled anew while it may be needed; it never lacked an entry, so it can be admitted as it is.
+    // It is not refilled while it may be needed; it never lacked an entry, so it can be admitted as it is.
     applied(&mut catalog, &welcome(1));
     let error = change(&mut catalog, 0, Step::AddLearner { node: NodeId(1) }).unwrap_err();
     assert_eq!(error.message, "partition 0: the node 0000000000000001 holds replica 1 of it");
@@ -113,7 +113,7 @@ fn who_falls_away_stays_eligible_while_nothing_can_commit() {
     change(&mut again, 0, Step::Admit { join: one.join }).unwrap();
     assert_eq!((&held(&again, 0).in_sync[..], &held(&again, 0).eligible[..]), (&[two, one][..], &[][..]));
 
-    // With another one in its place it is not needed any more.
+    // Once another replica has replaced it, it is no longer needed.
     applied(&mut catalog, &welcome(3));
     change(&mut catalog, 0, Step::AddLearner { node: NodeId(3) }).unwrap();
     change(&mut catalog, 0, Step::Admit { join: JoinId(4) }).unwrap();
@@ -198,7 +198,7 @@ fn an_operator_may_give_up_what_is_unavailable() {
     assert_eq!(applied(&mut catalog, &reset(false)), Response::Reset { partitions: 0 });
     assert_eq!(applied(&mut catalog, &reset(true)), Response::Reset { partitions: 3 });
     assert_eq!(primaries(&catalog), BTreeMap::from([(1, 4), (2, 4), (3, 4)]));
-    // What it brings back is nobody's replica.
+    // The node returns without replicas.
     applied(&mut catalog, &welcome(4));
     assert!(catalog.configurations().iter().all(|held| held.replica_at(NodeId(4)).is_none()));
 

@@ -454,7 +454,7 @@ proptest! {
         }
     }
 
-    /// Whatever happens, every binding names a map and a version that are there, and no two write one column.
+    /// After any commands, every binding names an existing map and model version, and no two write the same column.
     #[test]
     fn bindings_never_dangle(commands in prop::collection::vec(commands(), 1..60)) {
         let mut catalog = after(&[found()]);

@@ -1,4 +1,4 @@
-//! Who holds what: founding, starts, learners, admissions, removals.
+//! Replica placement: founding, starts, learners, admissions, removals.
 
 use std::collections::BTreeMap;
 

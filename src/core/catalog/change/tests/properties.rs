@@ -1,4 +1,4 @@
-//! Whatever is proposed, and whoever fails, the placement stays sound.
+//! The placement keeps its invariants under any proposals and failures.
 
 use proptest::prelude::*;
 

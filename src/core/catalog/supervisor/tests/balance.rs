@@ -18,7 +18,7 @@ fn steps(command: &Command) -> Vec<(u16, Step)> {
     changes.iter().map(|change| (change.partition.0, change.step.clone())).collect()
 }
 
-/// What the primaries propose of a configuration, if everything is well.
+/// The step that a healthy primary proposes under a configuration.
 fn answer(held: &Configuration) -> Option<Step> {
     let admit = held.learners.first().map(|learner| Step::Admit { join: learner.join });
     held.successor.map(|join| Step::HandOver { join }).or(admit)
@@ -57,7 +57,7 @@ fn settle(bench: &mut Bench, heard: &[u64]) -> Vec<(u16, Step)> {
     panic!("it does not come to rest: {:?}", bench.catalog.moves(&BTreeSet::new()));
 }
 
-/// What is proposed is applied, and answered; how much that was.
+/// Applies and answers all pending proposals. Returns their number.
 fn go_on(bench: &mut Bench, heard: &[u64], all: &mut Vec<(u16, Step)>) -> usize {
     let proposals = bench.proposals();
     for (proposal, command) in &proposals {
@@ -99,7 +99,7 @@ pub(super) fn assert_even(catalog: &Catalog) {
     assert!(catalog.configurations().iter().all(|held| held.in_sync.len() == wanted));
 }
 
-/// What is under way may have to be handed over before one replica too many can go.
+/// A move in progress may need a hand-over before its surplus replica can be dropped.
 #[test]
 fn a_node_that_joins_while_another_gets_its_share_gets_its_own() {
     for steps in [4, 8] {
@@ -219,7 +219,7 @@ fn without_capacity_the_backups_of_a_draining_node_stay() {
     assert_eq!(steps.len(), 4, "{steps:?}");
     assert!(bench.catalog.configurations().iter().all(|held| held.in_sync.len() == 3));
     assert!(bench.catalog.is_safe_to_stop(NodeId(3)));
-    // It goes, and nobody is filled in its place, for it is to come back.
+    // The node leaves, and its replicas are not rebuilt elsewhere, because it will return.
     bench.catalog.apply(&fail(3)).unwrap();
     bench.elsewhere(&welcome(3));
     bench.pass(500, &[2, 3]);

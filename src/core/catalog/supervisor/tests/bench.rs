@@ -59,7 +59,7 @@ pub(super) struct Bench {
     pub(super) supervisor: Supervisor,
     pub(super) catalog: Catalog,
     pub(super) now_ms: u64,
-    /// What nodes say that they have room for; others have for everything.
+    /// The headroom that nodes report. Those that are not listed take rows and replicas.
     pub(super) headroom: BTreeMap<u64, Headroom>,
     /// The nodes that say that their disks are full.
     pub(super) full_disks: BTreeSet<u64>,

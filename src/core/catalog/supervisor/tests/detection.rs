@@ -192,7 +192,7 @@ fn what_is_not_answered_is_proposed_again() {
     bench.outcome(first, Err(Error::unavailable("nobody leads")));
     bench.pass(100, &[]);
     assert_eq!(bench.commands(), []);
-    // What fails is tried again a moment later.
+    // A failed proposal is retried after a short pause.
     bench.outcome(second, Err(Error::unavailable("nobody leads")));
     assert_eq!(bench.commands(), []);
     bench.pass(100, &[]);

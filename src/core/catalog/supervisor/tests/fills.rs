@@ -213,7 +213,7 @@ fn a_node_without_memory_for_a_replica_is_given_none() {
     let is_short = |held: &&Configuration| held.in_sync.len() < 2;
     assert_eq!(bench.catalog.configurations().iter().filter(is_short).count(), 0);
 
-    // Replicas are spread evenly as soon as there is room.
+    // Replicas are spread evenly as soon as there is capacity.
     bench.headroom.clear();
     for _ in 0..40 {
         bench.pass(100, &[1, 2, 3]);

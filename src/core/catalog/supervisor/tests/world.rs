@@ -60,11 +60,11 @@ impl Peer {
     }
 }
 
-/// What happens later.
+/// A scheduled event.
 enum Event {
     Input(u64, Incarnation, Input),
     Grant(Grant),
-    /// A proposal reaches the log, through whoever leads by then.
+    /// A proposal reaches the log, through the node that leads by then.
     Propose(u64, Incarnation, ProposalId, Box<Command>),
     /// The control group says whether the node leads.
     Evaluate(u64, Incarnation, u64),

@@ -102,7 +102,7 @@ pub enum Part {
         /// The checksum over all rows.
         checksum: u64,
     },
-    /// In place of a copy: the learner keeps its state, and the entries after it follow (rule 40).
+    /// Instead of a copy: the learner keeps its state, and the entries after it follow (rule 40).
     Resume {
         /// The last entry that the learner has committed.
         at: Position,

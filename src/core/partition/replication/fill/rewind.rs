@@ -1,7 +1,8 @@
 //! A complete copy has the rows of its retained log twice: in the store, and in the entries. It keeps them once (rule 51).
 //!
-//! The rows are rewound to the log's floor, and the entries are applied again. Then the store shares its rows with the entries,
-//! as at the primary. The snapshot for the disk is taken in between, so it lacks what the entries after it bring.
+//! The rows are rewound to the start of the retained log, and the entries are applied again. Then the store shares its
+//! rows with the entries, as at the primary. The snapshot for the disk is taken in between, so it lacks what the
+//! entries after it bring.
 //!
 //! Maps, histories and sessions are not rewound. In that snapshot they are ahead of the log, as in any copy, and the replay of
 //! the entries leaves them as they are.
@@ -16,12 +17,12 @@ use crate::{
     store::{Record, Writer},
 };
 
-/// Calls `look` on the state as of the log's floor, and restores it with shared rows.
+/// Calls `look` on the state as of the start of the retained log, and restores it with shared rows.
 fn rewound<T>(state: &mut ReplicaState, look: impl FnOnce(&ReplicaState) -> T) -> T {
     let floor = Log::new(state.log.floor(), state.log.catalog(), &Limits::default());
     let (mut log, tail) = (mem::replace(&mut state.log, floor), mem::take(&mut state.tail));
     let changes = log.entries_mut().rev().flat_map(|entry| entry.changes.iter().rev());
-    // The entries would mend what these faults have spoilt.
+    // Reapplying the entries would repair the damage of these mutants, and so hide them.
     let is_rewound = !Mutant::spoils_copies();
     for (map, old, new) in changes.filter_map(Change::row).filter(|_| is_rewound) {
         replace(&mut state.store, map, new, old);
@@ -37,7 +38,7 @@ pub(in crate::partition) fn share_rows(state: &mut ReplicaState) {
     rewound(state, |_| ());
 }
 
-/// The same, with a snapshot as of the log's floor.
+/// Like [`share_rows`], and returns a snapshot as of the start of the retained log.
 pub(in crate::partition) fn snapshot_at_floor(state: &mut ReplicaState) -> Snapshot {
     rewound(state, Snapshot::of)
 }

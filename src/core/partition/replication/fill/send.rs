@@ -48,7 +48,7 @@ enum Stage {
     Reading(Position),
     /// The log has these entries. Only the check follows.
     Resume(Position),
-    /// In place of these two: the log goes to the disk of a learner that is copied.
+    /// Instead of these two: the log goes to the disk of a learner that is copied.
     Shipping(Box<Shipper>),
     Rows(Rows),
     Ended,
@@ -249,7 +249,7 @@ impl Sender {
         shipper.take_wanted()
     }
 
-    /// Takes the entries that were read for the learner. If they do not close the gap, it is copied anew.
+    /// Takes the entries that were read for the learner. If they do not close the gap, it gets a full copy.
     pub(in crate::partition) fn take_read(&mut self, entries: &[Arc<Entry>], state: &mut ReplicaState) {
         let has = match &mut self.stage {
             Stage::Reading(has) => *has,

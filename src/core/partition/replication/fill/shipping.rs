@@ -57,7 +57,8 @@ impl Shipper {
         self.read = match read {
             Read::Idle if state.persistence.is_logging() && !Mutant::ShipsNoOlderLog.is_on() => {
                 let (after, max_bytes) = (Position { seq: after, ..floor }, self.page_bytes());
-                // Beyond the floor, which has moved on by the time that the learner has the page.
+                // Read past the start of the log in memory, which will have advanced by the time that the learner has
+                // the page.
                 Read::Wanted(LogRange { after, upto: state.committed().seq, max_bytes, may_skip: true })
             }
             Read::Wanted(_) | Read::UnderWay => read,
@@ -126,8 +127,8 @@ impl Shipper {
 pub(in crate::partition) struct Shipment(Option<(Epoch, u32)>);
 
 impl Shipment {
-    /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, begins the log anew. False if the page
-    /// is malformed.
+    /// Logs a page, unless it is a duplicate. The first page of a fill, and one after a gap, starts a new log. False if
+    /// the page is malformed.
     pub(in crate::partition) fn take(
         &mut self,
         (fill, number): (Epoch, u32),

@@ -21,7 +21,7 @@ pub(crate) struct Control {
     grants: BTreeMap<NodeId, u64>,
 }
 
-/// What the control group does of its own accord.
+/// A change that the control group makes on its own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command {
     AddLearner(NodeId),

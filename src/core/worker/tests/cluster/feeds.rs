@@ -26,7 +26,7 @@ fn subscribed() -> Cluster {
     cluster
 }
 
-/// How many events the subscriber was told since.
+/// The number of events that the subscriber has received since the last call.
 fn told(cluster: &mut Cluster) -> usize {
     let events = std::mem::take(&mut cluster.events).into_iter();
     let count = |event| match event {

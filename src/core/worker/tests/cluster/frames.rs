@@ -1,4 +1,4 @@
-//! Whatever replicas say survives being written down and read.
+//! Every frame survives serialization.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::{
 };
 use embergrid_base::types::{RequestId, RowVersion, SessionId};
 
-/// What frames say: bodies, parts, verdicts, changes, answers.
+/// The variants that frames can hold: bodies, parts, verdicts, changes, answers.
 const NAMES: [&str; 24] = [
     "Prepare",
     "Prepared",

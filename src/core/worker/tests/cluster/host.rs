@@ -14,7 +14,7 @@ use embergrid_base::types::{Generation, NodeId, Now, PlacementVersion, Timestamp
 pub(crate) struct Host {
     pub(crate) node: NodeId,
     pub(crate) worker: Worker,
-    /// How many configurations there were when it heard of one last.
+    /// The number of configurations that existed when it last received one.
     pub(crate) known: usize,
     /// Every reader that it ever had since it started.
     pub(crate) readers: Vec<Reader>,
@@ -52,7 +52,7 @@ impl Host {
         &mut self.worker.units[0].replica.as_mut().unwrap().core
     }
 
-    /// Its replicas keep few entries for whoever resumes, from the next one on.
+    /// Makes its future replicas retain only a few log entries.
     pub(crate) fn keep_short_log(&mut self) {
         self.limits.log_entries = 8;
         self.worker.setup.limits = self.limits;
@@ -82,7 +82,7 @@ impl Host {
         self.worker.serve_feeds(effects);
     }
 
-    /// What it has to say to other nodes.
+    /// Takes its outgoing frames.
     pub(crate) fn frames(&mut self) -> Vec<(NodeId, Frame)> {
         let mut sent = Vec::new();
         self.worker.send_frames(|to, _, frames| sent.extend(frames.map(|frame| (to, frame))));

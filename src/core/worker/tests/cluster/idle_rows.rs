@@ -1,4 +1,4 @@
-//! Rule 24: a new primary begins the idle time anew.
+//! Rule 24: a new primary resets the idle time.
 
 use super::*;
 use crate::partition::tests::map_expiry::{EXPIRING, with_max_idle};

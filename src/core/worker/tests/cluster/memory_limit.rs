@@ -1,4 +1,4 @@
-//! Nodes without room for more rows: nothing falls out of sync for it, and nothing is copied to them.
+//! Nodes at their memory limit: no replica falls out of sync because of it, and nothing is copied to them.
 
 use std::sync::Arc;
 

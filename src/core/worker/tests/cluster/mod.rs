@@ -72,7 +72,7 @@ pub(crate) struct Cluster {
     pub(crate) scores: Vec<(NodeId, ScoreTask)>,
     pub(crate) forwarded: Vec<(NodeId, Request)>,
     pub(crate) differences: Vec<Difference>,
-    /// What subscribers are told.
+    /// The messages for subscribers.
     pub(crate) events: Vec<feed::Effect>,
     pub(crate) history: History,
 }
@@ -254,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// What the control group makes of the oldest proposal.
+    /// Lets the control group decide the oldest proposal.
     pub(crate) fn decide(&mut self) -> bool {
         let Proposed { generation, epoch, change, .. } = self.proposed.remove(0);
         self.control.propose(generation, epoch, change)
@@ -264,7 +264,7 @@ impl Cluster {
         assert!(self.control.command(command, self.now_us), "{command:?}");
     }
 
-    /// What the host's present reader gives.
+    /// Reads a row with the host's current reader.
     pub(crate) fn read(&mut self, node: u64, map: MapId, key: &str) -> Result<Option<Record>, NotServing> {
         let now_us = self.now_us;
         let host = self.host(node);

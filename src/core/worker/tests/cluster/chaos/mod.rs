@@ -269,7 +269,7 @@ impl Chaos {
                 self.seen.handed_over += usize::from(is_applied);
                 if is_applied {
                     if self.dice.chance(300) {
-                        // Who handed over is cut off before it hears so: the next primary goes on without it.
+                        // The old primary is cut off before it learns of the hand-over: the next primary goes on without it.
                         self.cluster.control.command(Command::Fail(by), self.cluster.now_us);
                     }
                     self.spread();
@@ -289,7 +289,7 @@ impl Chaos {
         }
     }
 
-    /// Whoever holds a reader may read with it, whatever has become of the replica.
+    /// Reads with any reader that was handed out, even if its replica is gone.
     fn read(&mut self) {
         let node = self.any_host();
         let key = any_key(&mut self.dice);

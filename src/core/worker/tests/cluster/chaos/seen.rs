@@ -1,6 +1,6 @@
-//! What happened in a run.
+//! Counts the events of a run.
 
-/// What a run saw: a run in which nothing happens proves nothing.
+/// The events of a run, by number: a run in which nothing happens proves nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seen {
     pub(super) promoted: usize,
