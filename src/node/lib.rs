@@ -1,4 +1,5 @@
-//! What runs the pure machines of `embergrid-core`: the network between nodes, consensus, scoring, and the threads.
+//! Runs the pure state machines of `embergrid-core`: provides the peer network, consensus, scoring and
+//! threads.
 
 pub mod control;
 pub mod net;

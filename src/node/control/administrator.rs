@@ -1,4 +1,4 @@
-//! The administrator that a cluster is founded with, and its access token.
+//! The first administrator of a new cluster, and its access token.
 
 use std::{fs, io, path::Path};
 
@@ -9,23 +9,23 @@ use super::{
 };
 use embergrid_base::types::{AccessToken, Digest, Error, Result};
 
-/// The file in the data folder of the founding node.
+/// The token file in the data directory of the bootstrapping node.
 const FILE: &str = "admin.token";
 
-/// How the administrator of a cluster that this node founds gets its access token.
+/// The source of the first administrator's access token, if this node bootstraps the cluster.
 #[derive(Clone, Debug, Default)]
 pub enum FirstAdministrator {
-    /// There is no administrator: until users are added, clients need no token.
+    /// No administrator: clients need no token until users are added.
     #[default]
     None,
-    /// The operator has given the same token to all nodes.
+    /// The operator has configured the same token on all nodes.
     Given(AccessToken),
-    /// The founding node generates a token and writes it to `admin.token` in its data folder.
+    /// The bootstrapping node generates a token and writes it to `admin.token` in its data directory.
     Generated,
 }
 
 impl Group {
-    /// The digest of the first administrator's token, for the founding.
+    /// Returns the digest of the first administrator's token, for the bootstrap command.
     pub(super) async fn first_administrator(&self, options: &Options) -> Result<Option<Digest>> {
         match &options.administrator {
             FirstAdministrator::None => Ok(None),
@@ -49,8 +49,8 @@ fn no_folder() -> Error {
     .hint("set EMBERGRID_ADMIN_TOKEN_FILE, or give the node a folder: `--data-dir DIR`")
 }
 
-/// The token in the file, which is written if it is not there. An attempt to found the cluster that was interrupted has left
-/// one, and nobody has seen another.
+/// Reads the token file, or creates it. An existing file comes from an interrupted bootstrap, and its token
+/// is the only one that the operator can have seen.
 fn token_in(folder: &Path) -> Result<AccessToken> {
     let path = folder.join(FILE);
     let refuse = |error: io::Error| Error::internal(format!("the file `{}`: {error}", path.display()));
@@ -66,7 +66,7 @@ fn token_in(folder: &Path) -> Result<AccessToken> {
     }
 }
 
-/// A token that nobody can guess.
+/// Generates a cryptographically random token.
 pub(crate) fn random_token() -> Result<AccessToken> {
     random_bytes().map(AccessToken::new)
 }

@@ -1,26 +1,28 @@
-//! PURE: whether a leader goes on speaking as one.
+//! PURE: Raft's CheckQuorum, which openraft 0.9 lacks.
 //!
-//! A leader that nobody answers decides nothing; but where it can still be heard, the others would wait for it, and elect
-//! nobody. So Raft has it step down when it has not heard a majority for an election timeout (Ongaro, "Consensus: Bridging
-//! Theory and Practice", 2014, section 6.2). Consensus as we have it does not: such a leader falls silent here instead, for
-//! long enough that others miss it. If none of them is elected it tries again. Time is counted in steps.
+//! A leader that gets no responses cannot commit. If its heartbeats still arrive, they also keep the
+//! followers from electing another leader. Raft therefore has a leader step down after an election timeout
+//! without responses from a majority (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 6.2).
+//! Here the leader stops sending instead, for long enough that the followers time out. It resumes if none of
+//! them is elected. Time is counted in steps.
 
 use super::election_timer::REPLACED_STEPS;
 
-/// For so long a leader speaks to a majority that does not answer: 500 ms.
+/// The time for which a leader keeps sending without responses from a majority: 500 ms.
 const SPEAKING_STEPS: u32 = 25;
-/// For so long it is silent then: the others have time to elect one of them.
+/// The pause that follows, long enough for the followers to elect a new leader.
 const SILENT_STEPS: u32 = REPLACED_STEPS + SPEAKING_STEPS;
 
-/// What a leader knows of those who hear it.
+/// Decides whether a leader may send heartbeats and entries.
 #[derive(Debug, Default)]
 pub(super) struct Audience {
-    /// Steps since a majority answered.
+    /// Steps since a majority last responded.
     unanswered: u32,
 }
 
 impl Audience {
-    /// A step has passed, in which a majority has answered of late or not; whether the leader speaks in the next one.
+    /// Advances one step. `answers` is whether a majority has responded recently. Returns whether the leader
+    /// may send during the next step.
     pub(super) fn step(&mut self, answers: bool) -> bool {
         self.unanswered = if answers { 0 } else { self.unanswered.saturating_add(1) };
         self.unanswered % (SPEAKING_STEPS + SILENT_STEPS) < SPEAKING_STEPS

@@ -1,41 +1,42 @@
-//! PURE: who founds a cluster.
+//! PURE: chooses the node that bootstraps a cluster.
 //!
-//! Nodes that belong to no cluster and expect to be `n` meet at their seeds. The one with the lowest id among those it
-//! sees goes first: it asks the others to count on it, and founds when `n - 1` do. A node counts on one other at most, and who founds
-//! counts on nobody: so of `n` nodes, or of any number below `2 n`, no two sets can each found a cluster, whoever sees
-//! whom. A node goes on counting on another until that one says that it does not reckon with it (any more), or was out
-//! of sight for long.
+//! Nodes without a cluster that expect `n` members discover each other through their seeds. The node with the
+//! lowest id among those it sees asks the others to promise to join it, and bootstraps the cluster once it
+//! has `n - 1` promises. A node promises to at most one other, and a node that bootstraps has promised to
+//! none. So fewer than `2 n` nodes can never form two clusters, however the network is partitioned. A promise
+//! holds until its recipient reports that the round is over, or has been unreachable for a long time.
 
 use embergrid_base::types::NodeId;
 
-/// What a node without a cluster has promised.
+/// The bootstrap state of a node without a cluster.
 #[derive(Debug)]
 pub(super) struct Birth {
     me: NodeId,
-    /// Numbers the attempts. Begins at random, so that those of the node's last start are told apart.
+    /// The number of the current round. It starts at random, to differ from the rounds before a restart.
     round: u64,
     state: State,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Free.
+    /// Neither requesting promises nor bound by one.
     Open,
-    /// It asks others to count on it.
+    /// Requesting promises from other nodes.
     Asking,
-    /// It counts on another, in that one's round.
+    /// Bound by a promise to another node, for one of that node's rounds.
     Counting { on: NodeId, round: u64 },
-    /// It founds: there is no way back.
+    /// Bootstrapping the cluster. This state is final.
     Founding,
 }
 
 impl Birth {
-    /// A node that has promised nothing.
+    /// Creates the state of a node that has made no promise.
     pub(super) fn new(me: NodeId, first_round: u64) -> Self {
         Birth { me, round: first_round, state: State::Open }
     }
 
-    /// Begins to ask others; the number of the attempt, none if this node counts on another.
+    /// Starts a round and returns its number; `None` if this node is bound by a promise or already
+    /// bootstraps.
     pub(super) fn ask(&mut self) -> Option<u64> {
         if !matches!(self.state, State::Open | State::Asking) {
             return None;
@@ -45,14 +46,15 @@ impl Birth {
         Some(self.round)
     }
 
-    /// The attempt has failed.
+    /// Abandons the current round.
     pub(super) fn give_up(&mut self) {
         if self.state == State::Asking {
             self.state = State::Open;
         }
     }
 
-    /// Enough others count on this node. False if it has come to count on another meanwhile.
+    /// Commits to bootstrapping, once there are enough promises. Returns false if this node has meanwhile
+    /// promised to another.
     pub(super) fn found(&mut self) -> bool {
         let founds = self.state == State::Asking;
         if founds {
@@ -61,16 +63,16 @@ impl Birth {
         founds
     }
 
-    /// Founds without others. False if it counts on another.
+    /// Commits to bootstrapping a cluster of one. Returns false if this node has promised to another.
     pub(super) fn found_alone(&mut self) -> bool {
         self.ask().is_some() && self.found()
     }
 
-    /// Another asks this node to count on it; whether it does.
+    /// Handles a request for a promise. Returns whether it is granted.
     pub(super) fn count_on(&mut self, on: NodeId, round: u64) -> bool {
         let may = match self.state {
             State::Open => true,
-            // The lower one goes first, or two that ask each other wait for ever.
+            // The lower id wins, or two nodes that ask each other would wait forever.
             State::Asking => on < self.me,
             State::Counting { on: counted_on, .. } => on == counted_on,
             State::Founding => false,
@@ -81,12 +83,12 @@ impl Birth {
         may
     }
 
-    /// Whether others may still be counting on this node in an attempt.
+    /// Whether promises made to this node for `round` are still binding.
     pub(super) fn reckons(&self, round: u64) -> bool {
         self.round == round && matches!(self.state, State::Asking | State::Founding)
     }
 
-    /// Whom this node counts on, and in which attempt.
+    /// The node and the round that this node has promised to.
     pub(super) fn counts_on(&self) -> Option<(NodeId, u64)> {
         match self.state {
             State::Counting { on, round } => Some((on, round)),
@@ -94,7 +96,7 @@ impl Birth {
         }
     }
 
-    /// The other one does not reckon with it in that attempt: this node is free, unless another attempt has begun.
+    /// Releases the promise for a round that is over. A promise for a later round is kept.
     pub(super) fn release(&mut self, on: NodeId, round: u64) {
         if self.state == (State::Counting { on, round }) {
             self.state = State::Open;
@@ -102,18 +104,19 @@ impl Birth {
     }
 }
 
-/// What to do about a birth, by what is seen.
+/// The next bootstrap step, given the visible nodes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// Ask these to count on this node.
+    /// Request promises from these nodes.
     Ask(Vec<NodeId>),
-    /// So many nodes are missing.
+    /// Wait for this many more nodes.
     Wait(usize),
-    /// Enough are there; this one goes first, if it wants to.
+    /// Enough nodes are visible. Let this one, which has the lowest id, try first.
     Follow(NodeId),
 }
 
-/// Judges who founds a cluster of `expected`, of those without one that `me` sees.
+/// Chooses the next step towards a cluster of `expected` nodes. `seen` are the visible nodes without a
+/// cluster.
 pub(super) fn plan(me: NodeId, expected: usize, seen: impl Iterator<Item = NodeId>) -> Plan {
     let others: Vec<NodeId> = seen.filter(|node| *node != me).collect();
     let wanted = expected.saturating_sub(1);

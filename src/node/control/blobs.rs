@@ -1,4 +1,4 @@
-//! The bytes of models, by digest.
+//! Content-addressed storage for model files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use embergrid_base::types::{Digest, Error, Result};
 
 const MODELS: &str = "models";
 
-/// The bytes of models, by digest: in the data folder, or in memory. Cheap to clone.
+/// Model files by digest, in the data directory or in memory. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Blobs(Arc<Place>);
 
@@ -38,7 +38,7 @@ impl Blobs {
         Ok(Blobs(Arc::new(Place::Folder(path))))
     }
 
-    /// Keeps `bytes`; on return they are on disk. What is there already is not written again.
+    /// Stores `bytes` durably. An intact existing file is not rewritten.
     pub async fn put(&self, bytes: Bytes) -> Result<Digest> {
         self.blocking(move |place| {
             let digest = Digest::of(&bytes);
@@ -48,7 +48,7 @@ impl Blobs {
                 }
                 Place::Folder(folder) => {
                     let name = digest.to_string();
-                    // What is damaged is not there.
+                    // A corrupt file counts as missing.
                     if !matches!(read_file(&folder.join(&name), digest), Ok(Some(_))) {
                         write_whole(folder, &name, &bytes).map_err(|error| failed(folder, &error))?;
                     }
@@ -59,7 +59,7 @@ impl Blobs {
         .await
     }
 
-    /// The bytes of this digest, if they are here.
+    /// Reads the blob with this digest; `None` if this node does not have it.
     pub async fn read(&self, digest: Digest) -> Result<Option<Bytes>> {
         self.blocking(move |place| match place {
             Place::Memory(blobs) => {
@@ -70,7 +70,7 @@ impl Blobs {
         .await
     }
 
-    /// Removes the bytes of this digest, if they are here.
+    /// Removes the blob with this digest, if it exists.
     pub async fn remove(&self, digest: Digest) -> Result<()> {
         self.blocking(move |place| match place {
             Place::Memory(blobs) => {
@@ -85,7 +85,7 @@ impl Blobs {
         .await
     }
 
-    /// Removes all but these, and what a crash left half written.
+    /// Removes all blobs except `wanted`, and temporary files left by a crash.
     pub(super) async fn keep(&self, wanted: BTreeSet<Digest>) -> Result<()> {
         self.blocking(move |place| match place {
             Place::Memory(blobs) => {

@@ -1,7 +1,7 @@
-//! The control group's database: log entries and a few facts, in one file or in memory.
+//! The control group's database: the Raft log and a few single values ([`Fact`]), in one file or in memory.
 //!
-//! A commit has two phases, each with a sync. With one, redb cannot tell a page that has decayed from one that a crash
-//! has torn: it would go back to the commit before and say nothing, and a vote would be forgotten.
+//! Commits use two phases, each with an fsync. With one phase, redb cannot distinguish a corrupt page from
+//! one torn by a crash. It would silently fall back to the previous commit, and could forget a vote.
 
 use std::{
     ops::RangeBounds,
@@ -27,10 +27,10 @@ use super::{
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const FACTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");
 
-/// Room for pages: the database is small and read at start.
+/// The size of the page cache. The database is small, and read mostly at startup.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// Why the database failed.
+/// A database error.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("the control database: {0}")]
@@ -46,7 +46,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Why work for the disk did not end well: the library takes some damage for its own mistake.
+    /// Converts the failure of a blocking task. redb panics on some kinds of corruption.
     pub(super) fn of(ended: JoinError) -> Self {
         match ended.try_into_panic() {
             Ok(panic) => {
@@ -59,7 +59,7 @@ impl Fault {
     }
 }
 
-/// One value that is replaced as a whole.
+/// The key of a value that is always replaced as a whole.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fact {
     Vote,
@@ -85,12 +85,12 @@ impl Fact {
     }
 }
 
-/// What is written in one go.
+/// Changes that are committed atomically.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) facts: Vec<(Fact, Vec<u8>)>,
     pub(super) entries: Vec<(u64, Vec<u8>)>,
-    /// Entries to remove: from here on, or up to here.
+    /// Entries to remove: from this index on, and up to `purge_to`. Both bounds are inclusive.
     pub(super) truncate_from: Option<u64>,
     pub(super) purge_to: Option<u64>,
 }
@@ -102,16 +102,16 @@ impl Batch {
     }
 }
 
-/// The database, and the lock on the folder that holds it.
+/// The database, and the lock on its directory.
 pub(super) struct Disk {
     database: Database,
     pub(super) space: Arc<DiskSpace>,
-    /// Released when the last user of the database is gone, not before.
+    /// Keeps the directory locked until the last user of the database is gone.
     folder: Option<Arc<Folder>>,
 }
 
 impl Disk {
-    /// Opens the database of a data folder, or makes one in memory.
+    /// Opens the database in a data directory, or creates one in memory.
     pub(super) fn open(folder: Option<Arc<Folder>>) -> Result<Self, Fault> {
         let Some(folder) = folder else { return Disk::of(InMemoryBackend::new(), DiskSpace::of(None), None) };
         let (backend, space) = file_in(&folder).map_err(Fault::Database)?;
@@ -119,13 +119,13 @@ impl Disk {
             return Err(Fault::Unreadable("it is empty, though the node was started before".to_owned()));
         }
         let disk = Disk::of(backend, space, Some(Arc::clone(&folder)))?;
-        // Without space changes of the metadata are refused, which is no reason not to start.
+        // A full disk blocks metadata changes, but need not prevent startup.
         let _ = disk.space.reserve();
         folder.settle().map_err(redb::Error::from)?;
         Ok(disk)
     }
 
-    /// Opens or makes the database that a backend holds.
+    /// Opens or creates a database on `backend`.
     #[cfg(test)]
     pub(super) fn on(backend: impl StorageBackend) -> Result<Self, Fault> {
         Disk::of(backend, DiskSpace::of(None), None)
@@ -143,12 +143,12 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Where it is.
+    /// The path of the database file; `None` in memory.
     pub(super) fn file(&self) -> Option<PathBuf> {
         self.folder().map(folder::database)
     }
 
-    /// The data folder that it is in, if it is on disk.
+    /// The data directory; `None` in memory.
     pub(super) fn folder(&self) -> Option<&Path> {
         self.folder.as_deref().map(Folder::path)
     }
@@ -166,7 +166,7 @@ impl Disk {
         Ok(transaction)
     }
 
-    /// Forgets all there is.
+    /// Deletes all entries and facts.
     pub(super) fn clear(&self) -> Result<(), Fault> {
         let clear = || -> Result<(), redb::Error> {
             let transaction = self.begin()?;
@@ -177,12 +177,12 @@ impl Disk {
         clear().map_err(Fault::Database)
     }
 
-    /// Writes all of it; on return it is on disk.
+    /// Commits a batch durably.
     pub(super) fn write(&self, batch: &Batch) -> Result<(), Fault> {
         self.commit(batch, Durability::Immediate).map_err(Fault::Database)
     }
 
-    /// Writes what may be lost again: it reaches the disk with the next [`Disk::write`].
+    /// Commits a batch without fsync. It becomes durable with the next [`Disk::write`].
     pub(super) fn write_lazily(&self, batch: &Batch) -> Result<(), Fault> {
         self.commit(batch, Durability::None).map_err(Fault::Database)
     }
@@ -209,12 +209,12 @@ impl Disk {
         Ok(transaction.commit()?)
     }
 
-    /// A fact's value.
+    /// Reads and decodes a fact.
     pub(super) fn fact<T: DeserializeOwned>(&self, fact: Fact) -> Result<Option<T>, Fault> {
         self.raw_fact(fact)?.map(|bytes| serde_json::from_slice(&bytes)).transpose().map_err(Fault::Content)
     }
 
-    /// A fact's bytes.
+    /// Reads a fact and verifies its checksum.
     pub(super) fn raw_fact(&self, fact: Fact) -> Result<Option<Vec<u8>>, Fault> {
         let read = || -> Result<_, redb::Error> {
             let facts = self.database.begin_read()?.open_table(FACTS)?;
@@ -226,7 +226,7 @@ impl Disk {
         Ok(Some(bytes.to_vec()))
     }
 
-    /// The entries in a range, in order.
+    /// Reads the entries in a range, in order.
     pub(super) fn entries<T: DeserializeOwned>(&self, range: impl RangeBounds<u64>) -> Result<Vec<T>, Fault> {
         let read = || -> Result<Vec<Stored>, redb::Error> {
             let log = self.database.begin_read()?.open_table(LOG)?;
@@ -235,7 +235,8 @@ impl Disk {
         decoded(&read().map_err(Fault::Database)?)
     }
 
-    /// The first entries from `start` on and before `end`, up to `most` bytes of them; at least one if there is one.
+    /// Reads entries from `start..end`, up to `max_bytes` in total. The first entry is returned whatever its
+    /// size.
     pub(super) fn entries_within<T: DeserializeOwned>(
         &self,
         start: u64,
@@ -258,7 +259,7 @@ impl Disk {
         decoded(&read().map_err(Fault::Database)?)
     }
 
-    /// The last entry.
+    /// Reads the last entry.
     pub(super) fn last_entry<T: DeserializeOwned>(&self) -> Result<Option<T>, Fault> {
         let read = || -> Result<_, redb::Error> {
             let log = self.database.begin_read()?.open_table(LOG)?;
@@ -268,7 +269,7 @@ impl Disk {
     }
 }
 
-/// The file of a data folder.
+/// Opens or creates the database file in a data directory.
 fn file_in(folder: &Folder) -> Result<(FileBackend, DiskSpace), redb::Error> {
     let file = folder::database(folder.path());
     let file = private().read(true).write(true).create(true).truncate(false).open(file)?;
@@ -281,12 +282,12 @@ fn database_on(backend: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<D
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     let mut database = builder.create_with_backend(WaitingBackend { backend, space: Arc::clone(space) })?;
-    // Of a file that was closed in good order no sums are checked otherwise.
+    // Otherwise redb verifies no checksums of a file that was closed cleanly.
     database.check_integrity()?;
     Ok(database)
 }
 
-/// An entry as it is stored.
+/// A log entry in its stored form.
 struct Stored {
     index: u64,
     value: Vec<u8>,
@@ -310,7 +311,7 @@ fn decoded<T: DeserializeOwned>(raw: &[Stored]) -> Result<Vec<T>, Fault> {
     raw.iter().map(Stored::decoded).collect()
 }
 
-/// Runs what waits for the disk where waiting harms nobody.
+/// Runs disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     disk: &Arc<Disk>,
     work: impl FnOnce(&Disk) -> Result<T, Fault> + Send + 'static,
@@ -320,7 +321,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     done.unwrap_or_else(|ended| Err(Fault::of(ended)))
 }
 
-/// Opens the database of a folder at `path`, for tests.
+/// Opens the database in the directory `path`, for tests.
 #[cfg(test)]
 pub(super) fn open_at(path: &Path) -> Disk {
     Disk::open(Some(Arc::new(Folder::open(path).unwrap()))).unwrap()

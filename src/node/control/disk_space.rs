@@ -1,11 +1,12 @@
-//! A full disk: how the control group bears it.
+//! The control group's handling of a full disk.
 //!
-//! redb takes no more writes after one has failed, and openraft ends with it. Where other nodes have the rows the node ends too, and
-//! they go on. A node that is alone would take all rows with it, though they need no disk. So there the write waits, and with it
-//! the whole group, until somebody has freed some space.
+//! redb accepts no writes after one has failed, and openraft then shuts down. If other nodes have the rows,
+//! this node exits too and they take over. A single node would lose all its rows by exiting, although serving
+//! them needs no disk. So on a single node the write blocks, and the whole group with it, until space is
+//! freed.
 //!
-//! It seldom comes to that: the log has space of its own beyond its end. Changes of the metadata leave it to what a cluster cannot do
-//! without: elections, failovers, ids of sessions.
+//! This is rare, because space is preallocated beyond the end of the database. Metadata changes may not use
+//! that reserve. It is kept for elections, failovers and session ids.
 
 use std::{
     fs::File,
@@ -26,54 +27,54 @@ use tokio::sync::watch;
 use embergrid_base::types::{Error, NodeId};
 use embergrid_core::catalog::Catalog;
 
-/// The pause before a write is tried again that found the disk full.
+/// The delay before a write is retried on a full disk.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
-/// Retries between two messages in the log: a minute.
+/// Retries between two log messages: one minute.
 const RETRIES_A_MESSAGE: u32 = 600;
 
-/// The space that the control database has on its disk.
+/// Tracks and reserves disk space for the control database.
 #[derive(Debug)]
 pub(super) struct DiskSpace {
-    /// The database, where it is a file.
+    /// The database file; `None` in memory.
     file: Option<File>,
-    /// Whether a write waits for space, rather than fail.
+    /// Whether writes block on a full disk instead of failing.
     waits: AtomicBool,
-    /// Whether one does.
+    /// Whether a write is blocked now.
     is_full: watch::Sender<bool>,
 }
 
 impl DiskSpace {
-    /// Of a database in this file, or in memory.
+    /// Tracks the space of a database in `file`, or in memory.
     pub(super) fn of(file: Option<File>) -> Self {
         DiskSpace { file, waits: AtomicBool::new(false), is_full: watch::Sender::new(false) }
     }
 
-    /// Has writes wait for space from now on, or fail without it.
+    /// Sets whether writes block on a full disk instead of failing.
     pub(super) fn set_waiting(&self, waits: bool) {
         self.waits.store(waits, Ordering::Relaxed);
     }
 
-    /// Whether a write waits for space.
+    /// Whether a write is blocked on a full disk.
     pub(super) fn is_full(&self) -> bool {
         *self.is_full.borrow()
     }
 
-    /// Returns while a write waits for space.
+    /// Waits until a write is blocked on a full disk.
     pub(super) async fn filled(&self) {
-        // Never closed: the sender is here.
+        // Cannot fail: `self` owns the sender.
         let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
     }
 
-    /// Reserves space beyond the end of the database. An error if there is none.
+    /// Preallocates space beyond the end of the database. Fails if the disk is full.
     pub(super) fn reserve(&self) -> io::Result<()> {
         match self.file.as_ref().map_or(Ok(()), reserve_ahead) {
-            // Some file systems cannot: there writes find out.
+            // Some file systems cannot preallocate. There, the write itself detects a full disk.
             Err(error) if !is_out_of_space(&error) => Ok(()),
             reserved => reserved,
         }
     }
 
-    /// Writes; without space again and again, if it may wait for that.
+    /// Runs `write`. If blocking is enabled, retries it for as long as the disk is full.
     fn write(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let (mut written, mut retries) = (write(), 0_u32);
         while written.as_ref().is_err_and(is_out_of_space) && self.waits.load(Ordering::Relaxed) {
@@ -96,21 +97,21 @@ impl DiskSpace {
     }
 }
 
-/// Whether it was refused for want of space.
+/// Whether the error means that the disk is full or a quota is exceeded.
 pub(super) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// What is said to those who would change the metadata.
+/// The error for a metadata change on a full disk.
 pub(super) fn full() -> Error {
     Error::unavailable("the disk of the data folder is full: no metadata can be changed")
         .hint("free some space there, then try again; rows are served meanwhile")
 }
 
-/// The space reserved beyond the end of the database, where there is enough.
+/// The space preallocated beyond the end of the database.
 #[cfg(target_os = "linux")]
 const AHEAD_BYTES: u64 = 4 << 20;
-/// The same on a disk that has less than [`AMPLE_BYTES`] left.
+/// The space preallocated if less than [`AMPLE_BYTES`] are free.
 #[cfg(target_os = "linux")]
 const LEAST_AHEAD_BYTES: u64 = 512 << 10;
 #[cfg(target_os = "linux")]
@@ -130,7 +131,8 @@ fn reserve_ahead(_: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Has writes wait for space while no other node is there that could go on with the rows: from now on, as the catalog changes.
+/// Makes writes block on a full disk while no other node is up. The returned future keeps this setting in
+/// line with the catalog.
 pub(super) fn wait_while_alone(
     space: Arc<DiskSpace>,
     me: NodeId,
@@ -145,7 +147,7 @@ pub(super) fn wait_while_alone(
     }
 }
 
-/// A backend whose writes may wait for space.
+/// A storage backend whose writes can block on a full disk.
 #[derive(Debug)]
 pub(super) struct WaitingBackend<B> {
     pub(super) backend: B,
@@ -163,12 +165,13 @@ impl<B: StorageBackend> StorageBackend for WaitingBackend<B> {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.space.write(|| self.backend.set_len(len))?;
-        // The space ahead went with the old end. If there is none, changes of the metadata are refused.
+        // Resizing drops the preallocated space. If it cannot be reserved again, metadata changes are
+        // refused.
         let _ = self.space.reserve();
         Ok(())
     }
 
-    /// Never tried again: after a failure the system may have forgotten what was to be written.
+    /// Never retried: after a failed fsync, the kernel may have discarded the dirty pages.
     fn sync_data(&self) -> io::Result<()> {
         self.backend.sync_data()
     }

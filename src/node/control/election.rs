@@ -1,4 +1,4 @@
-//! Elections, held when a leader is missed.
+//! Leader election with pre-vote.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,13 +19,13 @@ use super::{audience::Audience, election_timer::STEP_MS, folder::random, group::
 use crate::net::{Call, Net};
 use embergrid_base::types::NodeId;
 
-/// How long those may take that are asked for a promise.
+/// The timeout of a pre-vote request.
 const ASKING: Duration = Duration::from_millis(150);
 
-/// What a majority has heard from a leader is answered within this, but for a lost packet or a busy processor.
+/// A majority responds to a leader within this time, barring packet loss or CPU starvation.
 const ANSWERED_MS: u64 = 300;
 
-/// Asks whether the caller, whose log ends so, would be elected.
+/// A pre-vote request: would the receiver vote for a candidate whose log ends at `last`?
 #[derive(Clone, Serialize, Deserialize)]
 struct Would {
     last: Option<LogId>,
@@ -36,19 +36,20 @@ impl Call for Would {
     type Answer = Ballot;
 }
 
-/// A node's answer. Those without a vote are asked too: the candidate's list of voters may be old.
+/// A pre-vote response. Learners are asked too, because the candidate's membership may be stale.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Ballot {
     is_promised: bool,
-    /// Its log is longer than the candidate's.
+    /// The responder's log is more up to date than the candidate's.
     has_more: bool,
-    /// The last entry that it has applied.
+    /// The last entry that the responder has applied.
     committed: Option<LogId>,
-    /// Its log lacks nothing that it has acknowledged. That of a restarted node may be an old copy.
+    /// The responder's log is known to contain every entry that it has acknowledged. After a restart, it may
+    /// be an old copy.
     is_verified: bool,
 }
 
-/// The answers so far, by node.
+/// The responses so far, by node.
 struct Ballots(BTreeMap<NodeId, Ballot>);
 
 impl Ballots {
@@ -59,23 +60,24 @@ impl Ballots {
         )
     }
 
-    /// Whether the candidate has every committed entry, by Raft's own argument.
+    /// Whether a majority with verified logs grants the vote. Raft then guarantees that the candidate has
+    /// every committed entry.
     fn is_won_by_verified(&self, voters: &[BTreeSet<NodeId>]) -> bool {
         self.is_majority(voters, |ballot| ballot.is_promised && ballot.is_verified)
     }
 
-    /// Whether all of these have answered, and none has a longer log.
+    /// Whether all `awaited` nodes have responded, and no log is more up to date than the candidate's.
     fn is_longest_of(&self, mut awaited: impl Iterator<Item = NodeId>) -> bool {
         awaited.all(|node| self.0.contains_key(&node)) && self.0.values().all(|ballot| !ballot.has_more)
     }
 
-    /// The last entry that is known to be committed, and a node that has it.
+    /// The last entry known to be committed, and a node that has it.
     fn committed(&self) -> Option<(LogId, NodeId)> {
         self.0.iter().filter_map(|(node, ballot)| Some((ballot.committed?, *node))).max()
     }
 }
 
-/// Answers who asks for a promise from now on.
+/// Registers the handler of pre-vote requests.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Would { last }| {
         group.belongs(from)?;
@@ -87,12 +89,12 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
 }
 
-/// Stands for election when the leader is missed, until the group has ended. Where this node leads, it falls silent when
-/// nobody answers, and when it has handed over its vote, so that another is elected.
+/// Runs the election timer until the group shuts down. On the leader, it clears `may_send` if no majority
+/// responds or the leader is no longer a voter, so that another node gets elected.
 pub(super) async fn watch(group: Weak<Group>, speaks: Arc<AtomicBool>) {
     let mut audience = Audience::default();
     let mut steps = interval(Duration::from_millis(STEP_MS));
-    // A node that was halted has missed nothing of a leader that it could have heard.
+    // Time for which this process was paused does not count as silence of the leader.
     steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         steps.tick().await;
@@ -113,18 +115,19 @@ pub(super) async fn watch(group: Weak<Group>, speaks: Arc<AtomicBool>) {
 }
 
 impl Group {
-    /// Whether a majority has answered this leader of late.
+    /// Whether a majority has responded to this leader recently.
     fn is_answered(&self) -> bool {
         let since_ms = self.raft.metrics().borrow().millis_since_quorum_ack;
         since_ms.is_some_and(|since_ms| since_ms < ANSWERED_MS)
     }
 
-    /// Whether there is a leader that can decide, as far as this node can tell.
+    /// Whether the group has a leader with a quorum, as far as this node knows.
     pub(super) fn is_led(&self) -> bool {
         if self.leads() { self.is_answered() } else { !self.election_timer.lock().has_lost_leader() }
     }
 
-    /// Whether it is decided that this node does not vote. Consensus lets it lead all the same.
+    /// Whether a committed membership excludes this node from the voters. openraft would let it remain
+    /// leader.
     fn has_handed_over_vote(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -133,7 +136,7 @@ impl Group {
         is_decided && membership.voter_ids().all(|voter| voter != self.me.id.0)
     }
 
-    /// Asks the other nodes, and stands for election if it can be won.
+    /// Runs a pre-vote, and starts an election if this node would win it.
     async fn stand(&self) {
         let (voters, nodes) = self.voters_and_nodes().await;
         let votes = voters.iter().any(|config| config.contains(&self.me.id));
@@ -144,7 +147,8 @@ impl Group {
         }
     }
 
-    /// Whether the election can be won, and must not wait for one of `nodes` that may have a longer log (protocol rule 47).
+    /// Whether this node would win, and need not wait for one of `nodes` that may have a longer log (protocol
+    /// rule 47).
     fn may_stand(&self, voters: &[BTreeSet<NodeId>], nodes: BTreeSet<NodeId>, ballots: &Ballots) -> bool {
         if ballots.is_won_by_verified(voters) {
             return true;
@@ -158,7 +162,7 @@ impl Group {
         let Some(ahead) = ahead else {
             return ballots.is_longest_of(nodes.into_iter()) || timer.has_waited();
         };
-        // By Raft's argument, no such majority exists unless a log in it has lost entries.
+        // Raft rules out such a majority unless one of its logs has lost entries.
         if timer.is_first_refusal() {
             self.tell_behind(ahead);
         }
@@ -175,7 +179,7 @@ impl Group {
         );
     }
 
-    /// The answers of all nodes that are known, this one included.
+    /// Collects pre-vote responses from all known nodes, including this one.
     async fn canvass(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
         let own = Ballot {
             is_promised: true,
@@ -205,7 +209,7 @@ impl Group {
     }
 }
 
-/// Whether these are a majority, of both sets where the voters are being changed.
+/// Whether `of` is a majority of the voters; under joint consensus, of both sets.
 pub(super) fn is_majority(voters: &[BTreeSet<NodeId>], of: &BTreeSet<NodeId>) -> bool {
     voters.iter().all(|config| 2 * config.intersection(of).count() > config.len())
 }

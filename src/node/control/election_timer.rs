@@ -1,49 +1,50 @@
 //! PURE: election timer with pre-vote, which openraft 0.9 lacks.
 //!
-//! Consensus itself draws an election timeout once a process and has no vote before the vote: two nodes whose timeouts
-//! are alike can go on splitting the vote for ever, and a node that could not win makes the present leader step down. So
-//! its own timer is off. A node that has not heard of a leader for a while first asks whether others would vote for it,
-//! and stands if a majority would; each time it waits anew for a while drawn at random. Time is counted in steps.
+//! openraft draws its election timeout once per process, so two nodes with similar timeouts can split the
+//! vote forever. Without pre-vote, a node that cannot win also forces the current leader to step down. So
+//! openraft's timer is disabled. A node that has not heard from a leader for a while first asks whether the
+//! others would vote for it, and starts an election only if a majority would. Each attempt draws a new random
+//! delay. Time is counted in steps.
 
 use std::time::Duration;
 
 use super::raft::LogId;
 use embergrid_base::types::NodeId;
 
-/// How long a step is.
+/// The duration of a step.
 pub(super) const STEP_MS: u64 = 20;
-/// For so long after a sign of the leader a voter elects nobody else: a little longer than consensus takes its lease to
-/// last, so that who is promised a vote gets it.
+/// The time after contact with the leader during which a voter grants no pre-vote. It is slightly longer than
+/// openraft's leader lease, so that the real vote is granted too.
 pub(super) const LEASE_STEPS: u32 = 16;
-/// What is drawn on top of it, at most.
+/// The maximum random delay on top of the lease.
 const DRAWN_STEPS: u32 = 10;
-/// How long one that stands, or was promised a vote, is given.
+/// The time allowed for an election, after this node has started one or granted a pre-vote.
 const ELECTING_STEPS: u32 = 12;
-/// A leader that is silent for so long is replaced, if the others can elect one.
+/// The time within which a silent leader is replaced, if the others can elect one.
 pub(super) const REPLACED_STEPS: u32 = LEASE_STEPS + DRAWN_STEPS + ELECTING_STEPS;
 
-/// Decides when this node asks for votes.
+/// Decides when this node starts a pre-vote.
 #[derive(Debug)]
 pub(super) struct ElectionTimer {
     me: NodeId,
-    /// Since the last sign of a leader.
+    /// Steps since the last contact with a leader.
     silent: u32,
-    /// Until this node may stand, once the leader is silent.
+    /// Steps until the next pre-vote. Counts down only after the lease has expired.
     wait: u32,
     is_asking: bool,
-    /// Its log is from disk, and no leader has shown yet that it is complete (protocol rule 47).
+    /// The log was read from disk, and no leader has confirmed yet that it is complete (protocol rule 47).
     is_unverified: bool,
-    /// The last entry that another node has told to be committed, and that node.
+    /// The last entry that another node has reported as committed, and that node.
     committed: Option<(LogId, NodeId)>,
     has_refused: bool,
-    /// The steps that an election waits for silent nodes, when it depends on unverified logs.
+    /// The steps for which an election that depends on unverified logs waits for unreachable nodes.
     patience: u32,
-    /// The steps since it could have been won without them.
+    /// Steps since the election could first have been won without those nodes.
     waited: Option<u32>,
 }
 
 impl ElectionTimer {
-    /// As if the leader had been heard just now. `dice` is any number.
+    /// Creates a timer as if the leader had just been heard. `random` seeds the first delay.
     pub(super) fn new(me: NodeId, has_restarted: bool, patience: Duration, dice: u64) -> Self {
         let patience = u32::try_from(patience.as_millis() / u128::from(STEP_MS)).unwrap_or(u32::MAX);
         ElectionTimer {
@@ -59,34 +60,36 @@ impl ElectionTimer {
         }
     }
 
-    /// This node has all that a leader has committed.
+    /// Records that this node has every entry that a leader has committed.
     pub(super) fn verified(&mut self) {
         self.is_unverified = false;
     }
 
-    /// Whether its log is known to lack nothing that it has acknowledged.
+    /// Whether the log is known to contain every entry that this node has acknowledged.
     pub(super) fn is_verified(&self) -> bool {
         !self.is_unverified
     }
 
-    /// Takes what the others have `told` to be committed. Returns a node that has committed more than a log with this `last` entry
-    /// has, whenever it said so. Such a log must not lead, however long it waits.
+    /// Records the last entry that other nodes have `reported` as committed. Returns a node that has ever
+    /// reported one beyond `last`, the end of this node's log. In that case this node must not lead, however
+    /// long it waits.
     pub(super) fn ahead_of(&mut self, last: Option<LogId>, told: Option<(LogId, NodeId)>) -> Option<NodeId> {
         self.committed = self.committed.max(told);
         self.committed.filter(|(committed, _)| last < Some(*committed)).map(|(_, node)| node)
     }
 
-    /// This node does not stand, though a majority would elect it. Whether that is news.
+    /// Records that this node declines an election that it would win. Returns true the first time.
     pub(super) fn is_first_refusal(&mut self) -> bool {
         !std::mem::replace(&mut self.has_refused, true)
     }
 
-    /// An election could be won only with unverified logs, while a node is silent or has more. Whether the wait for it is over.
+    /// Starts the wait for nodes that are unreachable or have longer logs, unless it is running. Returns
+    /// whether it is over. It applies when only unverified logs would win the election.
     pub(super) fn has_waited(&mut self) -> bool {
         *self.waited.get_or_insert(0) >= self.patience
     }
 
-    /// A sign of the leader.
+    /// Resets the timer on contact with the leader.
     pub(super) fn heard(&mut self, dice: u64) {
         self.silent = 0;
         self.wait = drawn(dice);
@@ -94,7 +97,8 @@ impl ElectionTimer {
         self.waited = None;
     }
 
-    /// A step has passed; whether it is time to ask for votes. Then [`asked`](Self::asked) follows.
+    /// Advances one step. Returns whether to start a pre-vote, whose result goes to
+    /// [`finish_pre_vote`](Self::finish_pre_vote).
     pub(super) fn step(&mut self) -> bool {
         self.silent = self.silent.saturating_add(1);
         self.waited = self.waited.map(|waited| waited.saturating_add(1));
@@ -106,12 +110,12 @@ impl ElectionTimer {
         self.is_asking
     }
 
-    /// Whether nothing was heard of a leader for so long that another may be elected.
+    /// Whether the leader's lease has expired, so that another node may be elected.
     pub(super) fn has_lost_leader(&self) -> bool {
         self.silent >= LEASE_STEPS
     }
 
-    /// All that were asked have answered, and a majority said yes or not; whether this node stands.
+    /// Takes the result of the pre-vote. Returns whether to start an election.
     pub(super) fn asked(&mut self, would_win: bool, dice: u64) -> bool {
         let stands = self.is_asking && would_win;
         if self.is_asking {
@@ -121,9 +125,10 @@ impl ElectionTimer {
         stands
     }
 
-    /// Another asks whether it would have this node's vote. If so, this one lets it go first.
+    /// Handles a pre-vote request, and returns whether it is granted. Granting it postpones this node's own
+    /// attempt.
     pub(super) fn would_vote(&mut self, candidate: NodeId, has_as_much: bool, dice: u64) -> bool {
-        // Of two that ask each other one must give way.
+        // If two nodes ask each other, the lower id wins.
         let goes_first = self.is_asking && self.me < candidate;
         let would = self.has_lost_leader() && has_as_much && !goes_first;
         if would {
@@ -135,7 +140,7 @@ impl ElectionTimer {
 }
 
 fn drawn(dice: u64) -> u32 {
-    // Below DRAWN_STEPS.
+    // The remainder is below JITTER_STEPS, so the cast is lossless.
     1 + (dice % u64::from(DRAWN_STEPS)) as u32
 }
 
@@ -182,7 +187,7 @@ mod tests {
         assert_eq!(steps(&mut timer, LEASE_STEPS), None);
         assert!(!timer.would_vote(NodeId(2), false, 0));
         assert!(timer.would_vote(NodeId(2), true, 0));
-        // Lets it go first.
+        // Granting the pre-vote has postponed its own attempt.
         assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 1));
     }
 

@@ -1,5 +1,5 @@
-//! Reasons for which this process must not act as its node (protocol rule 47): another process does, or its log has entries that
-//! the group has gone on without.
+//! Fencing: detects that this process must stop acting as its node (protocol rule 47). Either another process
+//! runs with the same node id, or this node has committed entries that the group's log lacks.
 
 use std::future::pending;
 
@@ -14,7 +14,8 @@ use embergrid_base::types::{Error, Incarnation, Result};
 const ONE_FOLDER: &str = "a data folder belongs to one process. To add a node, start it with an empty folder. If this process is the original and was paused, keep its folder and stop the clone";
 
 impl Group {
-    /// Returns when this process is excluded, with the reason. `incarnation` is its start, once that is recorded.
+    /// Waits until this process is fenced, and returns the reason. `incarnation` is its own, once that is
+    /// recorded.
     pub(super) async fn excluded(&self, incarnation: Option<Incarnation>) -> Error {
         let (mut catalog, mut diverged) = (self.catalog.clone(), self.has_diverged.subscribe());
         let is_replaced = |at: Option<Incarnation>| incarnation.is_some() && at > incarnation;
@@ -34,7 +35,8 @@ impl Group {
         }
     }
 
-    /// Refuses the entries of a leader whose log lacks what this node has applied. The node ends then, with its files unchanged.
+    /// Rejects entries from a leader whose log lacks an entry that this node has applied. The node then exits
+    /// with its files unchanged.
     pub(super) fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
         let Some(applied) = self.raft.metrics().borrow().last_applied else { return Ok(()) };
         let mut sent = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
@@ -46,7 +48,7 @@ impl Group {
     }
 }
 
-/// Whether an entry takes the place of a committed one. Terms never decrease along a log.
+/// Whether `entry` would overwrite the committed log. Terms never decrease along a log.
 fn replaces(entry: &LogId, committed: &LogId) -> bool {
     entry.index <= committed.index && entry.leader_id > committed.leader_id
 }

@@ -1,4 +1,4 @@
-//! The bytes of models, from whichever node has them.
+//! Fetches model files from other nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,22 +9,22 @@ use super::group::Group;
 use crate::net::{Call, Lane, Net, Raw};
 use embergrid_base::types::{Digest, Error, NodeId, Result};
 
-/// Bytes asked for at once.
+/// The size of one requested part.
 const PART_BYTES: u64 = 8 << 20;
-/// How long a part may take.
+/// The timeout for one part.
 const PART: Duration = Duration::from_secs(30);
 
-/// Asks for a part of a model's bytes.
+/// Requests a part of a model file.
 #[derive(Serialize, Deserialize)]
 struct Fetch {
     digest: Digest,
     offset: u64,
 }
 
-/// A part of a model's bytes; nothing from a node that does not have them.
+/// A part of a model file. A node without the file responds with `None`.
 #[derive(Serialize, Deserialize)]
 struct Part {
-    /// How many bytes there are in all.
+    /// The size of the whole file.
     bytes: u64,
     part: Raw,
 }
@@ -35,7 +35,7 @@ impl Call for Fetch {
     type Answer = Option<Part>;
 }
 
-/// Hands out what is asked for from now on.
+/// Registers the handler of fetch requests.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Fetch { digest, offset }| {
         group.belongs(from)?;
@@ -47,7 +47,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// The bytes of a model that the catalog knows.
+    /// Returns the file of a model that is in the catalog.
     pub(super) async fn fetch(&self, digest: Digest) -> Result<Bytes> {
         let catalog = self.catalog();
         let version = catalog.model_versions().find(|version| version.digest == digest);
@@ -57,12 +57,13 @@ impl Group {
         self.fetch_sized(digest, bytes).await
     }
 
-    /// `bytes` bytes of this digest: from here, or from any node that has them; then they are here.
+    /// Returns the file with this digest and size. If it is not stored here, fetches it from another node and
+    /// stores it.
     pub(super) async fn fetch_sized(&self, digest: Digest, bytes: u64) -> Result<Bytes> {
         match self.blobs.read(digest).await {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
-            // What is damaged here is fetched anew.
+            // A corrupt local copy is fetched again.
             Err(error) => tracing::warn!("{error}"),
         }
         let mut why = Error::unavailable("no other node is connected");

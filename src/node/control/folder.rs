@@ -1,7 +1,7 @@
-//! A node's data folder: its lock and the node's id.
+//! A node's data directory: its lock and the node id.
 //!
-//! The file of the control group's log is there before the id is, and the id is marked as new until the log is made: a node
-//! that has one and no log has lost it, and with it the votes that it has given.
+//! The file of the Raft log is created before the id, and the id is marked as new until the log is
+//! initialised. So an id without a log means that the log was lost, and with it the node's votes.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -19,22 +19,22 @@ use embergrid_base::types::{Error, NodeId, Result, read_toml};
 const LOCK: &str = "lock";
 const NODE: &str = "node.toml";
 const DATABASE: &str = "control.redb";
-/// The format of everything in the folder.
+/// The format version of everything in the directory.
 const FORMAT: u32 = 2;
 
-/// What to do about a folder that cannot be used.
+/// The hint for an unusable data directory.
 pub(super) const RESTORE: &str = "free some room if the disk is full; if the folder is damaged, \
      empty it: the node joins the others as a new one, or is filled by `embergrid restore` if it is alone. In a cluster, \
      never put back a copy of a data folder";
 
-/// A data folder, locked for this process.
+/// A data directory, locked by this process.
 #[derive(Debug)]
 pub(super) struct Folder {
     path: PathBuf,
     node: NodeId,
-    /// The log has not been made yet.
+    /// The log is not initialised yet.
     is_new: bool,
-    /// Held as long as the folder is in use; the system releases it with the process.
+    /// Held while the directory is in use. The operating system releases it when the process exits.
     _lock: File,
 }
 
@@ -42,17 +42,17 @@ pub(super) struct Folder {
 #[serde(deny_unknown_fields)]
 struct NodeFile {
     format: u32,
-    /// In hexadecimal.
+    /// The node id in hexadecimal.
     node: String,
-    /// The log has not been made yet.
+    /// The log is not initialised yet.
     #[serde(default)]
     new: bool,
-    /// Of what is above, in hexadecimal.
+    /// The checksum of the other fields, in hexadecimal.
     sum: String,
 }
 
 impl Folder {
-    /// Creates the folder if need be, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let refuse = |error: io::Error| {
             Error::invalid(format!("the data folder `{}` cannot be used: {error}", path.display()))
@@ -83,12 +83,12 @@ impl Folder {
         Ok(Folder { path: path.to_owned(), node, is_new, _lock: lock })
     }
 
-    /// Whether the log has not been made yet.
+    /// Whether the log is not initialised yet.
     pub(super) fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// The log is made: from now on a folder without one is damaged.
+    /// Records that the log is initialised. From now on, a missing log counts as corruption.
     pub(super) fn settle(&self) -> io::Result<()> {
         if self.is_new { write_node(&self.path, self.node, false) } else { Ok(()) }
     }
@@ -102,19 +102,19 @@ impl Folder {
     }
 }
 
-/// The file of the control group's log.
+/// The path of the control database, which holds the Raft log.
 pub(super) fn database(folder: &Path) -> PathBuf {
     folder.join(DATABASE)
 }
 
-/// What a folder says of its node.
+/// The verified content of `node.toml`.
 struct Known {
     node: NodeId,
-    /// The log has not been made yet.
+    /// The log is not initialised yet.
     is_new: bool,
 }
 
-/// The node whose folder it is.
+/// Parses `node.toml`, and checks that the database file exists.
 fn known(folder: &Path, bytes: &[u8]) -> Result<Known> {
     let place = folder.join(NODE).display().to_string();
     let known = read_node(&place, bytes)?;
@@ -148,7 +148,7 @@ fn missing(file: &Path) -> Error {
     Error::invalid(format!("the file `{}` is missing", file.display())).hint(RESTORE)
 }
 
-/// Makes a node.
+/// Initialises the directory with an empty database file and a new node id.
 fn new(folder: &Path) -> io::Result<Known> {
     private().create(true).append(true).open(database(folder))?;
     sync(folder)?;
@@ -171,7 +171,7 @@ fn sum_of(format: u32, node: &str, is_new: bool) -> String {
     format!("{:016x}", u64::from_le_bytes(sum))
 }
 
-/// Opens files that only this user may read: a data folder has models and schemas.
+/// Options for files that only the owner may read: a data directory contains models and schemas.
 pub(crate) fn private() -> OpenOptions {
     let mut options = File::options();
     #[cfg(unix)]
@@ -179,7 +179,7 @@ pub(crate) fn private() -> OpenOptions {
     options
 }
 
-/// Creates a folder that is still there after a crash, and that only this user may look into.
+/// Creates a directory and its parents durably, accessible only to the owner.
 pub(crate) fn create(folder: &Path) -> io::Result<()> {
     if folder.is_dir() {
         return Ok(());
@@ -195,17 +195,18 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Has the names in a folder outlive a crash.
+/// Makes the entries of a directory durable.
 fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Writes a file that only this process's user may read, so that it is there whole or not at all, whenever the process ends.
+/// Writes a file atomically and durably, readable only by the owner.
 pub(crate) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = folder.join(format!("{name}{TEMPORARY}"));
     let written = write_synced(&temporary, bytes).and_then(|()| fs::rename(&temporary, folder.join(name)));
     if written.is_err() {
-        // It may hold the last bytes of a full disk. What cannot be removed now goes at the next start.
+        // The file may occupy the last free bytes of the disk. If removing it fails, the next start removes
+        // it.
         let _ = fs::remove_file(&temporary);
     }
     written?;
@@ -218,17 +219,17 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// How the names of files end that are not whole.
+/// The suffix of incomplete files.
 pub(super) const TEMPORARY: &str = ".part";
 
-/// Bytes that nobody can guess, for keys and tokens.
+/// Cryptographically random bytes, for keys and tokens.
 pub(super) fn random_bytes() -> Result<[u8; 32]> {
     let random =
         generate(&SystemRandom::new()).map_err(|_| Error::internal("the system gives no random numbers"))?;
     Ok(random.expose())
 }
 
-/// An id that no other node or cluster has: the standard library's hasher is keyed by the system's randomness.
+/// A random non-zero id. The standard library's hasher is keyed with randomness from the operating system.
 pub(super) fn random() -> u64 {
     loop {
         let random = RandomState::new().hash_one("embergrid");

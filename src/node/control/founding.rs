@@ -1,4 +1,4 @@
-//! How nodes that belong to no cluster found one, see [`birth`](super::birth).
+//! Runs the [`bootstrap`](super::bootstrap) protocol, by which nodes without a cluster form one.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,21 +19,22 @@ use crate::net::{Call, Net};
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::{ClusterKey, Command, Founding, Node, Response};
 
-/// How long another node may take to answer a short question.
+/// The timeout of the calls in this module.
 const ANSWERING: Duration = Duration::from_secs(2);
-/// So many looks in a row a node lets one of a lower id go first.
+/// The number of consecutive polls for which a node defers to one with a lower id.
 const FOLLOWS: u32 = 15;
-/// After so many looks without a sight of it, a node counts no longer on the one that was to found the cluster: it is
-/// gone, and with it what it may have founded; or its cluster will be told apart by its id.
+/// A promise is released after its recipient has been unreachable for this many polls. Either that node is
+/// gone, together with any cluster that it has bootstrapped, or the cluster id will keep the two clusters
+/// apart.
 const LOST_LOOKS: u32 = 150;
 
-/// Asks a node to count on the caller, which wants to found a cluster; it answers with what it is to be called there.
+/// Requests a promise to join the cluster that the caller wants to bootstrap.
 #[derive(Serialize, Deserialize)]
 struct Count {
     round: u64,
 }
 
-/// A node that counts on another, and its start.
+/// A granted promise: the description of the promising node, and the id of its start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Counted {
     node: Node,
@@ -45,7 +46,7 @@ impl Call for Count {
     type Answer = Option<Counted>;
 }
 
-/// Asks whether the one that is asked reckons with others in an attempt of its to found a cluster.
+/// Asks whether a bootstrap round of the receiver is still active.
 #[derive(Serialize, Deserialize)]
 struct Reckon {
     round: u64,
@@ -56,7 +57,7 @@ impl Call for Reckon {
     type Answer = bool;
 }
 
-/// Answers what nodes without a cluster ask of each other, from now on.
+/// Registers the handlers of the bootstrap calls.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Count { round }| {
         if group.cluster() != 0 || !group.birth.lock().count_on(from.node, round) {
@@ -68,7 +69,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// Looks whether to found a cluster.
+    /// Takes one bootstrap step. Returns this node's start if it has bootstrapped the cluster.
     pub(super) async fn look_for_birth(
         &self,
         options: &Options,
@@ -121,7 +122,7 @@ impl Group {
         }
     }
 
-    /// Asks others to count on this node; those that do.
+    /// Requests promises from `others`, and returns those that are granted.
     async fn ask_to_count(&self, others: &[NodeId]) -> Vec<Counted> {
         let (Some(round), Some(net)) = (self.birth.lock().ask(), &self.net) else { return Vec::new() };
         let mut counted = Vec::new();
@@ -134,7 +135,7 @@ impl Group {
         counted
     }
 
-    /// Counts no longer on a node that has given up, or is gone.
+    /// Releases this node's promise if its recipient has abandoned the round or is gone.
     async fn check_whom_it_counts_on(&self, search: &mut Search) -> Result<Option<Started>> {
         let (Some((on, round)), Some(net)) = (self.birth.lock().counts_on(), &self.net) else {
             return Ok(None);
@@ -155,7 +156,8 @@ impl Group {
         Ok(None)
     }
 
-    /// Founds a cluster. Whatever interrupts it, nobody but this node knows of it before it is founded.
+    /// Bootstraps a cluster. No other node learns of it before that is complete, so an interruption is
+    /// harmless.
     pub(super) async fn found(&self, options: &Options, others: Vec<Counted>) -> Result<Started> {
         let administrator = self.first_administrator(options).await?;
         let cluster = random();
@@ -192,8 +194,8 @@ impl Group {
         Ok(started)
     }
 
-    /// Remembers which starts are recorded with the founding, even if this node restarts before the others have heard of
-    /// it.
+    /// Persists the starts that the bootstrap records for other nodes, in case this node restarts before they
+    /// learn of it.
     async fn name(&self, named: BTreeMap<NodeId, u64>) -> Result<()> {
         let kept = named.clone();
         let written =

@@ -1,4 +1,4 @@
-//! What all parts of the control group share on one node.
+//! The state that all parts of the control group share on one node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,14 +20,15 @@ use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::Inventory;
 use embergrid_core::catalog::{Catalog, Command, Node};
 
-/// Decides whether a command may be proposed, at the leader and with no other in between.
+/// An admission check for commands. It runs on the leader, and no other checked command is applied between
+/// the check and the command.
 #[derive(Clone)]
 pub struct Admission(Arc<Judge>);
 
 type Judge = dyn Fn(&Catalog, &Command) -> Result<()> + Send + Sync;
 
 impl Admission {
-    /// Asks `judge` of every command that changes the metadata.
+    /// Runs `judge` on every command that changes the metadata.
     pub fn new(judge: impl Fn(&Catalog, &Command) -> Result<()> + Send + Sync + 'static) -> Self {
         Admission(Arc::new(judge))
     }
@@ -38,7 +39,7 @@ impl Admission {
 }
 
 impl Default for Admission {
-    /// Leaves it to the catalog.
+    /// Admits every command, leaving validation to the catalog.
     fn default() -> Self {
         Admission::new(|_, _| Ok(()))
     }
@@ -50,12 +51,12 @@ impl fmt::Debug for Admission {
     }
 }
 
-/// The control group on this node, as its tasks and the calls of its peers see it.
+/// This node's member of the control group, shared by its tasks and call handlers.
 pub(super) struct Group {
     pub(super) me: Node,
-    /// What this node has found on its disk.
+    /// The replicas that this node has found on its disk.
     pub(super) found: Option<Inventory>,
-    /// Tells this start of the node from others, before the control group has numbered it.
+    /// A random id of this start, used until the control group assigns an incarnation.
     pub(super) start: u64,
     pub(super) starts: Starts,
     pub(super) raft: Raft,
@@ -67,28 +68,28 @@ pub(super) struct Group {
     pub(super) election_timer: Mutex<ElectionTimer>,
     pub(super) net: Option<Net>,
     pub(super) admission: Admission,
-    /// The one cluster that this process belongs to from now on; zero for none yet.
+    /// The id of this process's cluster, set once; zero for none yet.
     pub(super) cluster: Mutex<u64>,
     pub(super) birth: Mutex<Birth>,
-    /// The starts of other nodes that were recorded as this node founded the cluster.
+    /// The starts of other nodes that were recorded when this node bootstrapped the cluster.
     pub(super) named: Mutex<BTreeMap<NodeId, u64>>,
-    /// One judged command at a time.
+    /// Serialises commands that need an admission check.
     pub(super) admitting: tokio::sync::Mutex<()>,
-    /// One change of the voters at a time.
+    /// Serialises membership changes.
     pub(super) membership: tokio::sync::Mutex<()>,
-    /// This node ends soon, whatever it still holds.
+    /// This node is about to exit, even if it still holds replicas.
     pub(super) has_resigned: AtomicBool,
-    /// A leader lacks entries that are committed here.
+    /// A leader lacks entries that this node has committed.
     pub(super) has_diverged: watch::Sender<bool>,
 }
 
 impl Group {
-    /// The cluster; zero for none yet.
+    /// The cluster id; zero for none yet.
     pub(super) fn cluster(&self) -> u64 {
         *self.cluster.lock()
     }
 
-    /// From now on this process belongs to that cluster, and to no other.
+    /// Binds this process to `cluster` for good. Returns false if it already belongs to another.
     pub(super) fn settle(&self, cluster: u64) -> bool {
         let mut settled = self.cluster.lock();
         if *settled == 0 {
@@ -102,7 +103,7 @@ impl Group {
         Arc::clone(&self.catalog.borrow())
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Whether this node is the leader, as far as it knows.
     pub(super) fn leads(&self) -> bool {
         self.leadership.borrow().is_me
     }
@@ -112,7 +113,7 @@ impl Group {
         self.leadership.borrow().leader
     }
 
-    /// Refuses who is not of the same cluster: what a stranger says must not get into the log.
+    /// Rejects a peer from outside this cluster, whose requests must not reach the log.
     pub(super) fn belongs(&self, from: Peer) -> Result<()> {
         let cluster = self.cluster();
         if cluster != 0 && from.cluster == cluster {
@@ -124,14 +125,15 @@ impl Group {
         )))
     }
 
-    /// The nodes that this one can talk to at this moment, with the clusters they belong to.
+    /// The connected peers, with their cluster ids.
     pub(super) fn seen(&self) -> BTreeMap<NodeId, u64> {
         let Some(net) = &self.net else { return BTreeMap::new() };
         let seen = Arc::clone(&net.seen().borrow());
         seen.iter().map(|(node, seen)| (*node, seen.peer.cluster)).collect()
     }
 
-    /// Where the nodes of the cluster are reached, as far as it is known: by the catalog, or by themselves.
+    /// The known peer addresses of the cluster's nodes: from the Raft membership, their hellos and the
+    /// catalog, in rising priority.
     pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let cluster = self.cluster();
         let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
@@ -147,7 +149,7 @@ impl Group {
         known
     }
 
-    /// Has the network dial all nodes of the cluster, and whom else it is told of.
+    /// Makes the network dial all nodes of the cluster, and those in `more`.
     pub(super) fn dial(&self, more: BTreeMap<NodeId, String>) {
         if let Some(net) = &self.net {
             let mut known = more;
@@ -156,20 +158,20 @@ impl Group {
         }
     }
 
-    /// The voters, as this node knows them: two sets while they are being changed.
+    /// The voters as this node knows them: two sets during joint consensus.
     pub(super) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         voter_sets(self.raft.metrics().borrow().membership_config.membership())
     }
 
-    /// The voters, and all nodes that the log is replicated to.
+    /// The voter sets, and all Raft members including learners.
     pub(super) async fn voters_and_nodes(&self) -> (Vec<BTreeSet<NodeId>>, BTreeSet<NodeId>) {
         let membership = self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
-        // Of a group that has ended: nobody.
+        // Raft has shut down.
         let Ok(membership) = membership.await else { return (Vec::new(), BTreeSet::new()) };
         (voter_sets(membership.membership()), membership.nodes().map(|(node, _)| NodeId(*node)).collect())
     }
 
-    /// Answers one kind of call for as long as this node is part of the group.
+    /// Registers the handler of one kind of call. The handler does not keep the group alive.
     pub(super) fn answer<C, F>(
         self: &Arc<Self>,
         net: &Net,
@@ -191,7 +193,7 @@ impl Group {
     }
 }
 
-/// That openraft does not go on.
+/// Converts a fatal error of openraft.
 pub(super) fn failed(error: impl fmt::Display) -> Error {
     Error::unavailable(format!("the control group has failed: {error}"))
 }

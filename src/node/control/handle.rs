@@ -1,4 +1,4 @@
-//! The handle to this node's part in the control group.
+//! The public handle to this node's member of the control group.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,39 +44,39 @@ use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Resul
 use embergrid_core::catalog::{Catalog, Command, Node, Response};
 use embergrid_core::catalog::{Durability, Format, Inventory};
 
-/// What the control group of a node needs.
+/// The options of the control group on one node.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Of a cluster that is founded; an existing one keeps its own, and so for the next two.
+    /// The number of partitions. Like the next two options, it applies only when a cluster is bootstrapped.
     pub partition_count: u16,
-    /// Copies of a partition beside its primary.
+    /// The number of replicas of a partition besides its primary.
     pub backup_count: u8,
     /// Replicas that must have an entry before it is committed.
     pub min_in_sync: u8,
-    /// How many nodes found the cluster together; without it a node that has no seeds founds one alone, and one that
-    /// has joins what it finds there.
+    /// The number of nodes that bootstrap the cluster together. If `None`, a node without seeds bootstraps
+    /// alone, and a node with seeds joins the cluster that it finds there.
     pub expect: Option<u32>,
-    /// Whether the network looks for other nodes at seeds.
+    /// Whether seeds are configured.
     pub has_seeds: bool,
-    /// What the node is called; derived from its id if none is given.
+    /// The node's name; by default derived from its id.
     pub name: Option<String>,
     /// Its zone, if it has one.
     pub zone: Option<String>,
-    /// Where clients reach the node.
+    /// The address advertised to clients.
     pub address: String,
-    /// Where peers reach the node.
+    /// The address advertised to peers.
     pub peer_address: String,
-    /// What its acknowledgements mean.
+    /// The durability of the writes that it acknowledges.
     pub durability: Durability,
-    /// What it has found on its disk.
+    /// The replicas that it has found on its disk.
     pub found: Option<Inventory>,
-    /// How long an election after a restart waits for silent voters, whose logs may be longer.
+    /// The time for which an election after a restart waits for unreachable voters, whose logs may be longer.
     pub wait_for_copies: Duration,
-    /// A voter that is silent for so long is replaced by another node.
+    /// The time after which a voter that is down is replaced.
     pub dead_after: Duration,
-    /// What the catalog cannot judge by itself.
+    /// Checks of commands that the catalog cannot make itself.
     pub admission: Admission,
-    /// Who manages the users of a cluster that is founded.
+    /// The first administrator, if this node bootstraps the cluster.
     pub administrator: FirstAdministrator,
 }
 
@@ -87,27 +87,28 @@ pub struct Control {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// How this start of the node was recorded.
+/// This start of the node, as the control group has recorded it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
     /// The node.
     pub node: NodeId,
-    /// Which start of it this is.
+    /// The number of this start.
     pub incarnation: Incarnation,
-    /// Every partition began a new generation: the rows of the last start were in memory.
+    /// Every partition began a new generation, because the rows were only in memory before the restart.
     pub new_generation: bool,
 }
 
 impl Control {
-    /// Opens what the node's last start left in its data folder; without one nothing is kept.
+    /// Opens the state in the data directory. Without a directory, all state is in memory.
     pub async fn open(data_dir: Option<PathBuf>) -> Result<Opened> {
         Opened::open(data_dir).await
     }
 
-    /// Takes up the control group of the data folder, joins the one that is found at the seeds, or founds one, alone or
-    /// with others. Returns when this start is recorded; until then it waits, for ever if need be, and says for what.
+    /// Rejoins the control group of the data directory, joins one found at the seeds, or bootstraps one,
+    /// alone or with other nodes. Returns once this start is recorded. Until then it waits without a time
+    /// limit, and logs the reason.
     ///
-    /// Without a network the node is alone.
+    /// Without a network, the node forms a cluster of one.
     pub async fn start(opened: Opened, options: Options, net: Option<Net>) -> Result<Self> {
         let is_founded = opened.cluster != 0;
         let (group, mut tasks) = assemble(opened, &options, net).await?;
@@ -128,7 +129,7 @@ impl Control {
         Ok(control)
     }
 
-    /// What is left to do once the start is recorded.
+    /// Completes startup after the start is recorded.
     async fn settle_in(&self) -> Result<()> {
         let (catalog, starts, disk) = (self.catalog(), self.group.starts, &self.group.disk);
         blocking(disk, move |disk| starts.finish(disk))
@@ -151,27 +152,27 @@ impl Control {
         Ok(())
     }
 
-    /// How this start was recorded.
+    /// This start, as it was recorded.
     pub fn started(&self) -> Started {
         self.started
     }
 
-    /// The bytes of models.
+    /// The local store of model files.
     pub fn blobs(&self) -> &Blobs {
         &self.group.blobs
     }
 
-    /// The bytes of a model that the catalog knows: from this node, or from any other, then kept here.
+    /// Returns the file of a model that is in the catalog, fetching it from another node if necessary.
     pub async fn fetch(&self, digest: Digest) -> Result<Bytes> {
         self.group.fetch(digest).await
     }
 
-    /// The bytes of a model that the catalog does not know yet, of which there are `bytes`.
+    /// Like [`fetch`](Self::fetch), for a file of `bytes` bytes that is not in the catalog yet.
     pub async fn fetch_sized(&self, digest: Digest, bytes: u64) -> Result<Bytes> {
         self.group.fetch_sized(digest, bytes).await
     }
 
-    /// The catalog, and every change of its metadata and its placement.
+    /// Watches the catalog for changes of metadata and placement.
     pub fn watch(&self) -> watch::Receiver<Arc<Catalog>> {
         self.group.catalog.clone()
     }
@@ -181,67 +182,69 @@ impl Control {
         self.group.catalog()
     }
 
-    /// The nodes that vote, as this one knows; while voters are being changed, those that do before and after. Until the
-    /// change is over, a leader needs a majority of both.
+    /// The voters as this node knows them. During joint consensus a leader needs a majority of both the old
+    /// and the new set; this returns their intersection.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         let both = self.group.voter_sets().into_iter().reduce(|before, after| &before & &after);
         both.unwrap_or_default()
     }
 
-    /// The voters that the group cannot go on without while these nodes are silent. A node that has just ended may not be
-    /// silent yet, but the catalog knows that it is down.
+    /// The voters without which the group would lose its quorum, given the `silent` nodes. Nodes that the
+    /// catalog marks as down count as absent too: one that has just exited may not be silent yet.
     pub fn needed_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let catalog = self.catalog();
         let staying = catalog.members().filter(|member| member.is_up() && !member.draining);
         let staying = staying.map(|member| member.node.id).filter(|node| !silent.contains(node)).collect();
         let configs = self.group.voter_sets();
         let mut needed = voters::needed(&configs, &staying);
-        // One that has handed over its vote leads until a voter takes its place.
+        // A leader that is no longer a voter is needed until a voter succeeds it.
         let has_vote = |node: &NodeId| configs.iter().any(|config| config.contains(node));
         needed.extend(self.group.leader().filter(|leader| !has_vote(leader)));
         needed
     }
 
-    /// Has the group go on without this node's vote: it ends soon, whatever it still holds.
+    /// Gives up this node's vote even if it still holds replicas, because it is about to exit.
     pub fn resign(&self) {
         self.group.has_resigned.store(true, Ordering::Relaxed);
     }
 
-    /// The leader; none while there is an election, or while no majority answers it.
+    /// The leader; `None` during an election, or while it has no quorum.
     pub fn leader(&self) -> Option<NodeId> {
         self.group.leader().filter(|_| self.group.is_led())
     }
 
-    /// Has the network dial all nodes of the cluster, as this one knows them.
+    /// Makes the network dial all known nodes of the cluster.
     pub fn dial(&self) {
         self.group.dial(BTreeMap::new());
     }
 
-    /// Who leads, and every change of it.
+    /// Watches the leadership for changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.group.leadership.clone()
     }
 
-    /// Proposes a command, from any node; on return it is applied, durably and on this node, or refused.
+    /// Proposes a command, from any node. On success it is committed, and applied on this node.
     ///
-    /// It is retried for some seconds, also across changes of the leader, and takes effect once. `unavailable` or
-    /// `deadline` mean that no leader with a quorum was found in that time: the command may still be applied.
+    /// The command is retried for some seconds, also across leader changes, and takes effect at most once.
+    /// `unavailable` or `deadline` mean that no leader with a quorum was found in time: the command may still
+    /// be applied.
     pub async fn propose(&self, command: Command) -> Result<Response> {
         self.group.propose(command).await
     }
 
-    /// Proposes a command once, to the present leader; the error says whether it is certain that it was not taken.
+    /// Proposes a command to the current leader, without retries. The error distinguishes "not applied" from
+    /// "unknown".
     pub async fn propose_once(&self, command: Command) -> std::result::Result<Response, CallError> {
         self.group.propose_once(command).await
     }
 
-    /// Returns once a quorum has confirmed that this node leads.
+    /// Confirms with a quorum that this node is the leader.
     pub async fn confirm_quorum(&self) -> Result<()> {
         self.group.confirmed().await.map(drop)
     }
 
-    /// Returns when this node can be part of the group no more, with the reason: its log is full or damaged, another
-    /// process has taken its place, or there is a fault in the node. It must end; the others go on.
+    /// Waits until this node can no longer take part in the group, and returns the reason: its log is full or
+    /// corrupt, another process has replaced it, or a task has panicked. The node must then exit.
     pub async fn failed(&self) -> Error {
         tokio::select! {
             error = self.consensus_failed() => error,
@@ -250,7 +253,7 @@ impl Control {
         }
     }
 
-    /// Returns when a task of the group has panicked.
+    /// Waits until a task of the group panics.
     async fn task_failed(&self) -> Error {
         let panicked = poll_fn(|cx| {
             loop {
@@ -280,17 +283,18 @@ impl Control {
         }
     }
 
-    /// Leaves the group as a crash would, in good order: what was answered is on disk anyway.
+    /// Stops the group's tasks and Raft. To other nodes this looks like a crash; everything acknowledged is
+    /// already durable.
     pub async fn shutdown(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
-        // Consensus ends only when its last write does.
+        // Raft cannot shut down while a write is blocked.
         self.group.disk.space.set_waiting(false);
         stop(&self.group.raft).await;
     }
 }
 
-/// Starts consensus, and answers the peers; the node has no place in the group yet.
+/// Starts Raft and registers the call handlers. The node has not joined the group yet.
 async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result<(Arc<Group>, JoinSet<()>)> {
     let Opened { node, cluster, disk, machine, blobs, named, .. } = opened;
     let starts = blocking(&disk, move |disk| log::step_down(disk, node).and_then(|()| Starts::begin(disk)));

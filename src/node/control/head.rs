@@ -1,11 +1,12 @@
-//! What redb takes on trust from the head of its file, looked at before redb does.
+//! Checks and repairs the header of redb's file before redb opens it.
 //!
-//! The head has a slot for each of the last two commits, under a sum, and one bit that names the one that counts. No sum
-//! covers that bit: flipped, it would take back a vote in silence. While redb commits in two phases the slot that does
-//! not count is the newer one only between the phases, and then either of them will do. So where it is newer, redb is
-//! made to choose for itself: it takes the newer one if all sums of its pages are right.
+//! The header has a checksummed slot for each of the last two commits, and one bit that selects the primary
+//! slot. No checksum covers that bit, so a bit flip would silently roll back a vote. With two-phase commits
+//! the secondary slot is newer only between the phases, when either slot is valid. So if the secondary slot
+//! is newer, this module makes redb choose for itself. redb then takes the newer slot if the checksums of all
+//! its pages match.
 //!
-//! The layout is that of redb's file format 3, `docs/design.md` there.
+//! The layout is that of redb's file format 3; see `docs/design.md` in redb.
 
 use std::io;
 
@@ -17,7 +18,7 @@ const STATE: usize = 9;
 const SECOND_COUNTS: u8 = 1;
 const IN_TWO_PHASES: u8 = 4;
 
-/// What is read at one time: how long the file is says whoever wrote it.
+/// The size of one read. The file may be of any length.
 const PIECE_BYTES: usize = 4_096;
 const HEAD_BYTES: usize = 320;
 const SLOTS: usize = 64;
@@ -25,12 +26,13 @@ const SLOT_BYTES: usize = 128;
 const TRANSACTION: usize = 104;
 const SUM: usize = 112;
 
-/// Whether the file has no database: it is empty or cut off, or its making was interrupted.
+/// Whether the file holds no database: it is empty or truncated, or its creation was interrupted.
 pub(super) fn is_blank(backend: &impl StorageBackend) -> io::Result<bool> {
     read_head(backend)?.map_or(Ok(true), |head| is_unfinished(backend, &head))
 }
 
-/// Makes redb see the head for what it is.
+/// Empties a file whose creation was interrupted, and makes redb choose the slot if the secondary one is
+/// newer.
 pub(super) fn mend(backend: &impl StorageBackend) -> io::Result<()> {
     let Some(head) = read_head(backend)? else { return Ok(()) };
     if is_unfinished(backend, &head)? {
@@ -43,7 +45,7 @@ pub(super) fn mend(backend: &impl StorageBackend) -> io::Result<()> {
     Ok(())
 }
 
-/// The head; none if the file is shorter.
+/// Reads the header; `None` if the file is too short.
 fn read_head(backend: &impl StorageBackend) -> io::Result<Option<[u8; HEAD_BYTES]>> {
     if backend.len()? < HEAD_BYTES as u64 {
         return Ok(None);
@@ -53,7 +55,8 @@ fn read_head(backend: &impl StorageBackend) -> io::Result<Option<[u8; HEAD_BYTES
     Ok(Some(head))
 }
 
-/// Whether the process ended as it made the file: redb begins with zeros, and takes them for somebody else's file.
+/// Whether the process died while creating the file. redb first fills it with zeros, and would reject those
+/// as a foreign file.
 fn is_unfinished(backend: &impl StorageBackend, head: &[u8; HEAD_BYTES]) -> io::Result<bool> {
     if head[..MAGIC.len()].iter().any(|byte| *byte != 0) {
         return Ok(false);
@@ -75,11 +78,11 @@ fn newer_does_not_count(head: &[u8; HEAD_BYTES]) -> bool {
     let (slots, _) = head[SLOTS..].as_chunks::<SLOT_BYTES>();
     let [first, second] = [0, 1].map(|slot| transaction(&slots[slot]));
     let (counts, other) = if state & SECOND_COUNTS == 0 { (first, second) } else { (second, first) };
-    // If the sum of the one that counts is wrong there is nothing to choose: redb says that it is damaged.
+    // If the primary slot has a bad checksum, redb reports the corruption itself.
     state & IN_TWO_PHASES != 0 && counts.is_some() && other > counts
 }
 
-/// The number of a slot's commit; none if its sum is wrong.
+/// The transaction id in a slot; `None` if its checksum does not match.
 fn transaction(slot: &[u8; SLOT_BYTES]) -> Option<u64> {
     let is_whole = xxh3_128(&slot[..SUM]).to_le_bytes() == slot[SUM..];
     let (number, _) = slot[TRANSACTION..SUM].as_chunks();

@@ -1,4 +1,4 @@
-//! How a start of a node is recorded: it asks the leader.
+//! Joining: a starting node asks the leader to record its start.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,32 +15,33 @@ use embergrid_base::types::{Class, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::Inventory;
 use embergrid_core::catalog::{Command, Node, Response};
 
-/// How long the leader may take: it has an entry of the log decided for the new member, and one for the start.
+/// The timeout of a join. The leader commits two entries: one adds the learner, and one records the start.
 pub(super) const JOINING: Duration = Duration::from_secs(12);
 
-/// Asks for a start to be recorded.
+/// Asks the leader to record a start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Join {
     pub(super) node: Node,
-    /// Tells this start from others.
+    /// The random id of this start.
     pub(super) start: u64,
-    /// The last start that the node knows of, zero for none: the one recorded follows it, or nothing is recorded. So a
-    /// request that comes late does no harm.
+    /// The node's last known incarnation; zero for none. The start is recorded only if this is still the
+    /// current one, so a delayed request is harmless.
     pub(super) after: Incarnation,
     pub(super) found: Option<Inventory>,
     pub(super) starts: Starts,
 }
 
-/// What became of the request.
+/// The response to a [`Join`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Joined {
-    /// It is recorded, by the entry at `index`. An outdated folder is from before the node's last start, and counts as damaged.
+    /// The entry at `index` has recorded the start. An outdated data directory predates the node's last
+    /// start, and counts as damaged.
     Recorded { incarnation: Incarnation, new_generation: bool, index: u64, is_outdated: bool },
     /// The node must not start.
     Refused(Error),
-    /// The node is at a later start than it knows of.
+    /// The node's current incarnation, which differs from the one in the request.
     At(Incarnation),
-    /// The node that was asked does not lead. Here are those that it knows.
+    /// The receiver is not the leader. It returns the leader and the peer addresses that it knows.
     Elsewhere { leader: Option<NodeId>, known: BTreeMap<NodeId, String> },
 }
 
@@ -49,10 +50,10 @@ impl Call for Join {
     type Answer = Joined;
 }
 
-/// Answers nodes that start from now on.
+/// Registers the handler of join requests.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, join: Join| {
-        // Whoever asks to join may not have said yet that it does.
+        // A joining node may not have announced its cluster id yet.
         if from.cluster != 0 || group.cluster() == 0 {
             group.belongs(from)?;
         }
@@ -64,12 +65,12 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// Records the start of a node, as the leader.
+    /// Records the start of a node, on the leader.
     pub(super) async fn record(&self, join: Join) -> Result<Joined> {
         if !self.leads() {
             return Ok(Joined::Elsewhere { leader: self.leader(), known: self.addresses() });
         }
-        // A node that the log is replicated to and that is no member is forgotten again: not while it becomes one.
+        // The reconciler removes learners that are not in the catalog. Hold it off until this one is.
         let _one_at_a_time = self.membership.lock().await;
         let catalog = self.confirmed().await?;
         if !catalog.is_founded() {
@@ -102,7 +103,7 @@ impl Group {
                 Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated })
             }
             Outcome::Applied { response: Err(error), .. } if error.class == Class::Conflict => {
-                // Another request of the node was faster, or the cluster is full.
+                // Another request of the same node came first, or the cluster is full.
                 match self.catalog().member(id).map(|member| member.incarnation) {
                     Some(at) if at != join.after => Ok(Joined::At(at)),
                     _ => Err(error),
@@ -116,7 +117,7 @@ impl Group {
         }
     }
 
-    /// Has the log replicated to a node, if it is not yet.
+    /// Adds a node as a learner, unless it is a Raft member already.
     async fn add_learner(&self, node: &Node) -> Result<()> {
         let id = node.id.0;
         let known = self

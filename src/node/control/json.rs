@@ -1,4 +1,4 @@
-//! What the peers' codec cannot carry by itself.
+//! A JSON wrapper for values that the peer codec cannot encode.
 
 use std::{fmt, marker::PhantomData};
 
@@ -8,7 +8,8 @@ use serde::{
     ser::Error as _,
 };
 
-/// A value as JSON: commands are written in files, too, and use attributes of serde that need a format with names.
+/// A value encoded as JSON. Commands use serde attributes that need a self-describing format, because they
+/// also appear in files.
 #[derive(Clone, Debug)]
 pub(super) struct Json<T>(pub(super) T);
 

@@ -1,4 +1,4 @@
-//! Who leads the control group.
+//! Tracks the leader of the control group.
 
 use openraft::ServerState;
 use tokio::sync::watch;
@@ -6,14 +6,14 @@ use tokio::sync::watch;
 use super::raft::Metrics;
 use embergrid_base::types::NodeId;
 
-/// Who leads the control group, as this node sees it.
+/// The leadership of the control group, as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader; none while there is an election, or none is known.
+    /// The leader; `None` during an election, or if unknown.
     pub leader: Option<NodeId>,
-    /// This node leads. Another may have been elected meanwhile: ask for the confirmation of a quorum where it matters.
+    /// This node believes that it is the leader. That may be stale: confirm with a quorum where it matters.
     pub is_me: bool,
-    /// Rises with every election.
+    /// The Raft term.
     pub term: u64,
 }
 
@@ -25,16 +25,16 @@ impl Leadership {
     }
 }
 
-/// Returns when another node than `node` has been elected in a later term than `term`.
+/// Waits until a node other than `node` leads in a term after `term`.
 pub(super) async fn supplanted(mut leadership: watch::Receiver<Leadership>, node: NodeId, term: u64) {
     let is_other = |now: &Leadership| now.term > term && now.leader.is_some_and(|leader| leader != node);
     if leadership.wait_for(is_other).await.is_err() {
-        // Nobody will tell.
+        // The group has shut down, so no change will come.
         std::future::pending().await
     }
 }
 
-/// Publishes every change of the leadership, until the group has ended.
+/// Publishes every change of leadership until the group shuts down.
 pub(super) async fn follow(mut metrics: watch::Receiver<Metrics>, shown: watch::Sender<Leadership>) {
     loop {
         let latest = Leadership::of(&metrics.borrow_and_update());
@@ -54,7 +54,7 @@ mod tests {
         let led = |leader: Option<u64>, term| Leadership { leader: leader.map(NodeId), is_me: false, term };
         let (shown, watching) = watch::channel(led(Some(1), 4));
         let waiting = tokio::spawn(supplanted(watching.clone(), NodeId(1), 4));
-        // Who is asked may know of its election before this node does.
+        // The callee may learn of its election before this node does.
         let waiting_for_next = tokio::spawn(supplanted(watching, NodeId(2), 4));
         for (leader, term) in [(None, 5), (None, 6)] {
             shown.send_replace(led(leader, term));

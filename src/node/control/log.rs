@@ -1,4 +1,4 @@
-//! The control group's log on disk.
+//! The Raft log storage.
 
 use std::{fmt::Debug, io, ops::RangeBounds, sync::Arc};
 
@@ -14,14 +14,14 @@ use super::{
 };
 use embergrid_base::types::NodeId;
 
-/// Entries are sent so many bytes at a time, or one by one where they are longer.
+/// The maximum size of the entries in one AppendEntries request. A larger entry is sent alone.
 const SENT_BYTES: usize = 256 << 10;
 
-/// The log, the vote and the commit point.
+/// The log, the vote and the commit index.
 #[derive(Clone)]
 pub(super) struct Log {
     disk: Arc<Disk>,
-    /// The last entry, as far as it was asked for or written.
+    /// The id of the last entry, cached when the log is read or written.
     last: Arc<Mutex<Option<LogId>>>,
 }
 
@@ -30,7 +30,7 @@ impl Log {
         Log { disk, last: Arc::default() }
     }
 
-    /// The last entry.
+    /// The id of the last entry.
     pub(super) fn last(&self) -> Option<LogId> {
         *self.last.lock()
     }
@@ -48,7 +48,8 @@ impl Log {
     }
 }
 
-/// Makes a former leader a candidate of its term. It would go on without an election, whatever its log lacks (protocol rule 47).
+/// Demotes a restarted leader to a candidate in its term. Otherwise it would resume leading without an
+/// election, even if its log has lost entries (protocol rule 47).
 pub(super) fn step_down(disk: &Disk, node: NodeId) -> Result<(), Fault> {
     match disk.fact::<Vote>(Fact::Vote)? {
         Some(vote) if vote.committed && vote.leader_id.node_id == node.0 => {
@@ -58,7 +59,7 @@ pub(super) fn step_down(disk: &Disk, node: NodeId) -> Result<(), Fault> {
     }
 }
 
-/// A fault in openraft's terms.
+/// Converts a database error for openraft.
 pub(super) fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, fault: &Fault) -> StorageError {
     StorageIOError::new(subject, verb, AnyError::new(fault)).into()
 }
@@ -77,7 +78,7 @@ impl RaftLogReader<Types> for Log {
         read(ErrorSubject::Logs, blocking(&self.disk, move |disk| disk.entries(range)).await)
     }
 
-    /// What is sent to another node at once has to arrive between two heartbeats.
+    /// Limits the size of a request, which must arrive within one heartbeat interval.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let entries = blocking(&self.disk, move |disk| disk.entries_within(start, end, SENT_BYTES)).await;
         read(ErrorSubject::Logs, entries)
@@ -110,8 +111,8 @@ impl RaftLogStorage<Types> for Log {
         read(ErrorSubject::Vote, blocking(&self.disk, |disk| disk.fact(Fact::Vote)).await)
     }
 
-    /// Lazily: after a crash the group agrees anew on what is committed; this saves a restarted leader from serving
-    /// what it had served newer before.
+    /// Written without fsync, because the group recovers the commit index after a crash. Saving it keeps a
+    /// restarted leader from serving an older state than before.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let saved = blocking(&self.disk, move |disk| {
             disk.write_lazily(&Batch::default().fact(Fact::Committed, &committed)?)
@@ -140,7 +141,7 @@ impl RaftLogStorage<Types> for Log {
         if written.is_ok() {
             *self.last.lock() = last;
         }
-        // On disk by now, so that entries are both readable and durable.
+        // The write has completed, so the entries are both readable and durable.
         callback
             .log_io_completed(written.as_ref().copied().map_err(|error| io::Error::other(error.to_string())));
         written

@@ -1,4 +1,4 @@
-//! The state machine: the catalog, in memory, with its snapshot on disk.
+//! The Raft state machine: the catalog in memory, with its snapshot on disk.
 
 use std::{io::Cursor, sync::Arc};
 
@@ -15,7 +15,7 @@ use super::{
 };
 use embergrid_core::catalog::{Catalog, ResponseCache};
 
-/// The catalog and what openraft wants to be kept beside it.
+/// The replicated state: the catalog, the response cache and openraft's bookkeeping.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) applied: Option<LogId>,
@@ -24,38 +24,38 @@ pub(super) struct State {
     pub(super) responses: ResponseCache,
 }
 
-/// Applies commands, publishes the catalog.
+/// Applies commands and publishes the catalog.
 pub(super) struct Machine {
     disk: Arc<Disk>,
     state: State,
     published: watch::Sender<Arc<Catalog>>,
 }
 
-/// A state as it was when the snapshot was asked for.
+/// Builds a snapshot from a copy of the state.
 pub(super) struct Builder {
     disk: Arc<Disk>,
     state: State,
 }
 
 impl Machine {
-    /// The machine as its last snapshot left it; openraft applies the entries that followed.
+    /// Restores the last snapshot. openraft then applies the entries after it.
     pub(super) fn open(disk: Arc<Disk>) -> Result<Self, Fault> {
         let state: State = disk.fact(Fact::Snapshot)?.unwrap_or_default();
         let published = watch::Sender::new(Arc::new(state.catalog.clone()));
         Ok(Machine { disk, state, published })
     }
 
-    /// The cluster; zero if it is not known yet.
+    /// The cluster id; zero if it is not known yet.
     pub(super) fn cluster(&self) -> u64 {
         self.state.catalog.cluster
     }
 
-    /// The catalog, and every change of it.
+    /// Watches the catalog for changes.
     pub(super) fn watch(&self) -> watch::Receiver<Arc<Catalog>> {
         self.published.subscribe()
     }
 
-    /// The state after those of these entries that it has not applied yet.
+    /// Applies those of `entries` that are not applied yet, and returns the state.
     pub(super) fn replay(mut self, entries: Vec<Entry>) -> State {
         let applied = self.state.applied;
         for entry in entries.into_iter().filter(|entry| Some(entry.log_id) > applied) {
@@ -78,8 +78,8 @@ impl Machine {
         }
     }
 
-    /// Shows the catalog to those who watch. They are woken if its metadata, its placement or its jobs changed; that
-    /// sessions were granted is found by whoever looks.
+    /// Publishes the catalog. Changes of metadata, placement or jobs wake the watchers; session grants are
+    /// published without a wake-up.
     fn publish(&self) {
         self.published.send_if_modified(|shown| {
             let latest = &self.state.catalog;

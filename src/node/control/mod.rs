@@ -1,19 +1,20 @@
-//! Consensus around the catalog, and its durable log.
+//! The control group: replicates the catalog with Raft.
 //!
-//! The control group (openraft) orders the commands of a [`Catalog`](embergrid_core::catalog::Catalog); [`Control`] proposes
-//! them, from any node, and publishes the outcome through a watch. It is never on the path of a put. Votes and log
-//! entries are fsynced before they count; a snapshot of the catalog stands in for the entries it covers. With a data
-//! folder all of it survives the process, and so do the bytes of models ([`Blobs`]); without one all of it is in memory.
+//! openraft orders the commands of a [`Catalog`](embergrid_core::catalog::Catalog). [`Control`] proposes them
+//! from any node, and publishes the resulting catalog through a watch channel. The group is never on the path
+//! of a put. Votes and log entries are fsynced before they are acknowledged, and snapshots of the catalog
+//! compact the log. With a data directory, this state and the model files ([`Blobs`]) survive a restart.
+//! Without one, they are in memory.
 //!
-//! # How a node gets in
-//! A node that belongs to no cluster joins the first one that it sees; if there is none, those that expect each other
-//! found one ([`birth`]). The founder is its first and sole voter: what it has not finished founding nobody else has
-//! heard of. Every other node asks the leader to record its start ([`join`]); the leader has the log replicated to it
-//! first, and makes voters of up to five nodes ([`voters`]).
+//! # Joining
+//! A node without a cluster joins the first one that it discovers. If there is none, the expected nodes form
+//! one ([`bootstrap`]). The bootstrapping node is the first and only voter, so no other node ever sees an
+//! incomplete bootstrap. Every other node asks the leader to record its start ([`join`]). The leader adds it
+//! as a learner, and promotes up to five nodes to voters ([`voters`]).
 //!
-//! # Whom it listens to
-//! A process belongs to one cluster, from the moment it asks to join it, and takes nothing into its log from a node that
-//! does not. The network refuses what calls itself a member of another.
+//! # Isolation between clusters
+//! A process belongs to one cluster from the moment it asks to join, and accepts log entries only from nodes
+//! of that cluster. The network refuses connections from members of other clusters.
 
 mod administrator;
 mod audience;

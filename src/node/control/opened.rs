@@ -1,4 +1,4 @@
-//! What a node finds in its data folder.
+//! Loads the control group's state from the data directory.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,36 +19,36 @@ use super::{
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::{Command, Submission};
 
-/// A node's own part of the control group, as its last start left it.
+/// A node's persistent control state, loaded but not running yet.
 pub struct Opened {
     pub(super) node: NodeId,
     pub(super) cluster: u64,
     pub(super) disk: Arc<Disk>,
     pub(super) machine: Machine,
-    /// The starts of others that it recorded as it founded the cluster.
+    /// The starts of other nodes that it recorded when it bootstrapped the cluster.
     pub(super) named: BTreeMap<NodeId, u64>,
     pub(super) blobs: Blobs,
-    /// The partitions of its cluster; zero for none yet.
+    /// The number of partitions; zero without a cluster.
     partition_count: u16,
 }
 
 impl Opened {
-    /// The node.
+    /// The node id.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// The cluster it belongs to; zero for none yet.
+    /// The cluster id; zero for none yet.
     pub fn cluster(&self) -> u64 {
         self.cluster
     }
 
-    /// The number of partitions of that cluster; zero for none yet.
+    /// The number of partitions; zero without a cluster.
     pub fn partition_count(&self) -> u16 {
         self.partition_count
     }
 
-    /// Opens the data folder, off the runtime's threads: locks and databases wait for the disk.
+    /// Opens the data directory on a blocking thread.
     pub(super) async fn open(data_dir: Option<PathBuf>) -> Result<Self> {
         let file = data_dir.as_deref().map(folder::database);
         let opened = tokio::task::spawn_blocking(move || {
@@ -66,14 +66,14 @@ impl Opened {
     pub(super) fn read(node: NodeId, disk: Disk, blobs: Blobs) -> std::result::Result<Self, Fault> {
         let disk = Arc::new(disk);
         let mut machine = Machine::open(Arc::clone(&disk))?;
-        // All of them, as damage is better found now than when one is needed.
+        // Read all entries, to detect corruption at startup instead of later.
         let entries: Vec<Entry> = disk.entries(..)?;
         let known = (machine.cluster(), machine.watch().borrow().partition_count);
         let known = Some(known).filter(|(cluster, _)| *cluster != 0);
         let (cluster, partition_count) = known.or_else(|| founded(&entries)).unwrap_or_default();
         if cluster == 0 && alone(&entries) == Some(node) {
-            // It crashed between preparing to found a cluster and founding it. Nobody else has ever heard of it, and it
-            // may join another one.
+            // The node crashed during bootstrap, after initialising Raft. No other node knows of that group,
+            // so this one may discard it and join another.
             disk.clear()?;
             machine = Machine::open(Arc::clone(&disk))?;
         }
@@ -82,7 +82,7 @@ impl Opened {
     }
 }
 
-/// The cluster that the log tells of, and the number of its partitions.
+/// The cluster id and the partition count from the bootstrap command, if the log has one.
 fn founded(entries: &[Entry]) -> Option<(u64, u16)> {
     entries.iter().find_map(|entry| match &entry.payload {
         EntryPayload::Normal(Submission::Plain(Command::Found(founding))) => {
@@ -92,7 +92,7 @@ fn founded(entries: &[Entry]) -> Option<(u64, u16)> {
     })
 }
 
-/// The only voter that the log tells of, if it is one.
+/// The voter, if all memberships in the log name only one.
 fn alone(entries: &[Entry]) -> Option<NodeId> {
     let voters: BTreeSet<u64> = entries
         .iter()
@@ -106,7 +106,7 @@ fn alone(entries: &[Entry]) -> Option<NodeId> {
     voters.next().filter(|_| voters.next().is_none()).map(NodeId)
 }
 
-/// That what a file keeps cannot be used, and what to do.
+/// The error for an unusable database file, with a hint for recovery.
 pub(super) fn broken(fault: impl fmt::Display, file: Option<&Path>) -> Error {
     let error = Error::internal(fault.to_string()).hint(RESTORE);
     match file {

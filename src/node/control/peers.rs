@@ -1,4 +1,4 @@
-//! The way to the other nodes of the control group.
+//! The Raft transport: openraft's RPCs over the peer network.
 
 use std::{
     sync::{
@@ -29,21 +29,21 @@ use super::{
 use crate::net::{Call, Net, Raw};
 use embergrid_base::types::{Class, Error, NodeId, Result};
 
-/// How long after a node was not reached it is tried again: as long as between two heartbeats, for each that it misses
-/// once it is back brings an election nearer.
+/// The delay before an unreachable node is retried: one heartbeat interval. With a longer delay, a node that
+/// has come back could time out and start an election.
 const TRY_AGAIN: Duration = Duration::from_millis(60);
-/// How long entries may be on their way.
+/// The timeout of an AppendEntries request that carries entries.
 const SENDING: Duration = Duration::from_secs(5);
 
-/// Entries of the log, or a heartbeat.
+/// Raft's AppendEntries: log entries, or a heartbeat.
 #[derive(Serialize, Deserialize)]
 struct Append(Json<AppendEntriesRequest<Types>>);
 
-/// A candidate's request.
+/// Raft's RequestVote.
 #[derive(Serialize, Deserialize)]
 struct Ask(Json<VoteRequest<u64>>);
 
-/// A part of a snapshot.
+/// Raft's InstallSnapshot: one chunk of a snapshot.
 #[derive(Serialize, Deserialize)]
 struct Install {
     vote: Json<Vote>,
@@ -70,7 +70,7 @@ impl Call for Install {
     type Answer = Answer<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>;
 }
 
-/// Answers what openraft's nodes ask of each other, from now on.
+/// Registers the handlers of the Raft RPCs.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Append(Json(request))| {
         group.belongs(from)?;
@@ -107,7 +107,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     });
 }
 
-/// Makes the ways; without a network there are none.
+/// Creates a [`PeerClient`] for each node. Without a network, all their calls fail.
 #[derive(Clone)]
 pub(super) struct Peers {
     net: Option<Net>,
@@ -119,7 +119,7 @@ impl Peers {
         Peers { net, speaks: Arc::new(AtomicBool::new(true)) }
     }
 
-    /// Whether this node says what only a leader says.
+    /// The flag that allows this node to send AppendEntries and InstallSnapshot requests.
     pub(super) fn speaks(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.speaks)
     }
@@ -136,17 +136,18 @@ impl Peers {
     }
 }
 
-/// The way to one node. The network knows it by its certificate, so that nobody else can answer in its place.
+/// The RPC client for one node. The network authenticates that node by its certificate.
 pub(super) struct Way {
     peers: Peers,
     to: NodeId,
     sending: Option<Sending>,
 }
 
-/// Entries on their way. Consensus gives them no longer than a heartbeat, and then sends the same again: a long entry
-/// would never arrive. So what is under way goes on, and whoever sends the same waits for it.
+/// An AppendEntries request in flight. openraft cancels a request after one heartbeat interval and sends it
+/// again, so a large entry would never arrive. The request therefore runs in its own task, and an identical
+/// retry waits for that task.
 struct Sending {
-    /// Who sends, after what, and up to what.
+    /// Identifies the request: the leader's vote, the preceding entry and the last entry.
     extent: (Vote, Option<LogId>, LogId),
     answer: JoinHandle<Outcome<AppendEntriesResponse<u64>>>,
 }
@@ -181,12 +182,12 @@ where
         Err(error) if error.class == Class::Deadline => {
             Err(RPCError::Network(NetworkError::new(&Told(error))))
         }
-        // Whatever it is, it is not over at once.
+        // Other errors are unlikely to clear at once. `Unreachable` makes openraft back off.
         Err(error) => Err(RPCError::Unreachable(Unreachable::new(&Told(error)))),
     }
 }
 
-/// What the network said, as openraft wants to have it.
+/// Wraps a network error for openraft.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Told(Error);
@@ -211,7 +212,7 @@ impl RaftNetwork<Types> for Way {
                 self.sending.insert(Sending { extent, answer })
             }
         };
-        // Given up here, it is still there for the next attempt.
+        // If openraft cancels this future, the task stays in `self` for the retry.
         let answer = (&mut sending.answer).await;
         self.sending = None;
         match answer {

@@ -1,4 +1,4 @@
-//! Commands on their way to the leader, and what is known of those that fail.
+//! Proposals: routes commands to the leader, retries them, and classifies their failures.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -20,30 +20,30 @@ use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
 use embergrid_core::catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
 
-/// How long a proposal is retried.
+/// The time for which a proposal is retried.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a leader may take to have a command decided: one that a quorum does not answer would wait for ever.
+/// The timeout for committing a command. A leader without a quorum would wait forever.
 const DECIDING: Duration = Duration::from_secs(5);
-/// How long after its decision a command may take to be applied here.
+/// The timeout for applying a committed command on this node.
 const APPLYING: Duration = Duration::from_secs(10);
-/// How often a leader asks for its confirmation before it takes it that there is none: answers that take longer than
-/// a heartbeat count for nothing, as they do on a machine that is busy.
+/// The number of attempts to confirm leadership. openraft ignores responses that take longer than a heartbeat
+/// interval, which happens on a busy machine.
 const CONFIRMATIONS: u32 = 3;
-/// Delays between attempts, if no new leader is heard of.
+/// The delays between attempts. A change of leader ends a delay early.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
-/// The longest command, in bytes: an entry of the log travels in one message.
+/// The maximum size of a command: a log entry must fit into one message.
 const MOST_BYTES: usize = 8 << 20;
 
-/// What became of a command at the leader.
+/// The outcome of one attempt to propose a command.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Outcome {
-    /// It was applied by the entry at `index`.
+    /// The entry at `index` has applied it.
     Applied { index: u64, response: Result<Response> },
-    /// It was refused before it was proposed.
+    /// It was rejected before it reached the log.
     Refused(Error),
-    /// The node that was asked does not lead; another one may.
+    /// The receiver is not the leader. It names the leader if it knows one.
     Elsewhere(Option<NodeId>, Error),
-    /// Nobody knows.
+    /// It may or may not be applied.
     Unknown(Error),
 }
 
@@ -56,7 +56,7 @@ impl Call for Propose {
     type Answer = Outcome;
 }
 
-/// Answers proposals of other nodes from now on.
+/// Registers the handler of proposals from other nodes.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
     group.answer(net, async |group, from, Propose(Json(submission))| {
         group.belongs(from)?;
@@ -65,9 +65,10 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 }
 
 impl Group {
-    /// Proposes a command, wherever the leader is; on return it is applied on this node.
+    /// Proposes a command through the leader, and waits until it is applied on this node.
     ///
-    /// It is retried under one id until its outcome is known, and takes effect once (protocol rule 54).
+    /// It is retried under one id until its outcome is known, and takes effect at most once (protocol rule
+    /// 54).
     pub(super) async fn propose(&self, command: Command) -> Result<Response> {
         let after = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
         let id = SubmissionId { nonce: random(), after };
@@ -90,7 +91,8 @@ impl Group {
                 Outcome::Applied { index, response } => {
                     return self.applied(index, response).await.map_err(Error::from)?;
                 }
-                // The leader may refuse a retry because the first attempt has taken effect. The log knows.
+                // The leader may reject a retry because the first attempt took effect. A withdrawal through
+                // the log finds out.
                 Outcome::Refused(error) if doubt.is_some() && refusal.is_none() => {
                     (submission, refusal) = (Submission::Withdrawal(id), Some(error));
                     continue;
@@ -111,7 +113,7 @@ impl Group {
         }
     }
 
-    /// Proposes a command once, to the present leader.
+    /// Proposes a command to the current leader, without retries.
     pub(super) async fn propose_once(&self, command: Command) -> std::result::Result<Response, CallError> {
         match self.attempt(command.into(), None).await {
             Outcome::Applied { index, response } => {
@@ -122,12 +124,12 @@ impl Group {
         }
     }
 
-    /// Has the leader decide, or the node that may be it.
+    /// Makes one attempt: locally on the leader, otherwise at `hint` or the known leader.
     async fn attempt(&self, submission: Submission, hint: Option<NodeId>) -> Outcome {
         if let Err(fatal) = &self.raft.metrics().borrow().running_state {
             return Outcome::Refused(failed(fatal));
         }
-        // Not even the leader may be able to read it.
+        // Checked before sending: even the leader may be unable to decode a newer format.
         if let Some(Err(error)) = submission.command().map(|command| self.catalog().check_format(command)) {
             return Outcome::Refused(error);
         }
@@ -142,7 +144,7 @@ impl Group {
         let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
         let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
         let proposal = Propose(Json(submission));
-        // Of a leader that was stopped or cut off, its connection tells only long after another has taken its place.
+        // The connection to a paused or partitioned leader times out long after a new leader is elected.
         let answer = tokio::select! {
             answer = net.call(to, &proposal, DECIDING + APPLYING) => answer,
             () = supplanted(self.leadership.clone(), to, term) => {
@@ -158,7 +160,7 @@ impl Group {
         }
     }
 
-    /// Waits until what was decided is applied on this node.
+    /// Waits until a committed command is applied on this node.
     async fn applied(
         &self,
         index: u64,
@@ -180,7 +182,7 @@ impl Group {
         })
     }
 
-    /// Decides a command, as the leader.
+    /// Checks and commits a command, on the leader.
     pub(super) async fn decide(&self, submission: impl Into<Submission>) -> Outcome {
         let submission = submission.into();
         if !self.leads() {
@@ -194,7 +196,8 @@ impl Group {
             return Outcome::Refused(disk_space::full());
         }
         let Some(command) = submission.command() else { return self.write(submission).await };
-        // Who is cut off takes all others to be silent, and what it has put into their logs the next leader would decide.
+        // A partitioned leader sees all other nodes as silent. If such a command reached their logs, the next
+        // leader would commit it. So confirm the quorum first.
         if let Command::FailNode { .. } = command
             && let Err(error) = self.confirmed().await
         {
@@ -212,8 +215,8 @@ impl Group {
         self.admit(&submission, |catalog| self.admission.judge(catalog, command)).await
     }
 
-    /// Writes a command that is allowed after all that was decided so far. One at a time, as it must still be allowed when it is
-    /// applied.
+    /// Checks a command against the up-to-date catalog, and commits it. Such commands run one at a time, so
+    /// that the check still holds when the command is applied.
     async fn admit(&self, submission: &Submission, judge: impl FnOnce(&Catalog) -> Result<()>) -> Outcome {
         let _one_at_a_time = self.admitting.lock().await;
         match self.confirmed().await.map(|catalog| judge(&catalog)) {
@@ -223,16 +226,18 @@ impl Group {
         }
     }
 
-    /// Changes of the metadata leave the last space on the disk to what the cluster cannot do without.
+    /// Renews the disk reserve, which metadata changes must leave for essential commands.
     async fn reserve_space(&self) -> Result<()> {
         let space = Arc::clone(&self.disk.space);
         let reserved = tokio::task::spawn_blocking(move || space.reserve()).await;
         if matches!(reserved, Ok(Ok(()))) { Ok(()) } else { Err(disk_space::full()) }
     }
 
-    /// The catalog after all that was decided so far: a leader that has just been elected may not have applied it.
+    /// A linearizable read of the catalog. A newly elected leader may not have applied all committed entries
+    /// yet.
     ///
-    /// A write that waits for space on the disk holds up the whole group. A sole voter needs nobody's word that it leads.
+    /// A write that is blocked on a full disk blocks all of Raft. A sole voter then skips the confirmation,
+    /// as it is its own quorum.
     pub(super) async fn confirmed(&self) -> Result<Arc<Catalog>> {
         tokio::select! {
             biased;
@@ -272,7 +277,7 @@ impl Group {
                 return Outcome::Unknown(disk_space::full().hint(hint));
             }
         };
-        // Once it is in the log, losing the leadership says nothing about it.
+        // A command that has reached the log may still be committed after a loss of leadership.
         match written {
             Ok(Ok(written)) => Outcome::Applied {
                 index: written.log_id.index,
@@ -291,7 +296,7 @@ impl Group {
     }
 }
 
-/// The error for a command whose outcome stays unknown.
+/// Adds a hint to the error of a command whose outcome stays unknown.
 fn in_doubt(error: Error) -> Error {
     match error.hint {
         Some(_) => error,
@@ -299,7 +304,7 @@ fn in_doubt(error: Error) -> Error {
     }
 }
 
-/// Whether it changes what maps, models and bindings there are.
+/// Whether the command changes maps, models or bindings.
 fn is_metadata(command: &Command) -> bool {
     match command {
         Command::CreateMap(_)

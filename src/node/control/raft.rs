@@ -7,7 +7,7 @@ use openraft::{BasicNode, Config, SnapshotPolicy};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::{Response, Submission};
 
-/// What applying an entry gives: nothing for openraft's own entries.
+/// The result of applying an entry; `None` for openraft's own entries.
 pub(super) type Answer = Option<Result<Response>>;
 
 openraft::declare_raft_types!(
@@ -28,16 +28,17 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 pub(super) type Metrics = openraft::RaftMetrics<u64, BasicNode>;
 pub(super) type Raft = openraft::Raft<Types>;
 
-/// Entries between two snapshots, and entries kept behind one.
+/// The number of entries between snapshots, and of entries retained before the latest one.
 const SNAPSHOT_ENTRIES: u64 = 1000;
-/// A snapshot travels in parts of so many bytes.
+/// The size of a snapshot chunk.
 const SNAPSHOT_PART_BYTES: u64 = 1 << 20;
-/// How long a part may take to be received, and the last one to be written to disk as well.
+/// The timeout for one chunk. For the last chunk, it includes writing the snapshot to disk.
 const SNAPSHOT_PART_MS: u64 = 10_000;
 
-/// Heartbeats every 60 ms, elections after 200 to 300: what two loaded cores bear (see the protocol's failure detection).
+/// Heartbeats every 60 ms, and an election timeout of 200 to 300 ms: two loaded cores can sustain that (see
+/// failure detection in the protocol document).
 ///
-/// With peers the node's own [timer](super::election_timer) calls elections.
+/// With peers, the node's own [timer](super::election_timer) starts elections instead of openraft's.
 pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
     let config = Config {
         enable_elect: !has_peers,

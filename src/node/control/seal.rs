@@ -1,20 +1,20 @@
-//! A sum on everything that is kept on disk: a bit that has flipped is noticed wherever it is read.
+//! Checksums for all values on disk, so that every read detects a flipped bit.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const SUM_BYTES: usize = 8;
 
-/// The sum of bytes and of the place where they are kept.
+/// The checksum of `bytes` and of the key under which they are stored.
 pub(super) fn sum(place: &[u8], bytes: &[u8]) -> [u8; SUM_BYTES] {
     xxh3_64_with_seed(bytes, xxh3_64_with_seed(place, 0)).to_le_bytes()
 }
 
-/// `bytes` with the sum of them and of the place where they are kept.
+/// Prefixes `bytes` with their checksum.
 pub(super) fn sealed(place: &[u8], bytes: &[u8]) -> Vec<u8> {
     [&sum(place, bytes)[..], bytes].concat()
 }
 
-/// The bytes without their sum; none if it is not theirs.
+/// Verifies and strips the checksum; `None` if it does not match.
 pub(super) fn unsealed<'a>(place: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
     let (first, bytes) = stored.split_first_chunk::<SUM_BYTES>()?;
     (*first == sum(place, bytes)).then_some(bytes)

@@ -1,4 +1,4 @@
-//! How a node takes its place in a control group: it founds one, joins one, or takes up the one it belongs to.
+//! Startup of the control group: a node bootstraps a group, joins one, or rejoins its own.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,41 +16,43 @@ use super::{
 use crate::net::Net;
 use embergrid_base::types::{Error, Incarnation, NodeId, Result};
 
-/// Between two looks around, if nothing new is seen.
+/// The polling interval while neither peers nor leadership change.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How long a sole voter may take to lead. It needs no vote but its own: more means that the disk hangs.
+/// The timeout for a sole voter to become leader. It needs only its own vote, so a timeout means that the
+/// disk hangs.
 pub(super) const LEADING: Duration = Duration::from_secs(30);
-/// How long the log may take to come, before it is said that it does not.
+/// The interval of log messages while this node waits to catch up with the Raft log.
 const CATCHING_UP: Duration = Duration::from_secs(10);
-/// When it is first said what is waited for, and how often again.
+/// The delay before the first log message about a wait, and the interval of later ones.
 const SAY_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(60);
 const OUTDATED: &str = "Its replicas count as damaged, and are brought up to date from the others. Where there is none, \
     `embergrid cluster status` shows the partitions as lost";
 
-/// What a node has learned on its way in.
+/// The state of a node's attempts to join.
 #[derive(Default)]
 pub(super) struct Search {
     after: Incarnation,
     leader: Option<NodeId>,
-    /// Whom to ask next, if no leader is known.
+    /// The round-robin index of the node to ask if no leader is known.
     turn: usize,
-    /// This look comes as time has passed, and not because something has happened.
+    /// The timer has triggered this poll, not an event.
     pub(super) is_timed: bool,
-    /// At how many timed looks it has let another go first.
+    /// The number of timed polls for which this node has deferred to one with a lower id.
     pub(super) followed: u32,
-    /// At how many timed looks the one that it counts on was out of sight.
+    /// The number of timed polls for which the recipient of this node's promise was unreachable.
     pub(super) unseen: u32,
     pub(super) waits_for: String,
 }
 
 impl Group {
-    /// Returns once this start is recorded, and applied here.
+    /// Waits until this start is recorded, and applied on this node.
     pub(super) async fn enter(&self, options: &Options, is_founded: bool) -> Result<Started> {
         if self.net.is_none() {
             return self.enter_alone(options, is_founded).await;
         }
-        // Pre-vote is skipped only without other nodes: the folder of a sole voter may be an old copy (rule 47).
+        // Skip pre-vote only if there are no other members: a sole voter's data directory may be an old copy
+        // (rule 47).
         if is_founded && self.voters_and_nodes().await.1 == BTreeSet::from([self.me.id]) {
             self.elect_itself().await?;
         }
@@ -81,7 +83,7 @@ impl Group {
         }
     }
 
-    /// One look around; the start, once it is recorded.
+    /// Makes one attempt to join or bootstrap. Returns the start once it is recorded.
     async fn look(&self, options: &Options, search: &mut Search) -> Result<Option<Started>> {
         let seen = self.seen();
         if self.cluster() == 0 {
@@ -144,12 +146,13 @@ impl Group {
         }
     }
 
-    /// The last start of this node that its catalog tells of.
+    /// This node's last incarnation according to its own catalog.
     fn last_start(&self) -> Incarnation {
         self.catalog().member(self.me.id).map_or(Incarnation(0), |member| member.incarnation)
     }
 
-    /// Belongs to a cluster from now on: others of it must know before they let anything into the log.
+    /// Binds this process to a cluster, and announces that. Peers accept its Raft messages only after the
+    /// announcement.
     fn choose(&self, cluster: u64) {
         if self.settle(cluster)
             && let Some(net) = &self.net
@@ -158,7 +161,7 @@ impl Group {
         }
     }
 
-    /// Waits for the entry that recorded this start.
+    /// Waits until the entry that recorded this start is applied.
     async fn catch_up(&self, index: u64) -> Result<()> {
         while self.wait_applied(index, CATCHING_UP).await.is_err() {
             if let Err(fatal) = &self.raft.metrics().borrow().running_state {
@@ -169,7 +172,7 @@ impl Group {
         Ok(())
     }
 
-    /// A node without a network: the sole voter of its group.
+    /// Starts a node without a network, as the sole voter of its group.
     async fn enter_alone(&self, options: &Options, is_founded: bool) -> Result<Started> {
         if !is_founded {
             return self.found(options, Vec::new()).await;
@@ -191,14 +194,14 @@ impl Group {
         }
     }
 
-    /// Whether nobody else votes.
+    /// Whether this node is the only voter.
     async fn is_sole_voter(&self) -> bool {
         let (voters, _) = self.voters_and_nodes().await;
         let alone = BTreeSet::from([self.me.id]);
         !voters.is_empty() && voters.iter().all(|config| *config == alone)
     }
 
-    /// A sole voter need not wait for an election.
+    /// Starts an election at once: a sole voter need not wait for the timeout.
     async fn elect_itself(&self) -> Result<()> {
         if !self.leads() {
             self.raft.trigger().elect().await.map_err(failed)?;
@@ -206,17 +209,17 @@ impl Group {
         self.lead().await
     }
 
-    /// Returns once this node, the sole voter, leads: it waits for nobody's vote.
+    /// Waits until this node, the sole voter, is the leader.
     pub(super) async fn lead(&self) -> Result<()> {
         let mut leadership = self.leadership.clone();
         let leads = timeout(LEADING, leadership.wait_for(|leadership| leadership.is_me)).await;
         leads.map_err(|_| failed("a sole voter does not lead"))?.map(drop).map_err(failed)?;
-        // A leader that restarted may not have applied yet what it had acknowledged.
+        // A restarted leader may not have applied all the entries that it has acknowledged.
         self.confirmed().await.map(drop)
     }
 }
 
-/// Says what is waited for: once after a moment, then once a minute.
+/// The timer for log messages about a wait: first after a few seconds, then once a minute.
 struct Reminder(Pin<Box<Sleep>>);
 
 impl Reminder {

@@ -1,4 +1,4 @@
-//! The ids of a node's starts, by which the control group recognises an old copy of a data folder (protocol rule 47).
+//! Start ids, by which the control group recognises an old copy of a data directory (protocol rule 47).
 
 use serde::{Deserialize, Serialize};
 
@@ -7,18 +7,18 @@ use super::{
     folder::random,
 };
 
-/// The starts that a data folder knows of. The catalog has the id of the node's last start, so it has one of these two, unless the
-/// folder is from before that start.
+/// The start ids stored in a data directory. The catalog has the id of the node's last start. It matches one
+/// of these two, unless the directory predates that start.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Starts {
-    /// The last start that is known to be recorded.
+    /// The last start known to be recorded.
     recorded: u64,
-    /// The start that is being asked for. It is kept for the next process if this one ends without an answer.
+    /// The start being requested. If this process exits without a response, the next one reuses the id.
     pending: Option<u64>,
 }
 
 impl Starts {
-    /// Reads them, and stores the id of this start before it is asked for.
+    /// Reads the ids, and persists the id of this start before it is requested.
     pub(super) fn begin(disk: &Disk) -> Result<Self, Fault> {
         let found: Starts = disk.fact(Fact::Starts)?.unwrap_or_default();
         let starts = Starts { pending: Some(found.pending.unwrap_or_else(random)), ..found };
@@ -30,12 +30,12 @@ impl Starts {
         self.pending.unwrap_or(self.recorded)
     }
 
-    /// This start is recorded: the next one gets a new id.
+    /// Marks this start as recorded, so that the next one gets a new id.
     pub(super) fn finish(self, disk: &Disk) -> Result<(), Fault> {
         Starts { recorded: self.id(), pending: None }.save(disk)
     }
 
-    /// Whether the folder knows of the start with this id.
+    /// Whether the data directory knows the start with this id.
     pub(super) fn knows(self, id: u64) -> bool {
         [self.recorded, self.id()].contains(&id)
     }
@@ -53,7 +53,7 @@ mod tests {
     fn a_copy_does_not_know_a_later_start() {
         let disk = Disk::open(None).expect("in memory");
         let first = Starts::begin(&disk).expect("saved");
-        // It has ended without an answer, and may have been recorded.
+        // The first process exited without a response, and its start may have been recorded.
         let again = Starts::begin(&disk).expect("saved");
         assert!(again.knows(first.id()));
         again.finish(&disk).expect("saved");

@@ -1,7 +1,9 @@
-//! Recovery from the loss of a majority: one node's log becomes that of a new group, as by etcd's `--force-new-cluster`.
+//! Recovery from the loss of a majority: one node's log starts a new group, like etcd's
+//! `--force-new-cluster`.
 //!
-//! It works on the data folder of a stopped node. One atomic write replaces the log by a snapshot in which the node is the sole
-//! voter of a cluster with another id, so the network refuses the former members if they return.
+//! It works on the data directory of a stopped node. One atomic write replaces the log with a snapshot in
+//! which the node is the sole voter. The cluster gets a new id, so the network refuses former members that
+//! return.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,22 +23,23 @@ use super::{
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::Catalog;
 
-/// The data folder of a stopped node, locked, and the new cluster that it can begin.
+/// The locked data directory of a stopped node, and the new cluster that it can start.
 pub struct Survivor {
     node: NodeId,
     disk: Arc<Disk>,
-    /// After all entries of its log. Those that it does not know to be committed may well be.
+    /// The state after all entries of the log. Entries not known to be committed are included, because they
+    /// may be.
     old: State,
     new: Catalog,
 }
 
 impl Survivor {
-    /// Reads a data folder, and changes nothing yet.
+    /// Reads a data directory without changing it.
     pub async fn open(data_dir: &Path) -> Result<Self> {
         let no_cluster = || {
             Error::invalid(format!("`{}` is not the data folder of a node in a cluster", data_dir.display()))
         };
-        // Opening would make a new node of any folder.
+        // Opening would initialise a new node in any directory.
         if !folder::database(data_dir).exists() {
             return Err(no_cluster());
         }
@@ -51,24 +54,24 @@ impl Survivor {
         Ok(Survivor { node, disk, old, new })
     }
 
-    /// The catalog as the node has known it last.
+    /// The node's last catalog.
     pub fn old_catalog(&self) -> &Catalog {
         &self.old.catalog
     }
 
-    /// The catalog that the new cluster would begin with.
+    /// The initial catalog of the new cluster.
     pub fn new_catalog(&self) -> &Catalog {
         &self.new
     }
 
-    /// Makes the node the only member of the new cluster, from its next start on.
+    /// Makes the node the only member of the new cluster, with effect from its next start.
     pub async fn force_new_cluster(self) -> Result<()> {
         let disk = Arc::clone(&self.disk);
         let written = blocking(&disk, move |disk| disk.write(&self.rewrite()?)).await;
         written.map_err(|fault| broken(fault, disk.file().as_deref()))
     }
 
-    /// The snapshot, in a term of its own and behind the last entry.
+    /// Builds the write that installs the snapshot, in a new term and after the last entry.
     fn rewrite(self) -> std::result::Result<Batch, Fault> {
         let (me, last) = (self.node.0, self.old.applied.unwrap_or_default());
         let voted = self.disk.fact::<Vote>(Fact::Vote)?.unwrap_or_default();

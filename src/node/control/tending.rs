@@ -1,4 +1,4 @@
-//! The leader's care for who votes.
+//! The leader's reconciliation loop for the Raft membership. [`voters`] decides the changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,20 +16,20 @@ use super::{
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Catalog, Member};
 
-/// How often the leader looks.
+/// The interval of the loop.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A voter that is silent for so long is replaced.
+/// The time after which a voter that is down is replaced.
 pub const DEAD_AFTER: Duration = Duration::from_secs(60);
-/// Entries that a node may lack to be made a voter.
+/// The maximum number of entries by which a learner may lag and still be promoted.
 const LAG: u64 = 100;
-/// How long a change may take before it is looked at anew.
+/// The timeout of a membership change. The next round then decides again.
 const CHANGING: Duration = Duration::from_secs(10);
 
-/// Looks after the voters while this node leads, until the group has ended.
+/// Reconciles the voters whenever this node is the leader, until the group shuts down.
 pub(super) async fn tend(group: Weak<Group>, dead_after: Duration) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Counted in looks, which come later where the node itself is slow.
+    // Counted in polls, so that the timeout stretches when this node itself is slow.
     let dead_looks = u32::try_from(dead_after.as_millis() / LOOK_EVERY.as_millis()).unwrap_or(u32::MAX);
     let mut silent = Silence { dead_looks, looks: BTreeMap::new() };
     loop {
@@ -47,7 +47,7 @@ pub(super) async fn tend(group: Weak<Group>, dead_after: Duration) {
     }
 }
 
-/// At how many looks in a row each member was down.
+/// The number of consecutive polls at which each member was down.
 struct Silence {
     dead_looks: u32,
     looks: BTreeMap<NodeId, u32>,
@@ -70,7 +70,7 @@ impl Silence {
 impl Group {
     async fn tend(&self, silent: &Silence) {
         let Ok(_one_at_a_time) = self.membership.try_lock() else { return };
-        // Read anew, as a member may have joined meanwhile.
+        // Read the catalog again under the lock: a member may have joined meanwhile.
         let catalog = self.catalog();
         let (configs, nodes) = self.voters_and_nodes().await;
         let members = self.standings(&catalog, silent);
@@ -120,14 +120,15 @@ impl Group {
         catalog.members().map(|member| (member.node.id, standing(member))).collect()
     }
 
-    /// Whether a member hands over its vote. The leader does so last: nothing moves away from it until another leads.
+    /// Whether a member should give up its vote. The leader does so only once it holds nothing, or has
+    /// resigned: after that, no replica can move until a new leader is elected.
     fn is_leaving(&self, catalog: &Catalog, member: &Member) -> bool {
         let is_done = || self.has_resigned.load(Ordering::Relaxed) || catalog.is_safe_to_stop(self.me.id);
         member.draining && (member.node.id != self.me.id || is_done())
     }
 }
 
-/// Says what a cluster of two is not.
+/// Warns that a cluster of two nodes cannot fail over.
 pub(super) fn warn_of_two(catalog: &Arc<Catalog>) {
     if catalog.members().count() == 2 {
         tracing::warn!("the cluster has two nodes: it cannot fail over, a third one would let it");

@@ -1,46 +1,47 @@
-//! PURE: who votes in the control group.
+//! PURE: chooses the voters of the control group.
 //!
-//! Up to five nodes vote, an odd number of them where there are enough: a fourth voter would bear no more failures than
-//! three do. A voter that was silent for long is replaced by a node that is heard, never just taken out, unless those
-//! left are a smaller odd number and all heard.
+//! Up to five nodes vote, an odd number where possible: four voters tolerate no more failures than three. A
+//! voter that has been down for long is replaced by a live node. It is removed without replacement only if
+//! that leaves a smaller odd number of voters, all of them live.
 //!
-//! A voter that is to stop is replaced, too. Without a replacement it keeps its vote for when it comes back, as long as the
-//! others have a majority without it. If they have not, those that are heard go on alone: of two nodes, the one that stays.
+//! A draining voter is replaced too. Without a replacement it keeps its vote for its return, provided the
+//! others are a majority without it. Otherwise the live voters continue alone: of two nodes, the one that
+//! stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::election::is_majority;
 use embergrid_base::types::NodeId;
 
-/// The most voters.
+/// The maximum number of voters.
 pub(super) const MOST_VOTERS: usize = 5;
 
-/// A node as the leader sees it.
+/// The state of a member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It is heard, and has nearly all of the log.
+    /// Connected, and nearly caught up with the log.
     Ready,
-    /// It is a member and not known to be silent, but has not much of the log yet.
+    /// Not known to be down, but not caught up.
     Behind,
-    /// It has been silent for a while.
+    /// Down, but not for long.
     Silent,
-    /// It has been silent for so long that it is given up as a voter.
+    /// Down for so long that it should lose its vote.
     Dead,
-    /// It is to stop, and hands over its vote.
+    /// Draining: it should give up its vote.
     Leaving,
 }
 
-/// What to do about the group.
+/// A change of the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// These vote from now on.
+    /// Makes these nodes the voters.
     Voters(BTreeSet<NodeId>),
-    /// The log is no longer replicated to this node: the cluster has forgotten it.
+    /// Removes a learner that is no longer in the catalog.
     Forget(NodeId),
 }
 
-/// Decides the next change. `voters` are two sets where a change was begun and not finished; `nodes` are all that the
-/// log is replicated to; `members` are those of the catalog.
+/// Decides the next change. `voters` has two sets during joint consensus, `nodes` are all Raft members
+/// including learners, and `members` are the nodes in the catalog.
 pub(super) fn next(
     voters: &[BTreeSet<NodeId>],
     nodes: &BTreeSet<NodeId>,
@@ -68,7 +69,7 @@ pub(super) fn next(
             None => unreplaced.push(node),
         }
     }
-    // Two of five that are dead and cannot be replaced: the other three bear one more failure alone than with them.
+    // Two of five are dead and cannot be replaced. Without them, the other three tolerate one more failure.
     if let [one, two, ..] = unreplaced[..]
         && after.len() == MOST_VOTERS
         && after.iter().all(|node| *node == one || *node == two || is(node, Standing::Ready))
@@ -76,7 +77,7 @@ pub(super) fn next(
         after.remove(&one);
         after.remove(&two);
     }
-    // Who stays must be able to decide when those that leave are gone.
+    // The remaining voters must have a quorum after the draining ones have exited.
     let ready: BTreeSet<NodeId> = after.iter().copied().filter(|node| is(node, Standing::Ready)).collect();
     let is_left = after.iter().any(|node| is(node, Standing::Leaving));
     if is_left && !ready.is_empty() && !is_majority(std::slice::from_ref(&after), &ready) {
@@ -97,7 +98,7 @@ pub(super) fn next(
     nodes.iter().find(is_forgotten).copied().map(Change::Forget)
 }
 
-/// The voters whose end would leave the others without a majority, if only the nodes that stay are counted on.
+/// The voters without which the `staying` nodes would not be a majority.
 pub(super) fn needed(voters: &[BTreeSet<NodeId>], staying: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let goes_on_without = |node: &NodeId| {
         let others = staying.iter().copied().filter(|other| other != node).collect();
@@ -106,13 +107,13 @@ pub(super) fn needed(voters: &[BTreeSet<NodeId>], staying: &BTreeSet<NodeId>) ->
     voters.iter().flatten().copied().filter(|node| !goes_on_without(node)).collect()
 }
 
-/// How many voters there should be for the members that are there.
+/// The target number of voters for the live members.
 fn wanted(members: &BTreeMap<NodeId, Standing>) -> usize {
     let there = members.values().filter(|standing| matches!(standing, Standing::Ready | Standing::Behind));
     size(there.count())
 }
 
-/// How many of so many nodes vote.
+/// The number of voters in a group of `nodes` nodes.
 fn size(nodes: usize) -> usize {
     match nodes {
         0..=3 => nodes,
@@ -129,7 +130,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Decides for voters and for members with their standing, all of which the log is replicated to.
+    /// Returns the next voters, given the current ones and the members. All members are in the Raft group.
     fn after(voters: &[u64], members: &[(u64, Standing)]) -> Option<Vec<u64>> {
         let members: BTreeMap<_, _> = members.iter().map(|(id, standing)| (NodeId(*id), *standing)).collect();
         let nodes = members.keys().copied().chain(ids(voters)).collect();
@@ -145,9 +146,9 @@ mod tests {
         assert_eq!(after(&[1], &[(1, Ready)]), None);
         assert_eq!(after(&[1], &[(1, Ready), (2, Ready)]), Some(vec![1, 2]));
         assert_eq!(after(&[1], &[(1, Ready), (2, Ready), (3, Ready)]), Some(vec![1, 2, 3]));
-        // The third is on its way.
+        // The third node is still catching up.
         assert_eq!(after(&[1], &[(1, Ready), (2, Ready), (3, Behind)]), None);
-        // The third is silent: two keep the log at least.
+        // The third node is down: two voters at least keep two copies of the log.
         assert_eq!(after(&[1], &[(1, Ready), (2, Ready), (3, Silent)]), Some(vec![1, 2]));
         assert_eq!(after(&[1, 2], &[(1, Ready), (2, Ready), (3, Ready)]), Some(vec![1, 2, 3]));
         let four = [(1, Ready), (2, Ready), (3, Ready), (4, Ready)];
@@ -188,21 +189,21 @@ mod tests {
 
     #[test]
     fn the_last_but_one_leaves_a_group_that_decides() {
-        // The others have a majority without it: it keeps its vote for when it comes back.
+        // The others are a majority without it, so it keeps its vote for its return.
         assert_eq!(after(&[1, 2, 3], &[(1, Ready), (2, Ready), (3, Leaving)]), None);
         assert_eq!(after(&[1, 2], &[(1, Ready), (2, Leaving)]), Some(vec![1]));
         for third in [Silent, Dead, Leaving] {
             assert_eq!(after(&[1, 2, 3], &[(1, Ready), (2, Leaving), (3, third)]), Some(vec![1]));
         }
-        // One that stays and has no vote takes it over, whoever leads.
+        // A learner that stays takes over the vote, whichever node leads.
         assert_eq!(after(&[2], &[(1, Ready), (2, Leaving)]), Some(vec![1]));
         assert_eq!(
             after(&[1, 2, 3], &[(1, Ready), (2, Ready), (3, Leaving), (4, Ready)]),
             Some(vec![1, 2, 4])
         );
-        // It gets no vote back while it runs on.
+        // A draining node is not promoted again.
         assert_eq!(after(&[1], &[(1, Ready), (2, Leaving)]), None);
-        // Nobody is there who could decide.
+        // No node is ready to take over.
         assert_eq!(after(&[1, 2], &[(1, Behind), (2, Leaving)]), None);
         assert_eq!(after(&[1, 2], &[(1, Silent), (2, Leaving)]), None);
     }
@@ -230,9 +231,9 @@ mod tests {
         assert_eq!(needed(&[ids(&[1, 2])], &ids(&[1, 2])), ids(&[1, 2]));
         assert_eq!(needed(&[ids(&[1, 2, 3])], &ids(&[1, 2, 3])), ids(&[]));
         assert_eq!(needed(&[ids(&[1, 2, 3])], &ids(&[1, 2, 4])), ids(&[1, 2]));
-        // Two that leave at the same time do not count on each other.
+        // Two nodes that leave at the same time do not rely on each other.
         assert_eq!(needed(&[ids(&[1, 2, 3])], &ids(&[1])), ids(&[1, 2, 3]));
-        // While the voters are being changed, both sets decide.
+        // Joint consensus needs a majority of both sets.
         assert_eq!(needed(&[ids(&[1, 2, 3]), ids(&[1])], &ids(&[1, 2, 3])), ids(&[1]));
     }
 

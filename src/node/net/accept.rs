@@ -1,4 +1,4 @@
-//! Connections that peers dialled: this node reads from them.
+//! Incoming connections, from which this node reads.
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
@@ -21,13 +21,14 @@ use super::{
 };
 use embergrid_base::types::{Error, NodeId};
 
-/// The most concurrent handshakes. Above half of them, a node must first prove that its address is its own.
+/// The maximum number of concurrent handshakes. Above half of it, a peer must first validate its address
+/// (QUIC Retry).
 const MAX_HANDSHAKES: usize = 64;
-/// Why a connection is closed when the same node makes another.
+/// The close reason when the same node opens a newer connection.
 const SUPERSEDED: &str =
     "the node has connected again: if this process did not, another one runs with a copy of its data folder";
-/// A reader yields to other tasks after so many bytes. Reading buffered data from quinn never yields by itself, and a copy of a
-/// partition is a long stream.
+/// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
+/// itself, and the copy of a partition is a long stream.
 const YIELD_BYTES: usize = 64 << 10;
 /// The time in which a peer must close a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -17,9 +17,9 @@ use embergrid_base::types::{Error, NodeId, Result};
 /// The longest header of a call, in bytes.
 const MAX_HEAD_BYTES: usize = 256;
 
-/// A request to another node. Each room defines its own.
+/// A request to another node. Each module defines its own.
 pub trait Call: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The unique name of the call: `room.verb`.
+    /// The unique name of the call: `module.verb`.
     const NAME: &'static str;
 
     /// The lane that it uses: [`Lane::Control`] or [`Lane::Bulk`].
@@ -37,7 +37,7 @@ pub(super) struct Head {
     pub(super) within_us: u64,
 }
 
-/// The error of a call whose deadline is over. Both sides watch the deadline.
+/// The error of a call that has timed out. Both sides enforce the deadline.
 pub(super) fn timed_out(to: NodeId, name: &str, within: Duration) -> Error {
     Error::deadline(format!("node {to} did not answer `{}` within {within:?}", name.escape_debug()))
 }
@@ -129,7 +129,8 @@ async fn exchange(
     Ok(answer)
 }
 
-/// Resets the stream of a cancelled request, so that the peer does not take a part of it for the whole.
+/// Resets the stream of a cancelled request, so that the peer does not mistake a partial request for a
+/// complete one.
 struct ResetOnDrop(quinn::SendStream);
 
 impl Drop for ResetOnDrop {

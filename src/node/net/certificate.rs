@@ -1,7 +1,7 @@
-//! Certificates that nodes show to clients, and the authority that signs them.
+//! Certificates that nodes present to clients, and the CA that signs them.
 //!
-//! Keys are of P-256, which every TLS library knows. Certificates are valid from 1975 to 4096: clocks need not agree, and no cluster
-//! stops being trusted by itself. To exclude a key, put another authority in force.
+//! Keys use P-256, which every TLS library supports. Certificates are valid from 1975 to 4096, so clocks need
+//! not agree and nothing expires. To revoke a key, switch to a new CA.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -14,11 +14,11 @@ use embergrid_base::types::{Error, Result};
 pub struct Certified {
     /// The certificate.
     pub certificate: String,
-    /// Its key: PKCS #8.
+    /// Its private key, in PKCS #8.
     pub key: String,
 }
 
-/// Makes an authority with a random key.
+/// Generates a CA with a random key.
 pub fn generate_authority() -> Result<Certified> {
     let make = || -> std::result::Result<Certified, rcgen::Error> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -28,7 +28,7 @@ pub fn generate_authority() -> Result<Certified> {
     make().map_err(failed)
 }
 
-/// Issues a certificate for a node that clients call by these names and addresses, under the authority with this key.
+/// Issues a node certificate for these host names and IP addresses, signed with the CA's key.
 pub fn issue(authority_key: &str, names: Vec<String>) -> Result<Certified> {
     let make = || -> std::result::Result<Certified, rcgen::Error> {
         let authority_key = KeyPair::from_pem_and_sign_algo(authority_key, &PKCS_ECDSA_P256_SHA256)?;
@@ -44,8 +44,8 @@ pub fn issue(authority_key: &str, names: Vec<String>) -> Result<Certified> {
     make().map_err(failed)
 }
 
-/// What the certificate of the authority with this key says. Its name depends on the key: a certificate of another authority is
-/// reported as such, and not as one with a broken signature.
+/// The parameters of the CA certificate for this key. The name depends on the key, so that a certificate from
+/// another CA fails as "unknown issuer" and not as "bad signature".
 fn description(key: &KeyPair) -> CertificateParams {
     let mut authority = CertificateParams::default();
     let digest = blake3::hash(key.public_key_raw()).to_hex();

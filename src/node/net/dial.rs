@@ -26,12 +26,12 @@ pub(super) const REDIAL: Backoff = Backoff::new(Duration::from_millis(50), Durat
 /// The time for which only a peer's advertised address is dialled.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// The places where a peer may be reached.
+/// The addresses at which a peer may be reached.
 #[derive(Clone, Debug)]
 pub(super) struct Address {
     /// The `host:port` that it advertises.
     pub(super) advertised: String,
-    /// The socket address from which it connected last, or at which it answered a probe.
+    /// The socket address from which it last connected, or at which it answered a probe.
     pub(super) seen_at: Option<SocketAddr>,
 }
 
@@ -46,8 +46,9 @@ pub(super) struct PeerConnection {
 }
 
 impl Shared {
-    /// Connects a lane to a peer at its advertised address or, if that is slow to answer, where it was last seen (as in Happy
-    /// Eyeballs). A name may lead to the old address of a peer that has moved for as long as DNS caches it.
+    /// Connects a lane to a peer at its advertised address or, if that is slow to answer, at the address
+    /// where it was last seen (as in Happy Eyeballs). After a peer has moved, DNS caches may still resolve
+    /// its name to the old address.
     pub(super) async fn dial_peer(
         &self,
         address: &Address,
@@ -73,7 +74,8 @@ impl Shared {
         in_time(self.introduce(connection, Some(node), purpose)).await
     }
 
-    /// Completes a handshake with a peer where it was last seen, unless its advertised address leads there too.
+    /// Completes a handshake at the address where the peer was last seen, unless its advertised address
+    /// resolves to that too.
     async fn connect_where_seen(&self, address: &Address, node: NodeId) -> Option<Connection> {
         let at = address.seen_at?;
         let head_start = sleep(HEAD_START);
@@ -92,7 +94,7 @@ impl Shared {
         expected: Option<NodeId>,
         purpose: Purpose,
     ) -> Result<PeerConnection, Refusal> {
-        // A refusal says more than a host that does not answer.
+        // A refusal is more informative than a timeout.
         let mut worst = None;
         for to in resolve(address, self.local).await? {
             match self.dial_at(to, expected, purpose).await {
@@ -210,12 +212,13 @@ impl Shared {
     }
 }
 
-/// Gives a handshake its time.
+/// Applies the handshake timeout.
 async fn in_time<T>(handshake: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     timeout(HANDSHAKE, handshake).await.unwrap_or_else(|_| Err(Refusal::unreachable("no answer")))
 }
 
-/// Closes a connection. If the peer has closed it first, returns the peer's reason, which says more than the error on this side.
+/// Closes a connection. If the peer has closed it first, returns the peer's reason, which is more informative
+/// than the local error.
 pub(super) fn close_with(connection: &Connection, refusal: Refusal) -> Refusal {
     match connection.close_reason() {
         Some(reason) => reason.into(),

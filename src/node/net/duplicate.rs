@@ -1,4 +1,4 @@
-//! Detection of a second process with the id of a running node: one that was started from a copy of its data folder.
+//! Detects a second process with the id of a running node, started from a copy of its data directory.
 
 use std::time::Duration;
 
@@ -11,11 +11,13 @@ use super::{
     shared::Shared,
 };
 
-/// The time in which the connected process must answer. A node that restarts at another address waits so long at most.
+/// The timeout for probing the connected process. It bounds the delay for a node that restarts at another
+/// address.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(750);
 
 impl Shared {
-    /// Refuses a process while another one of the same node, and of the same or a later start, still answers.
+    /// Refuses a process while another process of the same node, with the same or a later incarnation, still
+    /// responds.
     pub(super) async fn refuse_duplicate(&self, newcomer: &PeerConnection) -> Result<(), Refusal> {
         let (peer, process) = (newcomer.hello.peer, newcomer.hello.process);
         let known = self.links.find(peer.node).and_then(|link| link.other_process(process));

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 /// The size of the length prefix.
 pub(super) const HEAD_BYTES: usize = 4;
-/// The least buffer space for each read.
+/// The minimum free buffer space for each read.
 const READ_BYTES: usize = 32 << 10;
 /// A buffer that grew past this for one long message is released with it.
 const MAX_RETAINED_BYTES: usize = 256 << 10;

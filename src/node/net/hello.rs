@@ -9,10 +9,10 @@ use super::{
 };
 use embergrid_base::types::{Incarnation, NodeId};
 
-/// The version of the peer protocol. Every change increases it. A release talks to its neighbours: the newer node sends what only
-/// it knows once the cluster's format says that all nodes do (protocol rule 44).
+/// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
+/// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).
 pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 7 } else { 6 };
-/// The first version that was made for this.
+/// The first version that supports rolling upgrades.
 const FIRST_COMPATIBLE: u16 = 6;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
@@ -58,7 +58,7 @@ impl Hello {
         codec::encode_into(self, out).map_err(Refusal::protocol)
     }
 
-    /// Decodes a hello; refuses versions that are no neighbours.
+    /// Decodes a hello. Refuses a version that differs from this node's by more than one.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         let Some((version, rest)) = bytes.split_first_chunk() else {
             return Err(Refusal::protocol("a hello without a version"));

@@ -1,13 +1,14 @@
-//! Certificates under an authority that is derived from the cluster's secret.
+//! Peer certificates, under a CA that is derived from the cluster secret.
 //!
-//! Every node that knows the secret derives the authority's key and issues itself a certificate for its node id; no
-//! certificate is distributed or stored. Anyone who connects sees a certificate, and could test guesses of the secret against
-//! it offline. The key is therefore stretched, and the secret should still be random. Certificates are valid from 1975 to
-//! 4096, so that clocks need not agree. To exclude a node, change the secret.
+//! Every node derives the CA's key from the secret, and issues itself a certificate for its node id. No
+//! certificate is distributed or stored. Anyone who connects sees a certificate, and could test guesses of
+//! the secret against it offline. The key is therefore derived with PBKDF2, and the secret should still be
+//! random. Certificates are valid from 1975 to 4096, so that clocks need not agree. To exclude a node, change
+//! the secret.
 //!
-//! While the secret is being changed, a node that has the new one knows the previous one as well. It trusts both authorities, and
-//! shows beside its certificate one that the previous authority has issued for the new one: so nodes that have only the previous
-//! secret trust it.
+//! During a rotation of the secret, a node with the new secret also knows the previous one, and trusts both
+//! CAs. It presents a chain in which the previous CA has cross-signed the new one, so that nodes with only
+//! the previous secret trust it too.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -36,7 +37,7 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).expect("not zero");
 /// An Ed25519 key in PKCS #8 is this and the 32 bytes of the seed (RFC 8410).
 const PKCS8_HEAD: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// A node's certificate, and the TLS configurations that demand one of the peer.
+/// A node's certificate, and the configurations for mutual TLS.
 pub(super) struct Identity {
     pub(super) server: Arc<QuicServerConfig>,
     pub(super) client: Arc<QuicClientConfig>,
@@ -97,12 +98,12 @@ fn shown(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
 struct Authority {
     root: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
-    /// What its certificates say of it.
+    /// The parameters of its certificate.
     description: CertificateParams,
 }
 
 impl Authority {
-    /// A certificate for this authority that another one has issued.
+    /// Returns a certificate for this CA, cross-signed by `other`.
     fn issued_by(&self, other: &Authority) -> std::result::Result<CertificateDer<'static>, rcgen::Error> {
         Ok(self.description.signed_by(self.issuer.key(), &other.issuer)?.der().clone())
     }
@@ -125,8 +126,8 @@ fn of_node(context: &str, seed: &[u8; 32], node: NodeId) -> [u8; 32] {
     blake3::derive_key(context, &material)
 }
 
-/// The certificate authority; the same on every node with the same seed. Its name depends on the key: a certificate of another
-/// authority is reported as such, and not as one with a broken signature.
+/// Derives the CA, which is the same on every node with the same seed. Its name depends on the key, so that a
+/// certificate from another CA fails as "unknown issuer" and not as "bad signature".
 fn authority(seed: &[u8; 32]) -> std::result::Result<Authority, rcgen::Error> {
     let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;

@@ -42,7 +42,7 @@ impl Lane {
         }
     }
 
-    /// The most concurrent calls of one peer.
+    /// The maximum number of concurrent calls from one peer.
     pub(super) fn calls(self) -> u32 {
         match self {
             Lane::Control => 256,

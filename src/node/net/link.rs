@@ -17,10 +17,10 @@ use super::{
 };
 use embergrid_base::types::NodeId;
 
-/// An attempt that is older starts anew when there is news of the peer. QUIC repeats a lost handshake packet after ever longer
-/// delays, so an attempt that began before the peer was up would take long to notice it.
+/// An attempt older than this restarts when the peer shows signs of life. QUIC retransmits handshake packets
+/// with exponential backoff, so an attempt that began before the peer was up would be slow to notice it.
 const STALE_ATTEMPT: Duration = Duration::from_millis(300);
-/// A peer that is not a member is forgotten after so long without a connection.
+/// A peer that is not a member is forgotten after this long without a connection.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The connections to one peer.
@@ -28,7 +28,7 @@ pub(super) struct Link {
     pub(super) node: NodeId,
     address: Mutex<Address>,
     lanes: [LaneState; Lane::ALL.len()],
-    /// Ends the backoff: there is news of the peer.
+    /// Ends the backoff early when the peer shows signs of life.
     wake: Notify,
 }
 
@@ -66,13 +66,13 @@ impl Link {
         self.lanes[lane as usize].connection.lock().as_ref().map(|live| live.connection.clone())
     }
 
-    /// The address of the control connection, if it leads to another process than this one.
+    /// The remote address of the control connection, if it leads to a process other than `process`.
     pub(super) fn other_process(&self, process: u64) -> Option<SocketAddr> {
         let live = self.lanes[Lane::Control as usize].connection.lock();
         live.as_ref().filter(|live| live.process != process).map(|live| live.connection.remote_address())
     }
 
-    /// Takes the address of a peer that has shown that it is up: it is dialled there at once.
+    /// Updates the address of a peer that is known to be up, and dials it at once.
     pub(super) fn set_address(&self, advertised: &str, seen_at: Option<SocketAddr>) {
         let mut address = self.address.lock();
         *address = Address { advertised: advertised.to_owned(), seen_at: seen_at.or(address.seen_at) };
@@ -80,7 +80,8 @@ impl Link {
         self.wake.notify_waiters();
     }
 
-    /// Closes the connections to all processes of the peer but this one, which has just connected: the peer has restarted.
+    /// Closes the connections to earlier processes of a peer that has restarted. `process` is the one that
+    /// has just connected.
     pub(super) fn close_stale(&self, process: u64) {
         for lane in &self.lanes {
             if let Some(live) = lane.connection.lock().as_ref().filter(|live| live.process != process) {
@@ -97,7 +98,7 @@ impl Link {
         loop {
             let address = self.address.lock().clone();
             let who = format!("node {} at {}", self.node, address.advertised);
-            // Registered before the attempt, so that no news is missed.
+            // Registered before the attempt, so that no wake-up is missed.
             let mut woken = pin!(self.wake.notified());
             let is_stale = async {
                 tokio::time::sleep(STALE_ATTEMPT).await;

@@ -8,7 +8,7 @@ use tokio::task::AbortHandle;
 use super::{lane::Lane, link::Link, shared::Shared};
 use embergrid_base::types::NodeId;
 
-/// The most peers that are dialled without being members. All of them know the secret.
+/// The maximum number of non-members that are dialled. All of them know the secret.
 const MAX_UNLISTED: usize = 64;
 
 /// A link for each peer: to members on all lanes, to others on the control lane alone.
@@ -53,7 +53,7 @@ impl Links {
         self.0.read().get(&node).map(|entry| Arc::clone(&entry.link))
     }
 
-    /// Takes the address of a peer that has shown that it is up. An unknown one is dialled from now on.
+    /// Updates the address of a peer that is known to be up. Starts dialling it if it is new.
     pub(super) fn discover(&self, shared: &Arc<Shared>, node: NodeId, address: &str, at: SocketAddr) {
         if let Some(link) = self.find(node) {
             return link.set_address(address, Some(at));
@@ -67,12 +67,13 @@ impl Links {
         }
     }
 
-    /// Takes the member list: members are dialled for ever, on all lanes.
+    /// Sets the member list. Members are dialled indefinitely, on all lanes.
     pub(super) fn list(&self, shared: &Arc<Shared>, members: &BTreeMap<NodeId, String>) {
         let mut entries = self.0.write();
         for (node, address) in members.iter().filter(|(node, _)| **node != shared.me()) {
             let entry = entries.entry(*node).or_insert_with(|| Entry::new(*node, address));
-            // A peer announces a new address itself, earlier than the list does. So only a change of the list counts.
+            // A peer announces a new address before the list has it. So an unchanged entry must not overwrite
+            // the address.
             if entry.listed.as_ref() != Some(address) {
                 entry.link.set_address(address, None);
                 entry.listed = Some(address.clone());

@@ -4,9 +4,10 @@ use std::{collections::HashMap, hash::Hash, time::Duration};
 
 use tokio::time::Instant;
 
-/// The least time between two messages with the same key.
+/// The minimum time between two messages with the same key.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The most keys that are tracked. Unauthenticated nodes can produce any number of them: further ones are not logged.
+/// The maximum number of tracked keys. Unauthenticated nodes can produce any number of them; further ones are
+/// not logged.
 const MAX_KEYS: usize = 1_024;
 
 /// Allows a log message once per interval, for each key.
@@ -22,7 +23,7 @@ impl<K> Default for LogThrottle<K> {
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
-    /// One that has logged nothing yet.
+    /// Creates an empty throttle.
     pub fn new() -> Self {
         LogThrottle::default()
     }

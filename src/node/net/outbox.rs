@@ -15,7 +15,7 @@ const MAX_RETAINED_BYTES: usize = 1 << 20;
 pub(super) enum Pushed {
     /// It is written unless the connection is lost first.
     Queued,
-    /// Dropped: there is no room.
+    /// Dropped: the outbox is full.
     Full,
     /// Dropped: there is no connection.
     Closed,
@@ -107,7 +107,7 @@ impl Outbox {
         std::mem::take(&mut queue.messages)
     }
 
-    /// Releases the room of `bytes` that were taken and are written.
+    /// Releases the capacity of `bytes` that were taken and have been written.
     pub(super) fn written(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, SeqCst);
     }

@@ -6,9 +6,9 @@ use quinn::{ConnectionError, TransportErrorCode, VarInt};
 
 use embergrid_base::types::NodeId;
 
-/// The TLS alert for a certificate of an unknown authority, which is one derived from another secret.
+/// The TLS alert `unknown_ca`. It means that the peer's CA was derived from another secret.
 const UNKNOWN_AUTHORITY: u8 = 48;
-/// A peer's text is cut to so many characters.
+/// A peer's text is truncated to this many characters.
 const MAX_PEER_CHARS: usize = 200;
 
 /// The kind of reason. Those with a number are sent to the peer.
@@ -16,7 +16,7 @@ const MAX_PEER_CHARS: usize = 200;
 pub(super) enum Reason {
     /// The node is stopping.
     Stopping = 0,
-    /// The same node has connected again. A process that receives this has a second one with its id.
+    /// The same node has connected again. If a process receives this, a second process has its node id.
     Superseded = 1,
     /// The connection has served its purpose.
     Done = 2,
@@ -34,7 +34,7 @@ pub(super) enum Reason {
     Protocol = 8,
     /// Another node was expected at the address.
     Unexpected = 9,
-    /// Another process runs as this node. The one that receives this ends.
+    /// Another process runs as this node. The process that receives this exits.
     Duplicate = 10,
     /// The nodes have different cluster secrets.
     Secret,

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use super::refusal::Refusal;
 
-/// The most addresses that are used of one name.
+/// The maximum number of addresses used for one name.
 const MAX_ADDRESSES: usize = 64;
 
-/// Resolves `host:port`. An IPv4 socket reaches IPv4 addresses alone.
+/// Resolves `host:port`. An IPv4 socket can reach only IPv4 addresses.
 pub(super) async fn resolve(address: &str, from: SocketAddr) -> Result<Vec<SocketAddr>, Refusal> {
     let found = tokio::net::lookup_host(address).await;
     let found =

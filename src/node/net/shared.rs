@@ -1,4 +1,4 @@
-//! The state that all tasks of the room share.
+//! The state that all network tasks share.
 
 use std::{collections::BTreeMap, fmt, future::Future, net::SocketAddr, sync::Arc};
 
@@ -99,7 +99,7 @@ impl Shared {
         self.own.borrow().node
     }
 
-    /// This node's present hello.
+    /// This node's current hello.
     pub(super) fn hello(&self, purpose: Purpose) -> Hello {
         let (peer, address, process) = (*self.own.borrow(), self.address.clone(), self.process);
         Hello { peer, address, purpose, process }
@@ -110,7 +110,7 @@ impl Shared {
         &self.lanes[lane as usize]
     }
 
-    /// Spawns a task that ends with the room; `None` after the shutdown.
+    /// Spawns a task that ends at shutdown; `None` after the shutdown.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
         let mut tasks = self.tasks.lock();
         let tasks = tasks.as_mut()?;

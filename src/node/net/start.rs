@@ -1,4 +1,4 @@
-//! The handle of the room: start, use, shutdown.
+//! The public handle to the network: start, use, shutdown.
 
 use std::{cell::RefCell, collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -41,7 +41,7 @@ pub struct Options {
     pub seeds: Vec<String>,
     /// The cluster's secret, which all of its nodes share.
     pub secret: Vec<u8>,
-    /// The one before, while some nodes may still have it alone.
+    /// The previous secret, during a rotation.
     pub previous_secret: Option<Vec<u8>>,
 }
 
@@ -77,7 +77,7 @@ impl Net {
         Ok(Net(shared))
     }
 
-    /// The address that peers are listened for at.
+    /// The local address of the peer socket.
     pub fn listening_at(&self) -> SocketAddr {
         self.0.local
     }
@@ -93,15 +93,16 @@ impl Net {
         self.0.seen.subscribe()
     }
 
-    /// Returns when a peer has refused this process because another one runs as the same node, with the peer's message.
+    /// Waits until a peer refuses this process because another one runs as the same node. Returns the peer's
+    /// message.
     pub async fn refused_as_duplicate(&self) -> String {
         // The sender lives as long as `self`.
         let refusal = self.0.duplicate.subscribe().wait_for(Option::is_some).await.map(|text| text.clone());
         refusal.ok().flatten().unwrap_or_default()
     }
 
-    /// Sets the members of the cluster and their addresses: they are dialled for ever, on all lanes. Other nodes are dialled
-    /// on the control lane alone, and forgotten once they cannot be reached.
+    /// Sets the members of the cluster and their addresses. Members are dialled indefinitely, on all lanes.
+    /// Other nodes are dialled only on the control lane, and forgotten once they are unreachable.
     pub fn list(&self, members: &BTreeMap<NodeId, String>) {
         self.0.links.list(&self.0, members);
     }
@@ -143,11 +144,11 @@ impl Net {
         call::call(&connection, to, request, within, self.0.lane(C::LANE)).await
     }
 
-    /// Sends a one-way message, from any thread and without waiting. Messages with the same key arrive in order, as long as the
-    /// connection lasts.
+    /// Sends a one-way message, from any thread and without waiting. Messages with the same key arrive in
+    /// order, as long as the connection lasts.
     ///
-    /// Returns false if the message was dropped, which is counted: there is no connection or no room, or it exceeds the lane's
-    /// limit. A message that was accepted may still be lost with the connection.
+    /// Returns false, and counts a drop, if there is no connection, the outbox is full, or the message
+    /// exceeds the lane's limit. An accepted message may still be lost with the connection.
     pub fn send<M: Serialize>(&self, to: NodeId, lane: Lane, key: u16, message: &M) -> bool {
         let sent = self.0.links.find(to).is_some_and(|link| {
             with_framed(lane, message, |framed| link.outbox(lane).push(usize::from(key), framed))

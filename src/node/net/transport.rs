@@ -20,21 +20,22 @@ use super::identity::Identity;
 const IDLE_MS: u32 = 3_000;
 /// The interval of keep-alive packets.
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
-/// Peers are near. With the standard's 333 ms, each packet lost in the handshake would cost a third of a second.
+/// Peers are close. With the standard's 333 ms, each packet lost in the handshake would cost a third of a
+/// second.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
 /// The flow control window of a stream.
 const STREAM_WINDOW: u32 = 2 << 20;
-/// The most unacknowledged data of a connection.
+/// The maximum unacknowledged data on a connection.
 const SEND_WINDOW: u64 = 8 << 20;
 /// The limit of path MTU discovery. On loopback and with jumbo frames one packet holds the frames of a worker's tick. A system
 /// call sends ten packets, which fit into its 64 KiB.
 const MAX_PACKET_BYTES: u16 = 6_000;
-/// One acknowledgement for so many packets. Data flows one way on a connection, so each acknowledgement costs a packet. The
-/// number is below the initial congestion window.
+/// The number of packets per acknowledgement. Data flows one way on a connection, so each acknowledgement
+/// costs a packet. The number is below the initial congestion window.
 const ACK_THRESHOLD: u32 = 8;
 /// The longest delay of an acknowledgement.
 const ACK_DELAY: Duration = Duration::from_millis(5);
-/// The most handshakes that wait to be accepted, and their memory.
+/// The maximum number of handshakes that wait to be accepted, and their buffer sizes.
 const MAX_INCOMING: usize = 256;
 const INCOMING_BYTES: u64 = 16 << 10;
 const ALL_INCOMING_BYTES: u64 = 1 << 20;

@@ -1,4 +1,4 @@
-//! The authority for clients' connections, and this node's certificate under it.
+//! The CA for client connections, and this node's certificate from it.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -8,7 +8,7 @@ use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::{Authority, Command};
 
 impl Grid {
-    /// The authority in force. The first is made here, unless another node is faster.
+    /// Returns the active CA. If there is none, creates it, unless another node does so first.
     pub async fn authority(&self) -> Result<Arc<Authority>> {
         let in_force = || self.catalog().authorities().first().cloned();
         if let Some(authority) = in_force() {
@@ -18,7 +18,7 @@ impl Grid {
         in_force().ok_or_else(|| Error::internal("an authority was added, and is not there"))
     }
 
-    /// Announces a new authority. Nodes go on with the one in force until they are [switched](Self::switch_authority).
+    /// Announces a new CA. Nodes keep using the active one until they are [switched](Self::switch_authority).
     pub async fn renew_authority(&self) -> Result<()> {
         self.add_authority(false).await
     }
@@ -29,13 +29,13 @@ impl Grid {
             .await
     }
 
-    /// Puts the announced authority in force: all nodes show certificates of it from now on.
+    /// Activates the announced CA: from now on, all nodes present certificates that it has signed.
     pub async fn switch_authority(&self) -> Result<()> {
         self.change_access(Command::SwitchAuthority).await
     }
 
-    /// Issues a certificate for this node: for `localhost`, the loopback addresses, the names of its machine and its own, the host
-    /// that it advertises, and `more`.
+    /// Issues a certificate for this node. It covers `localhost`, the loopback addresses, the host name, the
+    /// node name, the advertised host, and `more`.
     pub fn issue_certificate(&self, authority: &Authority, more: &[String]) -> Result<Certified> {
         let catalog = self.catalog();
         let node = catalog.member(self.me()).map(|member| &member.node);
@@ -56,7 +56,7 @@ fn host(address: &str) -> Option<&str> {
     Some(address.rsplit_once(':')?.0.trim_matches(['[', ']']))
 }
 
-/// Whether it is an address or a name that a certificate can have.
+/// Whether `name` is an IP address or a DNS name that is valid in a certificate.
 fn is_host(name: &str) -> bool {
     let is_name = |name: &str| {
         let mut labels = name.split('.');

@@ -1,4 +1,5 @@
-//! A node's part in backups and restores: the snapshots of the partitions that it leads, page by page, and rows back into them.
+//! Backup and restore on one node: reads snapshots of the partitions that it leads page by page, and writes
+//! rows back.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -22,9 +23,9 @@ use tokio::sync::oneshot;
 
 use super::{Grid, connection::answered, driver::Message, models};
 
-/// A snapshot that nobody has read for so long is dropped.
+/// A snapshot is dropped after this long without a read.
 const IDLE_US: u64 = 30_000_000;
-/// Snapshots that are being read at most. Each keeps replaced rows in memory.
+/// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
 /// Rows of one map, or its histories.
@@ -36,7 +37,7 @@ pub struct Block {
     pub rows: Vec<Record>,
 }
 
-/// Names the next page of a snapshot.
+/// Identifies the next page of a snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct BackupCursor {
     snapshot: u64,
@@ -46,13 +47,14 @@ pub struct BackupCursor {
 /// A part of a partition's snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BackupPage {
-    /// Whether the partition begins here. It may do so again, if its primary has changed.
+    /// Whether this is the partition's first page. A change of primary restarts the partition with another
+    /// first page.
     pub is_first: bool,
     /// The last entry in the snapshot.
     pub seq: Seq,
     /// For each map with rolling features, the number of series that await no backfill. Only the first page has them.
     pub ready_series: BTreeMap<MapId, usize>,
-    /// The rows, and where to go on; none after the last.
+    /// The rows and the cursor of the next page; `None` at the end.
     pub next: Option<(Block, BackupCursor)>,
 }
 
@@ -108,7 +110,8 @@ impl OpenSnapshots {
 }
 
 impl Grid {
-    /// A page of the snapshot of a partition that this node leads. Without a cursor that it knows, it takes a new snapshot.
+    /// Reads a page of the snapshot of a partition that this node leads. A missing or unknown cursor starts a
+    /// new snapshot.
     pub async fn backup_page(
         &self,
         partition: PartitionId,
@@ -130,18 +133,18 @@ impl Grid {
         backups.read(backups.open(snapshot, self.mono_us()), self.mono_us()).ok_or_else(gone)
     }
 
-    /// The bytes of a model.
+    /// Returns a model file.
     pub async fn model_bytes(&self, digest: Digest) -> Result<Bytes> {
         self.inner.control.fetch(digest).await
     }
 
-    /// Keeps the bytes of a model that a restore is about to name.
+    /// Stores a model file that a restore is about to refer to.
     pub async fn keep_model_bytes(&self, bytes: Bytes) -> Result<()> {
         self.inner.control.blobs().put(bytes).await.map(drop)
     }
 
-    /// A dry run of the command that takes a backup's metadata: the cluster is empty, the bindings compile, and the models load,
-    /// but for those that the backup has skipped.
+    /// A dry run of the command that restores a backup's metadata. Checks that the cluster is empty, the
+    /// bindings compile, and the models load, except those that the backup has skipped.
     pub async fn try_restore(&self, begin: &Command, skipped: &[String]) -> Result<()> {
         let mut catalog = Catalog::clone(&self.catalog());
         catalog.apply(begin)?;

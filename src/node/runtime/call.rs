@@ -1,4 +1,4 @@
-//! Calls to other nodes that end when the cluster takes the node to be down.
+//! Calls to other nodes that fail as soon as the cluster marks the callee as down.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,28 +9,30 @@ use crate::net::Call;
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::Catalog;
 
-/// How long a node that leaves waits for the operations that were forwarded to it.
+/// The time for which a stopping node waits for operations that were forwarded to it.
 const FORWARDED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Grid {
-    /// Delays this node's goodbye while the guard lives: the caller of a forwarded write would not learn its outcome.
+    /// Delays this node's shutdown announcement while the guard lives, so that the caller of a forwarded
+    /// write learns its outcome.
     pub fn delay_goodbye(&self) -> impl Send + use<> {
         self.inner.forwarded.subscribe()
     }
 
-    /// Returns when no forwarded operation is under way here, or after a while.
+    /// Waits until no forwarded operation is in progress here, or until the timeout.
     pub(super) async fn finish_forwarded(&self) {
         if tokio::time::timeout(FORWARDED_WITHIN, self.inner.forwarded.closed()).await.is_err() {
             tracing::debug!("operations that other nodes have forwarded are left unanswered");
         }
     }
 
-    /// Calls another node. The call fails as soon as the cluster has marked the node as down: the connection to a node that was
-    /// stopped or cut off breaks much later. It is then unknown whether the node has executed the call.
+    /// Calls another node. The call fails as soon as the cluster marks the node as down, because the
+    /// connection to a paused or partitioned node times out much later. It is then unknown whether the node
+    /// has executed the call.
     pub async fn call_node<C: Call>(&self, node: NodeId, call: &C, within: Duration) -> Result<C::Answer> {
         let net = self.net().ok_or_else(|| Error::unavailable("this node has no network"))?;
         tokio::select! {
-            // A node that leaves answers first, and is then down.
+            // Prefer the response: a stopping node responds first, and is then marked as down.
             biased;
             answer = net.call(node, call, within) => answer,
             () = down(self.follow(), node) => Err(Error::unavailable(format!("node {node} is down"))),
@@ -38,10 +40,10 @@ impl Grid {
     }
 }
 
-/// Returns when a node is down, or no member any more.
+/// Waits until a node is down or no longer a member.
 async fn down(mut catalog: watch::Receiver<Arc<Catalog>>, node: NodeId) {
     if catalog.wait_for(|catalog| !catalog.is_up(node)).await.is_err() {
-        // Nobody will tell.
+        // The control group has shut down, so no change will come.
         std::future::pending().await
     }
 }

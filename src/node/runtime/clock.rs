@@ -24,12 +24,13 @@ impl Clock {
         boottime_us().saturating_sub(self.origin_us)
     }
 
-    /// Returns once [`Clock::mono_us`] has reached `due_us`.
+    /// Sleeps until [`Clock::mono_us`] reaches `due_us`.
     pub async fn sleep_until(&self, due_us: u64) {
         tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(self.mono_us()))).await;
     }
 
-    /// Both clocks of the machine. Rows go by cluster time instead (protocol rule 55).
+    /// Reads the monotonic clock and the wall clock. Rows use cluster time instead of the latter (protocol
+    /// rule 55).
     pub fn now(&self) -> Now {
         let wall = clock_gettime(ClockId::Realtime);
         Now { mono_us: self.mono_us(), wall: Timestamp(wall.tv_sec * 1_000 + wall.tv_nsec / 1_000_000) }

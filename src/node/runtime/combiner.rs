@@ -1,29 +1,32 @@
-//! A mailbox that is drained by whoever finds its owner idle.
+//! A mailbox that senders drain themselves when its owner is idle.
 //!
-//! Flat combining (Hendler, Incze, Shavit, Tzafrir, SPAA 2010): a sender posts its messages, then tries to become
-//! the owner. Who succeeds handles everything posted, others' messages included; who fails leaves, because the
-//! present owner looks again before it lets go. So a lone request is handled on the sender's own thread, with no
-//! wake-up, and under load the batch is whatever arrived while the last one was handled.
+//! Flat combining (Hendler, Incze, Shavit, Tzafrir, SPAA 2010): a sender posts its messages, then tries to
+//! lock the owner. If it succeeds, it handles all posted messages, including those of other senders. If it
+//! fails, it returns, because the lock holder checks the mailbox again after unlocking. So a lone request is
+//! handled on the sender's thread without a wake-up, and under load a batch consists of the messages that
+//! arrived during the previous one.
 //!
-//! Senders that share a thread never meet, however: each would find the owner idle and handle its own message alone. They
-//! leave it ([`Combiner::leave`]) to a task that comes after all of them ([`Combiner::attend`]).
+//! Senders on the same thread never contend, however: each would find the owner idle and handle a batch of
+//! one. They can defer their messages ([`Combiner::defer`]) to a task that runs after all of them
+//! ([`Combiner::run_deferred`]).
 
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::yield_now};
 
 use super::clock::Clock;
 
-/// What handles messages; called by one thread at a time.
+/// A message handler, called by one thread at a time.
 pub(super) trait Owner {
-    /// One message.
+    /// The message type.
     type Message;
 
     /// Handles all of `messages`, in order, and leaves the vector empty.
     fn handle(&mut self, messages: &mut Vec<Self::Message>);
 }
 
-/// For about so long one sender works for the others before it leaves the rest. What else its thread has to do waits
-/// meanwhile, the node's beacons among it: counted in messages, this was a tenth of a second where processors are slow.
+/// The approximate time for which one sender handles messages before it defers the rest. Other work on its
+/// thread, including the node's beacons, waits meanwhile. A limit in messages allowed stalls of 100 ms on
+/// slow processors.
 const TURN_US: u64 = 1_000;
 
 /// A mailbox and its owner.
@@ -31,7 +34,7 @@ const TURN_US: u64 = 1_000;
 pub(super) struct Combiner<O: Owner> {
     clock: Clock,
     mailbox: Mutex<Vec<O::Message>>,
-    /// Messages were left.
+    /// Signals that messages were deferred.
     left: Notify,
     owner: Mutex<Owned<O>>,
 }
@@ -57,20 +60,21 @@ impl<O: Owner> Combiner<O> {
         Combiner { clock, mailbox: Mutex::default(), left: Notify::new(), owner }
     }
 
-    /// Posts one message and handles what is there, unless somebody is already at it.
+    /// Posts one message, and drains the mailbox unless another thread is doing so.
     pub(super) fn post(&self, message: O::Message) {
         self.mailbox.lock().push(message);
         self.drain();
     }
 
-    /// Leaves one message to [`Combiner::attend`], or to whoever drains before.
+    /// Posts one message without draining. [`Combiner::run_deferred`] handles it, unless another sender
+    /// drains first.
     pub(super) fn leave(&self, message: O::Message) {
         self.mailbox.lock().push(message);
         self.left.notify_one();
     }
 
-    /// Handles what is left here from now on: each time once all tasks that were ready have run, so that what arrived
-    /// together is handled together.
+    /// Handles deferred messages forever. It first yields to all ready tasks, so that messages that arrive
+    /// together form one batch.
     pub(super) async fn attend(&self) {
         loop {
             self.left.notified().await;
@@ -79,9 +83,10 @@ impl<O: Owner> Combiner<O> {
         }
     }
 
-    /// Posts all of `messages`, leaving the vector empty, and handles what is there, unless somebody is at it.
+    /// Posts all of `messages`, leaving the vector empty, and drains the mailbox unless another thread is
+    /// doing so.
     pub(super) fn post_all(&self, messages: &mut Vec<O::Message>) {
-        // Whoever brings nothing is not to take what was left to be handled together.
+        // A caller without messages must not break up a batch of deferred ones.
         if messages.is_empty() {
             return;
         }
@@ -89,8 +94,8 @@ impl<O: Owner> Combiner<O> {
         self.drain();
     }
 
-    /// Like [`Combiner::post_all`], but yields before it handles them: other tasks of the thread add theirs meanwhile.
-    /// They are handled even if the future is dropped there.
+    /// Like [`Combiner::post_all`], but yields before draining, so that other tasks of the thread can add
+    /// their messages. The mailbox is drained even if the future is dropped at the yield.
     pub(super) async fn post_grouped(&self, messages: &mut Vec<O::Message>) {
         if messages.is_empty() {
             return;
@@ -100,10 +105,11 @@ impl<O: Owner> Combiner<O> {
         yield_now().await;
     }
 
-    /// Handles what is there, unless somebody is already at it. What comes after [`TURN_US`] is left.
+    /// Drains the mailbox unless another thread is doing so. Defers the messages that remain after
+    /// [`TURN_US`].
     fn drain(&self) {
         let mut until_us = None;
-        // Looked at again after the owner is released: a message posted in between found the owner busy.
+        // Checked again after unlocking: a sender may have posted a message and found the owner locked.
         while !self.mailbox.lock().is_empty() {
             let Some(mut owned) = self.owner.try_lock() else { return };
             let Owned { owner, batch } = &mut *owned;
@@ -111,7 +117,8 @@ impl<O: Owner> Combiner<O> {
                 owner.handle(batch);
                 let now_us = self.clock.mono_us();
                 if now_us >= *until_us.get_or_insert(now_us + TURN_US) {
-                    // Released first: who attends would find the owner busy, and wait for the next message.
+                    // Unlock first, or the woken task would find the owner locked and sleep until the next
+                    // message.
                     drop(owned);
                     self.left.notify_one();
                     return;
@@ -120,7 +127,7 @@ impl<O: Owner> Combiner<O> {
         }
     }
 
-    /// Takes what is there; false if that is nothing.
+    /// Moves the mailbox's messages into `batch`. Returns false if there are none.
     fn take(&self, batch: &mut Vec<O::Message>) -> bool {
         std::mem::swap(&mut *self.mailbox.lock(), batch);
         !batch.is_empty()

@@ -1,4 +1,4 @@
-//! Where answers go: one outbox a connection, and the table of single calls.
+//! Routes replies: to the outbox of a connection, or to the caller of a single operation.
 
 use std::{
     collections::HashMap,
@@ -18,16 +18,16 @@ use embergrid_core::partition::{Origin, Outcome};
 /// The answer to one operation.
 #[derive(Debug)]
 pub struct Reply {
-    /// The number the caller gave the operation.
+    /// The caller's tag for the operation.
     pub tag: u64,
-    /// What became of it.
+    /// The operation's result.
     pub answer: Result<Outcome>,
 }
 
-/// The connection of all single calls.
+/// The connection number reserved for single calls.
 const CALLS: u32 = 0;
 
-/// Answers of one connection, waiting to be taken by one task.
+/// The pending replies of one connection, consumed by one task.
 #[derive(Debug, Default)]
 pub(super) struct Outbox(Mutex<Waiting>);
 
@@ -48,7 +48,7 @@ impl Outbox {
         }
     }
 
-    /// Takes all answers that are there, or waits for the first.
+    /// Takes all pending replies, or waits for the first.
     pub(super) fn poll_take(&self, cx: &mut Context<'_>, replies: &mut Vec<Reply>) -> Poll<()> {
         let mut waiting = self.0.lock();
         if waiting.replies.is_empty() {
@@ -63,7 +63,7 @@ impl Outbox {
     }
 }
 
-/// Every connection and every single call that waits for answers.
+/// All connections and single calls that wait for replies.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     outboxes: RwLock<HashMap<u32, Arc<Outbox>>>,
@@ -73,7 +73,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Opens a connection: its number and where its answers arrive.
+    /// Opens a connection. Returns its number and its outbox.
     pub(super) fn open(&self) -> (u32, Arc<Outbox>) {
         let outbox = Arc::new(Outbox::default());
         let mut outboxes = self.outboxes.write();
@@ -86,7 +86,7 @@ impl Connections {
         }
     }
 
-    /// Forgets a connection; answers still on their way to it are dropped.
+    /// Closes a connection. Later replies to it are dropped.
     pub(super) fn close(&self, number: u32) {
         self.outboxes.write().remove(&number);
     }
@@ -99,7 +99,7 @@ impl Connections {
         (Origin { connection: CALLS, tag }, receiver)
     }
 
-    /// Forgets a single call whose caller went away.
+    /// Unregisters a single call whose caller has gone away.
     pub(super) fn hang_up(&self, origin: Origin) {
         self.calls.lock().remove(&origin.tag);
     }
@@ -126,12 +126,13 @@ impl Connections {
     }
 }
 
-/// The answer to a call.
+/// Awaits the result of a single call.
 pub(super) async fn answered(answer: oneshot::Receiver<Result<Outcome>>) -> Result<Outcome> {
     answer.await.unwrap_or_else(|_| Err(Error::unavailable("the node is shutting down")))
 }
 
-/// One tick's answers, gathered so that a connection's outbox is locked and woken once for a run of them.
+/// Buffers the replies of one tick, so that consecutive replies to a connection lock and wake its outbox only
+/// once.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
     connection: u32,
@@ -151,7 +152,7 @@ impl Deliveries {
         self.run.push(Reply { tag: origin.tag, answer });
     }
 
-    /// Sends what was gathered.
+    /// Delivers the buffered replies.
     pub(super) fn flush(&mut self, connections: &Connections) {
         if !self.run.is_empty() {
             connections.deliver(self.connection, &mut self.run);

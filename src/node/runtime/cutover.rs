@@ -1,4 +1,4 @@
-//! From a version of the catalog to partitions that live by it.
+//! Cutover: switches this node's partitions to each new version of the catalog.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -10,9 +10,9 @@ use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 
-/// Delays before a version that the node could not follow is tried again.
+/// The delays before a failed cutover is retried.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
-/// How long another node may take to cut over before it is no longer waited for.
+/// The timeout for another node to cut over.
 const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Compiles each version of the catalog and lets every partition cut over to it.
@@ -29,7 +29,8 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
             tracing::error!(%error, version = %latest.version, "this node cannot follow the catalog");
             is_behind = true;
         } else {
-            // No partition scores with a removed version any more. Freeing waits for trials, which a cutover must not.
+            // No partition scores with a removed version any more. Free it in a task: freeing waits for trial
+            // runs, and a cutover must not.
             let named = latest.model_versions().map(|version| version.digest).collect();
             for removed in served.difference(&named) {
                 freeing.spawn(grid.clone().free_model(*removed));
@@ -49,8 +50,8 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
     }
 }
 
-/// The servers see the view only when all partitions have it: what they admit by it finds it there. What scores by it is
-/// loaded before, if it can be.
+/// Loads the new models if possible, and switches all partitions to the new view. Only then publishes the
+/// view to the servers, so that the partitions know everything that a request was validated against.
 async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>>) -> Result<()> {
     let (shared, engine) = (&grid.inner.shared, &grid.inner.options.engine);
     models::load_missing(&shared.models, &grid.inner.control, engine, catalog).await;
@@ -61,7 +62,7 @@ async fn cut_over(grid: &Grid, catalog: &Catalog, view: &watch::Sender<Arc<View>
     Ok(())
 }
 
-/// Asks a node to say when it has cut over.
+/// Asks a node to respond once it has cut over to `version`.
 #[derive(Serialize, Deserialize)]
 struct AwaitView {
     version: CatalogVersion,
@@ -72,7 +73,7 @@ impl Call for AwaitView {
     type Answer = ();
 }
 
-/// Answers other nodes that wait for this one.
+/// Registers the handler of [`AwaitView`].
 pub(super) fn answer(grid: &Grid, net: &Net) {
     let view = grid.inner.view.clone();
     net.answer(move |_, AwaitView { version }| {
@@ -81,14 +82,14 @@ pub(super) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// Returns when this node's partitions have cut over.
+/// Waits until this node's partitions have cut over to `version`.
 pub(super) async fn reached(mut view: watch::Receiver<Arc<View>>, version: CatalogVersion) -> Result<()> {
     let there = view.wait_for(|view| view.version >= version).await;
     there.map(drop).map_err(|_| Error::unavailable("the node is shutting down"))
 }
 
-/// Waits, for a moment, until the other nodes have cut over too: who changes the metadata through one node finds it at
-/// every other. One that is late is not waited for; it refuses what it does not know yet.
+/// Waits briefly until the other nodes have cut over too, so that a metadata change made through one node is
+/// visible on all. A node that misses the timeout rejects requests for objects that it does not know yet.
 pub(super) async fn others_reached(grid: &Grid, version: CatalogVersion) {
     let Some(net) = grid.net() else { return };
     let asked = grid.peers(false).into_iter().map(|node| {

@@ -1,4 +1,5 @@
-//! Leaving in good order (protocol rules 21 and 48): others take over what a node holds, and its vote, before it ends.
+//! Graceful shutdown (protocol rules 21 and 48): other nodes take over a node's replicas and its vote before
+//! it exits.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -10,22 +11,24 @@ use embergrid_core::catalog::{
     Catalog, ClusterHealth, Command, Configuration, Durability, NodeState, Restart,
 };
 
-/// How often it is told what is left.
+/// The interval of progress reports.
 const TELL_EVERY: Duration = Duration::from_secs(1);
-/// How often it is looked whether anything is left.
+/// The polling interval for all waits in this module.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// A node that has heard no other one for so long does not wait for them: they may all be ending.
+/// A node stops waiting for a takeover after this long without hearing from any other node: they may all be
+/// stopping.
 const ALONE_US: u64 = 3_000_000;
-/// A command is not proposed again after so long.
+/// The time for which a command is retried.
 const DECIDING_US: u64 = 10_000_000;
-/// How long the control group may take to go on without the vote of a node that has run out of time.
+/// The timeout for giving up the vote, after the drain itself has timed out.
 const RESIGNING: Duration = Duration::from_secs(3);
-/// How long the control group may take to hear that a node ends.
+/// The timeout for announcing the shutdown to the control group.
 const GOODBYE: Duration = Duration::from_secs(1);
-/// A control leader stays so long after its goodbye: the replicas that it leaves alone need a lease to outlast the election.
+/// A control leader stays for this long after announcing its shutdown. The replicas that it leaves as sole
+/// holders need a lease that outlasts the election.
 const LAST_LEASES: Duration = Duration::from_millis(150);
 
-/// What a node holds.
+/// The numbers of replicas on a node, by role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Burden {
     /// Partitions of which it is the primary.
@@ -35,7 +38,7 @@ pub struct Burden {
 }
 
 impl Burden {
-    /// What the node holds by the catalog.
+    /// Counts a node's replicas in the catalog.
     pub fn of(node: NodeId, catalog: &Catalog) -> Self {
         let count = |holds: &dyn Fn(&Configuration) -> bool| {
             catalog.configurations().iter().filter(|held| holds(held)).count()
@@ -47,14 +50,15 @@ impl Burden {
 }
 
 impl Grid {
-    /// Has others take over what a node holds, from now on and for as long as it runs. It goes on serving meanwhile.
+    /// Moves a node's replicas to other nodes, and keeps new ones off it until it restarts. The node keeps
+    /// serving meanwhile.
     pub async fn drain(&self, node: NodeId) -> Result<()> {
         let incarnation = self.incarnation(node)?;
         self.decide(Command::DrainNode { node, incarnation }).await
     }
 
-    /// Leaves the cluster: hands over what the others cannot do without, for at most so long, and says goodbye. `told`
-    /// hears now and then what this node still holds.
+    /// Leaves the cluster: hands over the replicas and the vote that the others need, for at most `within`,
+    /// then announces the shutdown. `progress` is called periodically with the replicas that remain.
     pub async fn leave(&self, within: Duration, mut told: impl FnMut(Burden)) {
         if timeout(within, self.hand_over(&mut told)).await.is_err() {
             tracing::warn!("not all that this node holds was taken over within {} s", within.as_secs());
@@ -66,7 +70,8 @@ impl Grid {
         }
     }
 
-    /// Returns when this node is not needed any more, or when nobody can take over and no row would end with it.
+    /// Waits until this node is no longer needed, or until no node can take over and exiting would lose no
+    /// rows.
     async fn hand_over(&self, told: &mut impl FnMut(Burden)) {
         loop {
             if self.has_heirs() {
@@ -89,12 +94,12 @@ impl Grid {
         }
     }
 
-    /// Whether a node is there that could take over.
+    /// Whether another node could take over.
     fn has_heirs(&self) -> bool {
         self.catalog().staying().iter().any(|node| *node != self.me())
     }
 
-    /// Whether rows would end with this process, in a cluster whose other nodes may come back.
+    /// Whether exiting would lose rows, in a cluster whose other nodes may come back.
     fn holds_last_copy(&self) -> bool {
         let (catalog, health) = (self.catalog(), self.health());
         let stays = |node| node != self.me() && health.node(node) == NodeState::Up;
@@ -118,7 +123,7 @@ impl Grid {
         })
     }
 
-    /// Returns when neither a partition nor the control group needs this node any more.
+    /// Announces the stop, and waits until neither a partition nor the control group needs this node.
     async fn give_away(&self, told: &mut impl FnMut(Burden)) -> Result<()> {
         self.decide(self.announcement()?).await?;
         let (mut looks, mut telling) = (interval(LOOK_EVERY), interval(TELL_EVERY));
@@ -132,7 +137,7 @@ impl Grid {
         Ok(())
     }
 
-    /// Returns when nobody is there to take over.
+    /// Waits until no other node can take over.
     async fn alone(&self) {
         let mut heard_us = self.mono_us();
         while self.has_heirs() && self.mono_us() < heard_us + ALONE_US {
@@ -147,7 +152,7 @@ impl Grid {
         self.peers(true).into_iter().any(|node| health.node(node).is_up())
     }
 
-    /// Has the control group go on without this node's vote, though the node holds something still.
+    /// Gives up this node's vote although it still holds replicas.
     async fn resign(&self) {
         self.inner.control.resign();
         let resigned = async {
@@ -165,7 +170,7 @@ impl Grid {
         self.inner.control.needed_voters(&observed.silent).contains(&self.me())
     }
 
-    /// Takes this node out of all partitions, as its silence would, but at once.
+    /// Marks this node as down at once, without waiting for the failure timeout.
     async fn say_goodbye(&self) -> Result<()> {
         let node = self.me();
         let incarnation = self.incarnation(node)?;
@@ -176,8 +181,7 @@ impl Grid {
         Ok(())
     }
 
-    /// Has a command decided that may be decided twice: where nobody knows what became of it, because its leader has ended, it is
-    /// proposed again.
+    /// Proposes an idempotent command, and retries it after transient errors such as the exit of the leader.
     async fn decide(&self, command: Command) -> Result<()> {
         let until_us = self.mono_us() + DECIDING_US;
         loop {
@@ -188,7 +192,7 @@ impl Grid {
         }
     }
 
-    /// Which start of a node the cluster knows.
+    /// A node's current incarnation in the catalog.
     fn incarnation(&self, node: NodeId) -> Result<Incarnation> {
         self.catalog()
             .member(node)

@@ -1,8 +1,8 @@
-//! Fan-out over partitions: which node is asked for which partitions, and when they are retried.
+//! Fan-out over partitions: assigns partitions to nodes, and schedules retries.
 //!
-//! Sizes, queries, status and subscriptions read every partition, each at its primary. This machine keeps the partitions
-//! that no node serves at present. It groups them by the node of their primary, and schedules a retry where the primary has
-//! moved or its node did not answer. It neither sends nor waits: each of its users does that in its own way.
+//! Sizes, queries, status and subscriptions read every partition at its primary. This state machine tracks
+//! the partitions that are not assigned to a node. It groups them by the node of their primary, and schedules
+//! a retry if the primary has moved or its node did not answer. The caller does the sending and the waiting.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,26 +10,26 @@ use super::retry_budget::RetryBudget;
 use embergrid_base::types::{Class, Error, NodeId, PartitionId, Result};
 use embergrid_core::worker::Primaries;
 
-/// The partitions of one request that no node serves at present.
+/// The unassigned partitions of one request.
 #[derive(Debug)]
 pub struct FanOut {
-    /// When each is due to be assigned to a node.
+    /// The time at which each partition is due to be assigned.
     waiting: BTreeMap<PartitionId, u64>,
-    /// Of the partitions that have failed since they were last served.
+    /// The retry budgets of the partitions that have failed since they were last served.
     failing: BTreeMap<PartitionId, RetryBudget>,
-    /// How long one partition may fail before the whole request does.
+    /// The time for which one partition may keep failing before the whole request fails.
     retry_us: u64,
 }
 
 impl FanOut {
-    /// A request that fails once one of its partitions has failed for so long.
+    /// Creates a fan-out that fails once a partition has kept failing for `retry_for`.
     pub fn new(partitions: impl IntoIterator<Item = PartitionId>, retry_for: Duration) -> Self {
         let waiting = partitions.into_iter().map(|partition| (partition, 0)).collect();
         let retry_us = u64::try_from(retry_for.as_micros()).unwrap_or(u64::MAX);
         FanOut { waiting, failing: BTreeMap::new(), retry_us }
     }
 
-    /// Assigns the partitions that are due to the nodes of their primaries. An error if the rows of one are lost.
+    /// Assigns the partitions that are due to the nodes of their primaries. Fails if one of them is lost.
     pub fn assign(
         &mut self,
         primaries: &Primaries,
@@ -48,9 +48,10 @@ impl FanOut {
         self.waiting.iter().filter(move |(_, due_us)| **due_us <= now_us).map(|(partition, _)| *partition)
     }
 
-    /// Schedules a retry of a partition that its node did not serve. An error if a retry cannot help, or comes too late.
+    /// Schedules a retry of a partition that its node did not serve. Fails if the error is permanent or the
+    /// budget is spent.
     pub fn retry(&mut self, partition: PartitionId, error: Error, now_us: u64, random: u64) -> Result<()> {
-        // Overloaded nodes are not asked for more: the caller is to know.
+        // Do not add load to an overloaded node: report it to the caller.
         if !error.is_transient() || error.class == Class::Overloaded {
             return Err(error);
         }
@@ -61,12 +62,12 @@ impl FanOut {
         Ok(())
     }
 
-    /// Notes that a partition is being served: its next failure is the first of a new series.
+    /// Records that a partition is being served, which resets its retry budget.
     pub fn served(&mut self, partition: PartitionId) {
         self.failing.remove(&partition);
     }
 
-    /// When the next partition is due; none if all are assigned.
+    /// The time at which the next partition is due; `None` if all are assigned.
     pub fn next_due_us(&self) -> Option<u64> {
         self.waiting.values().min().copied()
     }

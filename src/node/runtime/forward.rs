@@ -1,7 +1,9 @@
-//! Forwards requests that waited while their primary handed over its role to the new primary, under their ids (protocol rule 18).
+//! Forwards the requests that were queued during a primary handover to the new primary, with their ids
+//! (protocol rule 18).
 //!
-//! The other node may not know of its role yet: the call names the placement, and the receiver waits until its workers were told
-//! of it. If the answer is lost, nobody knows whether the requests took effect; sessions repeat theirs under the same numbers.
+//! The receiver may not know its new role yet. So the call names the placement version, and the receiver
+//! waits until its workers have that version. If the response is lost, the outcome of the requests is
+//! unknown; sessions retry them under the same ids.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,19 +25,19 @@ use embergrid_core::{
     worker::{Forward, Primaries},
 };
 
-/// How long the new primary's node may be behind with the placement.
+/// The time for which the receiver waits to catch up with the placement.
 const BEHIND_MOST: Duration = Duration::from_secs(1);
-/// How long it may take to answer.
+/// The timeout of the call.
 const WITHIN: Duration = Duration::from_secs(10);
-/// Bytes of requests in one call, unless a single one has more.
+/// The maximum size of the requests in one call. A larger request is sent alone.
 const CALL_BYTES: usize = 256 << 10;
 
-/// Requests for partitions whose primary is at the node that is asked.
+/// Requests for partitions whose primary is on the receiver.
 #[derive(Serialize, Deserialize)]
 struct Forwarded {
-    /// The placement that makes it the primary.
+    /// The placement version that makes the receiver the primary.
     placement: PlacementVersion,
-    /// The catalog that the sender goes by.
+    /// The sender's catalog version.
     catalog: CatalogVersion,
     requests: Vec<Packed>,
 }
@@ -46,7 +48,7 @@ impl Call for Forwarded {
     type Answer = Vec<Result<Outcome>>;
 }
 
-/// A request as it travels.
+/// The wire format of a request.
 #[derive(Serialize, Deserialize)]
 struct Packed {
     partition: PartitionId,
@@ -55,7 +57,7 @@ struct Packed {
     map: MapId,
     key: Key,
     op: PackedOp,
-    /// How much longer the client waits: the clocks of two nodes have nothing in common.
+    /// The time left until the client's deadline. The monotonic clocks of two nodes are not comparable.
     left_us: Option<u64>,
     precedence: Precedence,
 }
@@ -72,7 +74,7 @@ enum PackedOp {
         expected: Option<RowVersion>,
         want_old: bool,
     },
-    /// Its text, which is compiled anew.
+    /// The text of the update, which the receiver compiles again.
     Update(String),
     Patch(Patch),
     SetTtl(Option<Ttl>),
@@ -83,7 +85,7 @@ enum PackedOp {
     },
 }
 
-/// Sends off what the workers of this node forward, until the node ends.
+/// Sends the requests that this node's workers forward, until shutdown.
 pub(super) async fn run(grid: Grid, mut waiting: mpsc::UnboundedReceiver<Vec<Forward>>) {
     let mut under_way = JoinSet::new();
     loop {
@@ -99,7 +101,7 @@ pub(super) async fn run(grid: Grid, mut waiting: mpsc::UnboundedReceiver<Vec<For
     }
 }
 
-/// Shares requests out to calls, in their order.
+/// Groups requests into calls by destination and size, keeping their order.
 fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
     let (now_us, catalog) = (grid.mono_us(), grid.view().version);
     let (mut full, mut open) = (Vec::new(), BTreeMap::new());
@@ -116,7 +118,7 @@ fn calls(grid: &Grid, forwards: Vec<Forward>) -> Vec<Outgoing> {
     full
 }
 
-/// Requests that leave for one node together.
+/// The requests of one call.
 struct Outgoing {
     to: NodeId,
     bytes: usize,
@@ -137,7 +139,7 @@ impl Outgoing {
         self.forwarded.requests.push(packed);
     }
 
-    /// Sees to it that each of the requests is answered.
+    /// Makes the call, and delivers a result for every request.
     async fn carry_out(self, grid: Grid) {
         let answers = self.ask(&grid).await;
         grid.inner.shared.connections.answer(self.origins.into_iter().zip(answers));
@@ -145,7 +147,7 @@ impl Outgoing {
 
     async fn ask(&self, grid: &Grid) -> Vec<Result<Outcome>> {
         if !grid.net().is_some_and(|net| net.reaches(self.to, Forwarded::LANE)) {
-            // Nothing was decided on them, and nothing has left.
+            // The requests were neither executed nor sent, so a retry is safe.
             let refusal = |packed: &Packed| Err(Primaries::elsewhere(packed.partition, Some(self.to)));
             return self.forwarded.requests.iter().map(refusal).collect();
         }
@@ -160,7 +162,7 @@ impl Outgoing {
     }
 }
 
-/// Carries out what other nodes forward, from now on.
+/// Registers the handler of forwarded requests.
 pub(super) fn answer(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, forwarded: Forwarded| {
@@ -173,7 +175,7 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
     let Forwarded { placement, catalog, requests } = forwarded;
     grid.adopt(catalog).await?;
     let mut placed = grid.inner.shared.placed.subscribe();
-    // Where it takes longer, the worker refuses them.
+    // After a timeout, the worker rejects the requests.
     let _ = timeout(BEHIND_MOST, placed.wait_for(|told| *told >= placement)).await;
     let (view, now) = (grid.view(), grid.inner.shared.now());
     let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();

@@ -41,18 +41,18 @@ use embergrid_core::{
     worker::{Input, Primaries},
 };
 
-/// A node as its servers see it. A clone is another handle.
+/// The servers' handle to a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Grid {
     pub(super) inner: Arc<Inner>,
 }
 
-/// A grid that does not keep its node alive: for whoever is held by the node itself.
+/// A handle that does not keep the node alive, for objects that the node itself owns.
 #[derive(Clone)]
 pub struct WeakGrid(Weak<Inner>);
 
 impl WeakGrid {
-    /// The grid, as long as its node lives.
+    /// Returns the grid. Fails with `unavailable` once the node has shut down.
     pub fn upgrade(&self) -> Result<Grid> {
         let inner = self.0.upgrade().ok_or_else(|| Error::unavailable("the node is shutting down"))?;
         Ok(Grid { inner })
@@ -91,37 +91,37 @@ impl Grid {
         self.inner.view.borrow().clone()
     }
 
-    /// What this node measures.
+    /// This node's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.inner.shared.metrics
     }
 
-    /// The memory budget for what is being received, from clients and from other nodes.
+    /// The memory budget for incoming data, from clients and from other nodes.
     pub fn receive_budget(&self) -> &ReceiveBudget {
         &self.inner.receiving
     }
 
-    /// Microseconds on the node's clock: what deadlines are given in.
+    /// Microseconds on the node's monotonic clock, in which deadlines are given.
     pub fn mono_us(&self) -> u64 {
         self.inner.shared.clock.mono_us()
     }
 
-    /// Returns once the node's clock has reached `due_us`.
+    /// Sleeps until the node's clock reaches `due_us`.
     pub async fn sleep_until(&self, due_us: u64) {
         self.inner.shared.clock.sleep_until(due_us).await;
     }
 
-    /// This node.
+    /// This node's id.
     pub fn me(&self) -> NodeId {
         self.inner.shared.me
     }
 
-    /// The network of the nodes; none for a node that is alone.
+    /// The peer network; `None` for a standalone node.
     pub fn net(&self) -> Option<&Net> {
         self.inner.shared.net.as_ref()
     }
 
-    /// Whether this node serves all that it leads, by the latest catalog.
+    /// Whether this node serves every partition that it leads in the latest catalog.
     pub(super) fn is_settled(&self) -> bool {
         let (shared, catalog) = (&self.inner.shared, self.catalog());
         shared.primaries.load().placement() > PlacementVersion(0)
@@ -129,8 +129,8 @@ impl Grid {
             && shared.unserved(&catalog).is_empty()
     }
 
-    /// The health of the cluster as this node finds it at this moment: what a read or write through it would meet. Status,
-    /// health checks and metrics all show this.
+    /// The current health of the cluster, as a read or write through this node would find it. Status, health
+    /// checks and metrics all report this.
     pub fn health(&self) -> ClusterHealth {
         let (shared, catalog) = (&self.inner.shared, self.catalog());
         let mut observed = Observations::clone(&shared.observed.load());
@@ -145,17 +145,17 @@ impl Grid {
         self.inner.options.hold_rollout
     }
 
-    /// The nodes that vote in the control group, as far as this one knows: with fewer than three nobody can take over.
+    /// The voters of the control group, as far as this node knows. Failover needs at least three.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.inner.control.voters()
     }
 
-    /// The node that leads the control group; none while nothing can be decided, as far as this node can tell.
+    /// The leader of the control group; `None` if this node knows of no leader with a quorum.
     pub fn leader(&self) -> Option<NodeId> {
         self.inner.control.leader()
     }
 
-    /// Where the primaries are: one answer for as long as it is held.
+    /// A consistent snapshot of the locations of the primaries.
     pub fn primaries(&self) -> Arc<Primaries> {
         self.inner.shared.primaries.load_full()
     }
@@ -170,7 +170,7 @@ impl Grid {
         self.primary_of(partition) == Some(self.me())
     }
 
-    /// The other members, or those of them that are heard.
+    /// The other members: all of them, or only those that are up.
     pub(super) fn peers(&self, all: bool) -> BTreeSet<NodeId> {
         if self.net().is_none() {
             return BTreeSet::new();
@@ -185,12 +185,12 @@ impl Grid {
         self.inner.shared.cluster
     }
 
-    /// How many partitions the cluster has.
+    /// The number of partitions in the cluster.
     pub fn partition_count(&self) -> u16 {
         self.inner.shared.readers.len() as u16
     }
 
-    /// How many workers share the partitions.
+    /// The number of workers on this node.
     pub fn workers(&self) -> usize {
         self.inner.shared.status.len()
     }
@@ -212,8 +212,8 @@ impl Grid {
         self.submit(self.partition_of(&request.key), request).answer().await
     }
 
-    /// Runs operations, each on its partition, in their order; what was refused before stays so. The answers come in the same
-    /// order.
+    /// Runs operations in order, each on its partition, and returns their results in the same order. Errors
+    /// in the input are passed through.
     pub(super) async fn call_all(
         &self,
         requests: Vec<Result<(PartitionId, Request)>>,
@@ -256,8 +256,8 @@ impl Grid {
         prefetch(&here.collect::<SmallVec<[_; PREFETCH_BATCH]>>());
     }
 
-    /// Committed rows of one shard of a partition of which this node is the primary. Begin with the default cursor; none
-    /// comes after the last. Shards of one replica go together, those of another are cut differently.
+    /// Reads the committed rows of one shard of a partition that this node leads. Start with the default
+    /// cursor. Cursors are valid only for one replica, because replicas are sharded differently.
     pub fn scan(&self, map: MapId, partition: PartitionId, from: Cursor) -> Result<Shard> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
@@ -268,7 +268,7 @@ impl Grid {
         })
     }
 
-    /// How many rows a map has in a partition of which this node is the primary.
+    /// The number of rows of a map in a partition that this node leads.
     pub fn size_of(&self, map: MapId, partition: PartitionId) -> Result<u64> {
         let shared = &self.inner.shared;
         shared.read(partition, |reader| {
@@ -279,7 +279,7 @@ impl Grid {
         })
     }
 
-    /// The rows and histories of a map in the partitions of which this node is the primary.
+    /// The memory usage of a map in the partitions that this node leads.
     pub fn usage(&self, map: MapId) -> Result<MapUsage> {
         let mut usage = MapUsage::default();
         for partition in self.led() {
@@ -295,19 +295,20 @@ impl Grid {
         Ok(usage)
     }
 
-    /// The memory of each member, as its last heartbeat told.
+    /// The memory usage of each member, from its last heartbeat.
     pub fn memory(&self) -> Arc<BTreeMap<NodeId, MemoryUse>> {
         self.inner.shared.memory.load_full()
     }
 
-    /// Whether every node that keeps a partition has room for more rows, as it said last.
+    /// Whether all in-sync replicas of a partition are on nodes below their memory limit, by their last
+    /// heartbeats.
     pub(super) fn has_room(&self, partition: PartitionId) -> bool {
         let (memory, catalog) = (self.memory(), self.catalog());
         let has_room = |replica: &Replica| !memory.get(&replica.node).is_some_and(MemoryUse::is_full);
         catalog.configuration(partition).is_none_or(|held| held.in_sync.iter().all(has_room))
     }
 
-    /// How many rows a map has in the partitions of which this node is the primary.
+    /// The number of rows of a map in the partitions that this node leads.
     pub fn size(&self, map: MapId) -> Result<u64> {
         self.led().map(|partition| self.size_of(map, partition)).sum()
     }
@@ -318,7 +319,7 @@ impl Grid {
         self.partitions().filter(move |partition| primaries.node(*partition) == Some(me))
     }
 
-    /// How far the replicas of the partitions are of which this node is the primary.
+    /// The replication progress of the partitions that this node leads.
     pub async fn accounts(&self) -> Vec<Account> {
         let ask = |worker| {
             let (sender, answer) = oneshot::channel();
@@ -333,7 +334,7 @@ impl Grid {
         accounts
     }
 
-    /// The other members that are heard.
+    /// The other members that are up.
     pub fn others(&self) -> BTreeSet<NodeId> {
         self.peers(false)
     }
@@ -343,13 +344,13 @@ impl Grid {
         (0..self.partition_count()).map(PartitionId)
     }
 
-    /// Returns once this node's partitions have cut over to the catalog version.
+    /// Waits until this node's partitions have cut over to the catalog version.
     pub async fn adopt(&self, version: CatalogVersion) -> Result<()> {
         cutover::reached(self.inner.view.clone(), version).await
     }
 
-    /// Changes the cluster's metadata; returns once the partitions have cut over to it: this node's, and those of the
-    /// other nodes as far as they are in reach.
+    /// Changes the cluster's metadata. Returns once the partitions of this node, and of all reachable nodes,
+    /// have cut over.
     pub async fn propose(&self, command: Command) -> Result<Response> {
         let response = self.inner.control.propose(command).await?;
         let version = self.catalog().version;
@@ -382,7 +383,7 @@ impl Grid {
         Ok(Subscription::open(&self.inner.shared, target, self.inner.options.subscriber_credits))
     }
 
-    /// Where a token says that every partition goes on.
+    /// Validates a resume token, and returns the start position of every partition.
     fn resume(&self, text: &str, map: &Map, filter: u64) -> Result<Vec<Start>> {
         let token = Token::decode(text, &self.inner.shared.token_key)?;
         let refuse = |what: &str| {
@@ -400,7 +401,7 @@ impl Grid {
         Ok(token.positions.into_iter().map(Start::After).collect())
     }
 
-    /// Follows the cluster's metadata and its placement.
+    /// Watches the catalog for changes of metadata and placement.
     pub fn follow(&self) -> watch::Receiver<Arc<Catalog>> {
         self.inner.catalog.clone()
     }
@@ -414,15 +415,15 @@ impl Grid {
 /// One shard of a map within one partition.
 #[derive(Clone, Debug)]
 pub struct Shard {
-    /// Whose it is.
+    /// The replica that it was read from.
     pub replica: JoinId,
     /// Its rows.
     pub records: Vec<Record>,
-    /// The next one; none after the last.
+    /// The cursor of the next shard; `None` after the last.
     pub next: Option<Cursor>,
 }
 
-/// A single operation without an answer.
+/// A single operation that awaits its result.
 struct PendingCall<'a> {
     _hang_up: HangUp<'a>,
     answer: oneshot::Receiver<Result<Outcome>>,
@@ -434,7 +435,7 @@ impl PendingCall<'_> {
     }
 }
 
-/// Forgets a call whose caller went away before its answer.
+/// Unregisters a call on drop, in case the caller goes away before the result.
 struct HangUp<'a> {
     shared: &'a Shared,
     origin: Origin,
@@ -446,7 +447,7 @@ impl Drop for HangUp<'_> {
     }
 }
 
-/// A client's connection: operations go in by the batch, answers come back in any order.
+/// A client connection: operations are submitted in batches, and replies arrive in any order.
 pub struct Connection {
     grid: Grid,
     number: u32,
@@ -484,7 +485,7 @@ impl Connection {
         }
     }
 
-    /// Adds all answers that are there to `replies`; while there are none, the first to come wakes the task.
+    /// Appends all pending replies to `replies`. If there are none, the next one wakes the task.
     pub fn poll_replies(&self, cx: &mut Context<'_>, replies: &mut Vec<Reply>) -> Poll<()> {
         self.outbox.poll_take(cx, replies)
     }

@@ -20,24 +20,24 @@ use embergrid_core::{
 };
 use embergrid_engine::{Data, Tensor};
 
-/// The inputs of all requests that wait or run, in bytes.
+/// The maximum size of the inputs of all queued and running requests.
 const QUEUE_BYTES: usize = 128 << 20;
-/// The least that a request counts for, which bounds their number to 1,024.
+/// The minimum size charged for a request, which bounds their number to 1,024.
 const REQUEST_BYTES: usize = QUEUE_BYTES / 1024;
-/// Tensors run whole, or not at all.
+/// The limit for a request with tensors, which is never split.
 const TENSORS: RunLimit = RunLimit { elements: 1 << 23, expected_us: 30_000_000 };
-/// Rows run in parts, between which other requests have their turn.
+/// The limit for one part of a request with rows. Other requests run between its parts.
 const ROWS: RunLimit = RunLimit { elements: 1 << 18, expected_us: 250_000 };
 
-/// The size of one run.
+/// The maximum size of one run.
 struct RunLimit {
-    /// Of inputs and outputs together.
+    /// Elements of inputs and outputs together.
     elements: usize,
     expected_us: u64,
 }
 
 impl RunLimit {
-    /// The rows that fit; at least one.
+    /// The number of rows that fit; at least one.
     fn rows(&self, version: &ModelVersion, loaded: &Loaded) -> usize {
         let inputs = version.inputs.iter().map(|input| input.width);
         let width: usize = inputs.chain(version.outputs.iter().map(|output| output.elements.len())).sum();
@@ -46,7 +46,7 @@ impl RunLimit {
     }
 }
 
-/// Admission control: a bounded FIFO queue before a fixed number of runs.
+/// Admission control: a bounded FIFO queue in front of a fixed number of concurrent runs.
 #[derive(Debug)]
 pub(super) struct InferenceQueue {
     bytes: Arc<Semaphore>,
@@ -58,7 +58,8 @@ impl InferenceQueue {
         InferenceQueue { bytes: Arc::new(Semaphore::new(QUEUE_BYTES)), runs: Arc::new(Semaphore::new(runs)) }
     }
 
-    /// Runs `work`, which holds so many bytes. Dropping the future cancels it unless it has begun.
+    /// Queues and runs `work`, whose inputs take `bytes`. Dropping the future cancels it unless it has
+    /// started.
     async fn run<T: Send + 'static>(
         &self,
         runtime: &Handle,
@@ -79,12 +80,13 @@ impl InferenceQueue {
 }
 
 impl Grid {
-    /// A version as this node has loaded it, with the ports of its graph; unavailable while it is being loaded.
+    /// Returns a loaded model version, with the ports of its graph. Fails with `unavailable` while it is
+    /// being loaded.
     pub fn loaded_model(&self, version: &ModelVersion) -> Result<Arc<Loaded>> {
         self.inner.shared.models.require(&version.digest)
     }
 
-    /// The most rows that [`Grid::infer`] takes for a version.
+    /// The maximum number of rows that [`Grid::infer`] accepts for a version.
     pub fn max_inference_rows(&self, version: &ModelVersion) -> Result<usize> {
         Ok(TENSORS.rows(version, &*self.loaded_model(version)?))
     }
@@ -109,9 +111,10 @@ impl Grid {
         self.run_measured(version, rows, bytes, run).await
     }
 
-    /// Scores packed rows by [`Compiled::unbound`]: from the first on, as many as fit into one run, and at least one.
+    /// Scores a prefix of the packed `rows` with [`Compiled::unbound`]: as many as fit into one run, and at
+    /// least one.
     ///
-    /// A row that cannot be scored fails the call; the error numbers the rows from `first_row`.
+    /// A row that cannot be scored fails the call. The error numbers the rows from `first_row`.
     pub async fn predict(
         &self,
         version: &Arc<ModelVersion>,
@@ -119,7 +122,7 @@ impl Grid {
         mut rows: Vec<Bytes>,
         first_row: u64,
     ) -> Result<Vec<Scores>> {
-        // Rows share the buffer of their message, which stays whole.
+        // Charge for all rows: they share the buffer of their message, which stays allocated.
         let bytes = rows.iter().map(|row| size_of::<Bytes>() + row.len()).sum();
         rows.truncate(ROWS.rows(version, &*self.loaded_model(version)?));
         let (shared, model, count) = (self.inner.shared.clone(), version.clone(), rows.len());

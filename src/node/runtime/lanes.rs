@@ -1,8 +1,8 @@
-//! Threads that serve connections.
+//! Threads that serve client connections.
 //!
-//! Everything a connection is made of (its socket, its protocol, its sessions) runs on one thread, from first to last. Tasks
-//! that hand one another the same few bytes gain nothing from running at the same time; moved from thread to thread they
-//! would find cold caches there and wake sleeping processors all the time.
+//! All tasks of a connection (socket, protocol, sessions) stay on one thread. They pass small messages to
+//! each other, and gain nothing from parallelism. Migrating them between threads would cost cache misses and
+//! constant wake-ups.
 
 use std::thread;
 
@@ -13,7 +13,7 @@ use tokio::{
 
 use embergrid_base::types::{Error, Result};
 
-/// The threads. They end with this, and what they still have to do ends with them.
+/// A set of single-threaded runtimes. Dropping it stops the threads and cancels their tasks.
 #[derive(Debug)]
 pub struct Lanes(Vec<Lane>);
 
@@ -31,7 +31,7 @@ impl Lanes {
         lanes.map(Lanes).map_err(|error| Error::internal(format!("cannot start the threads: {error}")))
     }
 
-    /// What runs tasks on each of them.
+    /// The runtime handle of each thread.
     pub fn runtimes(&self) -> impl ExactSizeIterator<Item = &Handle> {
         self.0.iter().map(|lane| &lane.runtime)
     }
@@ -43,7 +43,7 @@ impl Lane {
         let handle = runtime.handle().clone();
         let (keep, ended) = oneshot::channel();
         thread::Builder::new().name(format!("lane-{number}")).spawn(move || {
-            // Only ever dropped.
+            // Resolves when the sender is dropped.
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
         })?;

@@ -1,4 +1,4 @@
-//! What is counted of scores, by the binding that asked for them and the model that gave them.
+//! Scoring metrics, by binding and model.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use crate::telemetry::{BindingMetrics, Metrics, ModelMetrics, Outcome};
 use embergrid_base::types::{BindingId, Digest, Error, Result};
 use embergrid_core::binding::Compiled;
 
-/// The counters of every binding that has scored here, with each of its models. They are looked up once a batch.
+/// A cache of the counters for each pair of binding and model, looked up once per batch.
 #[derive(Debug)]
 pub(super) struct Meters {
     metrics: Arc<Metrics>,
@@ -21,10 +21,10 @@ struct Meter {
     model: ModelMetrics,
 }
 
-/// How long a batch took, in microseconds.
+/// The timing of a batch, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Took {
-    /// From when it was complete until the model began.
+    /// From the completion of the batch to the start of the run.
     pub(super) queued_us: u64,
     pub(super) infer_us: u64,
 }
@@ -34,7 +34,7 @@ impl Meters {
         Meters { metrics: Arc::clone(metrics), known: RwLock::default() }
     }
 
-    /// A batch went through its model.
+    /// Records a batch that has run.
     pub(super) fn ran<T, S>(&self, binding: &Compiled, rows: &[(T, Result<S>)], took: Took) {
         let meter = self.of(binding);
         let mut failed = 0;
@@ -50,7 +50,7 @@ impl Meters {
         }
     }
 
-    /// A row was not given to the model.
+    /// Records a row that was rejected before it reached the model.
     pub(super) fn refused(&self, binding: &Compiled, error: &Error) {
         self.of(binding).binding.count(Outcome::Refused(error.class), 1);
     }

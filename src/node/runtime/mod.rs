@@ -1,8 +1,8 @@
-//! The only owner of threads and tasks: runs the machines and performs their effects.
+//! The only owner of threads and tasks: runs the state machines and performs their effects.
 //!
-//! A node's partitions are shared out between workers ([`embergrid_core::worker`]). Whoever has messages for a worker posts them
-//! and, if it is idle, handles them on the spot ([`combiner`]); its [`driver`] runs the rows that wait for scores in batches,
-//! and delivers replies, frames and events when the tick is over.
+//! A node's partitions are divided among workers ([`embergrid_core::worker`]). A sender posts messages to a
+//! worker and, if the worker is idle, handles them on its own thread ([`combiner`]). The worker's [`driver`]
+//! scores rows in batches, and delivers replies, frames and events at the end of each tick.
 
 mod authority;
 mod backup;

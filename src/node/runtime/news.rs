@@ -1,41 +1,41 @@
-//! PURE: what a node says in its log of changes in the cluster.
+//! PURE: derives the cluster events that a node logs from changes of the catalog.
 
 use std::fmt;
 
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Catalog, Configuration, FormerHolder, Node};
 
-/// What has changed between two catalogs, as far as an operator wants to know.
+/// A change between two catalogs that matters to an operator.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum News<'a> {
     /// A node has become a member.
     Joined(&'a Node),
-    /// A member was silent for too long.
+    /// A member has exceeded the failure timeout.
     Down(&'a Node),
-    /// A member has ended in good order.
+    /// A member has shut down after a drain.
     Left(&'a Node),
-    /// A member has ended for a planned restart.
+    /// A member has shut down for a planned restart.
     Restarts(&'a Node),
-    /// The cluster waits no more for a member that has not come back.
+    /// The cluster has stopped waiting for a restarting member.
     Overdue(&'a Node),
-    /// A member has left its partitions because of its disk.
+    /// A member has left its partitions because of a disk fault.
     DiskFault(&'a Node),
-    /// A member is heard again, or its disk is well again.
+    /// A member is reachable again, or its disk has recovered.
     Up(&'a Node),
-    /// So many partitions have their primary on this node from now on, which nobody has handed to it.
+    /// This node has become the primary of this many partitions, other than by handover.
     Took(usize),
-    /// So many partitions are lost.
+    /// This many partitions are lost.
     Lost(usize),
-    /// So many partitions go on from a copy that may lack the last writes.
+    /// This many partitions resume from a copy that may lack the last writes.
     Recovered(usize),
-    /// So many partitions go on without a silent node that may have a newer copy.
+    /// This many partitions resume without an unreachable node that may have a newer copy.
     Waived(usize),
-    /// A node has returned with writes that so many partitions lack.
+    /// A node has returned with writes that this many partitions lack.
     Diverged(usize),
 }
 
 impl News<'_> {
-    /// Whether an operator should look after it.
+    /// Whether the event needs an operator's attention.
     pub(super) fn is_bad(&self) -> bool {
         matches!(
             self,
@@ -91,7 +91,8 @@ impl fmt::Display for News<'_> {
     }
 }
 
-/// What is new to the node `me`. Of a cluster that it did not know before, nothing is.
+/// The events between two catalogs, as seen by the node `me`. There are none for the first catalog of a
+/// cluster.
 pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<News<'a>> {
     if !before.is_founded() {
         return Vec::new();
@@ -119,7 +120,7 @@ pub(super) fn news<'a>(me: NodeId, before: &Catalog, after: &'a Catalog) -> Vec<
         let pairs = before.configurations().iter().zip(after.configurations());
         pairs.filter(|(before, after)| !is(before) && is(after)).count()
     };
-    // What is handed over from hand to hand is nothing to tell.
+    // Planned handovers are not logged.
     let took = begun(&|held| held.primary_node() == Some(me) && !held.handed_over);
     let lost = begun(&|held| held.is_lost() && !held.is_recovering);
     let recovered = begun(&|held| !held.is_lost() && held.start.inherited.is_some());

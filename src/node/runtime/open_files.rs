@@ -1,8 +1,8 @@
-//! The limit of open files (`RLIMIT_NOFILE`). Every connection is one.
+//! The limit on open files (`RLIMIT_NOFILE`), which also bounds the number of connections.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit to what the system allows the process, and returns it. Many systems begin with 1,024.
+/// Raises the soft limit to the hard limit, and returns the limit in effect. Many systems default to 1,024.
 pub fn raise_open_files() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });

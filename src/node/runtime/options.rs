@@ -1,4 +1,4 @@
-//! What a node can be told.
+//! The options of a node.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -14,72 +14,76 @@ use embergrid_core::{
     partition::{Limits, Timing},
 };
 
-// The parts of the memory limit that partitions may take beside their rows: one in so many.
+// The fractions of the memory limit (1/n) for the partitions' logs and cached responses.
 const LOG_PART: u64 = 8;
 const ANSWER_PART: u64 = 16;
 
-/// How a node runs.
+/// The options of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where rows, definitions, models and the node's identity are kept; none: nowhere, they go with the process.
+    /// The directory for rows, definitions, models and the node's identity. If `None`, all of them are only
+    /// in memory.
     pub data_dir: Option<PathBuf>,
-    /// What an acknowledgement means for the data folder, if there is one.
+    /// The durability of acknowledged writes, if there is a data directory.
     pub durability: Durability,
-    /// How long the log is kept on disk for subscriptions that resume.
+    /// The time for which the log is retained on disk, for subscriptions that resume.
     pub retain: Duration,
-    /// The bytes of it that are kept for them at most.
+    /// The maximum size of that retained log.
     pub retain_bytes: u64,
-    /// How long a restarted node waits for silent nodes that may have a newer copy of the metadata, or of a partition.
+    /// The time for which a restarted node waits for unreachable nodes that may have a newer copy of the
+    /// metadata or of a partition.
     pub wait_for_copies: Duration,
-    /// What people call the node; none: a name from its id.
+    /// The node's name; by default derived from its id.
     pub name: Option<String>,
     /// Its zone: a group of nodes that may fail together.
     pub zone: Option<String>,
-    /// Where clients reach it, as told to them.
+    /// The address advertised to clients.
     pub advertise: String,
-    /// Where it listens for peers, if it has a secret.
+    /// The address to listen on for peers, if there is a secret.
     pub peer_listen: String,
-    /// Where peers reach it, as told to them; none: where it listens for them.
+    /// The address advertised to peers; by default the listen address.
     pub peer_advertise: Option<String>,
-    /// Where other nodes of the cluster may be found.
+    /// Addresses at which to discover other nodes.
     pub seeds: Vec<String>,
-    /// How many nodes found a cluster together; one, if none is given and there are no seeds.
+    /// The number of nodes that bootstrap the cluster together. Without seeds, the default is one.
     pub expect: Option<u32>,
-    /// How many partitions a cluster is founded with.
+    /// The number of partitions of a new cluster.
     pub partition_count: u16,
-    /// Copies of a partition beside its primary, in a cluster that is founded.
+    /// The number of replicas of a partition besides its primary, in a new cluster.
     pub backup_count: u8,
-    /// Replicas that must have a write before it is acknowledged, the primary included, in a cluster that is founded.
+    /// The number of replicas, including the primary, that must have a write before it is acknowledged, in a
+    /// new cluster.
     pub min_in_sync: u8,
-    /// A node that is silent for so long is taken to be down, and others take over. What is shorter finds dead nodes sooner,
-    /// and takes more that are only slow for dead.
+    /// The silence after which a node is marked as down and others take over. A shorter timeout detects
+    /// failures sooner, but mistakes more slow nodes for dead.
     pub failure_timeout: Duration,
-    /// How long the cluster waits for this node after an orderly stop, if it keeps rows on disk. Zero: the node is drained.
+    /// The time for which the cluster waits for this node after a graceful stop, if it keeps rows on disk.
+    /// With zero, the node is drained.
     pub restart_wait: Duration,
     /// Whether the startup check waits until partitions have all their copies.
     pub hold_rollout: bool,
-    /// The memory beyond which the node takes no more rows.
+    /// The memory use above which the node accepts no more rows.
     pub memory_limit: MemoryLimit,
-    /// How many workers share the partitions; none: as many as there are cores.
+    /// The number of workers; by default one per core.
     pub workers: Option<usize>,
-    /// Threads of the score pool, for batches too dear to run between other operations; none: one less than
-    /// there are cores, at least one.
+    /// The number of threads in the score pool, which runs batches too expensive to run inline. The default
+    /// is one less than the number of cores, and at least one.
     pub score_threads: Option<usize>,
     /// A batch expected to take longer than this goes to the score pool.
     pub inline_us: u64,
-    /// What one partition may hold on to.
+    /// The limits of one partition.
     pub partition: embergrid_core::partition::Limits,
-    /// Which model files are taken, and who computes.
+    /// The limits on model files, and the backend that runs them.
     pub engine: embergrid_engine::Options,
-    /// What may wait of each partition for one subscriber, in credits: see `feed::Event::cost`.
+    /// The flow control window per partition and subscriber, in credits: see `feed::Event::cost`.
     pub subscriber_credits: u32,
-    /// How many bytes may be on their way in at the same time: uploads of models and bodies of requests.
+    /// The maximum size of all model uploads and request bodies that are being received at once.
     pub receive_bytes: usize,
-    /// The cluster's secret, by which its nodes know each other.
+    /// The cluster secret, with which nodes authenticate each other.
     pub secret: Vec<u8>,
-    /// The one before, while some nodes may still have it alone.
+    /// The previous secret, during a rotation.
     pub previous_secret: Option<Vec<u8>>,
-    /// Who manages the users of a cluster that is founded.
+    /// The first administrator of a new cluster.
     pub administrator: FirstAdministrator,
 }
 
@@ -120,12 +124,13 @@ impl Default for Options {
 }
 
 impl Options {
-    /// What an acknowledgement means at this node.
+    /// The effective durability: `Off` without a data directory.
     pub fn durability(&self) -> Durability {
         if self.data_dir.is_some() { self.durability } else { Durability::Off }
     }
 
-    /// The limits of each of so many partitions: together they keep to their parts of the memory limit.
+    /// The limits of one partition, such that all `partitions` together stay within their share of the memory
+    /// limit.
     pub(super) fn limits(&self, partitions: u16) -> Limits {
         let memory = self.memory_limit.bytes();
         Limits {
@@ -135,14 +140,14 @@ impl Options {
         }
     }
 
-    /// How patient the replicas of a partition are with each other.
+    /// The timeouts between the replicas of a partition.
     pub(super) fn timing(&self) -> Timing {
         let survey_us = u64::try_from(self.wait_for_copies.as_micros()).unwrap_or(u64::MAX);
         Timing { failure_us: self.failure_timeout_us(), survey_us, ..Timing::default() }
     }
 
-    /// How patient the supervisor is. A sole holder's lease costs nothing while its node lives, and outlasts a moment in
-    /// which neither it nor the control leader gets a processor.
+    /// The supervisor's timeouts. A long lease for a sole holder costs nothing while its node is alive, and
+    /// outlasts a brief CPU stall of that node or of the control leader.
     pub(super) fn supervision(&self) -> Settings {
         Settings {
             failure_timeout_us: self.failure_timeout_us(),
@@ -156,7 +161,7 @@ impl Options {
         u64::try_from(self.failure_timeout.as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// What the control group of this node needs.
+    /// The options of the control group on this node.
     pub(super) fn control(&self, net: Option<&Net>, found: Option<Inventory>) -> control::Options {
         let listening = net.map_or_else(|| self.peer_listen.clone(), |net| net.listening_at().to_string());
         control::Options {

@@ -1,4 +1,4 @@
-//! What nodes tell each other unasked about their partitions, and who is handed it.
+//! Replication frames between nodes, and their dispatch to workers.
 
 use std::sync::{Arc, Weak};
 
@@ -8,15 +8,15 @@ use super::{driver::Message, shared::Shared};
 use crate::net::{Lane, Net};
 use embergrid_core::partition::Frame;
 
-/// Frames of several partitions, on their way out.
+/// Outgoing frames of several partitions.
 #[derive(Serialize)]
 pub(super) struct Frames<'a>(pub(super) &'a [Frame]);
 
-/// The same, as they come in.
+/// Incoming frames: the owned form of [`Frames`].
 #[derive(Deserialize)]
 struct Arrived(Vec<Frame>);
 
-/// Hands the workers what other nodes say from now on.
+/// Registers the handlers that pass incoming frames to the workers.
 pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     for lane in [Lane::Data, Lane::Bulk] {
         let shared = Arc::downgrade(shared);
@@ -24,7 +24,7 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     }
 }
 
-/// Which replica a frame is from the cores check themselves: join ids are given once.
+/// Routes frames to workers. The partitions check the sending replica themselves, by its unique join id.
 fn deliver(shared: &Weak<Shared>, frames: Vec<Frame>) {
     let Some(shared) = shared.upgrade() else { return };
     let partitions = shared.readers.len();

@@ -1,4 +1,4 @@
-//! The score pool: threads for batches too dear to run between other operations, and for jobs.
+//! The score pool: threads for jobs, and for batches too expensive to run inline.
 
 use std::{
     collections::VecDeque,
@@ -12,9 +12,9 @@ use parking_lot::{Condvar, Mutex};
 /// Something to run on the pool.
 type Task = Box<dyn FnOnce() + Send>;
 
-/// A few threads that run tasks: first those that somebody waits for, in the order of their arrival, then those that can
-/// wait. How many there are of the former is bounded by what the partitions admit, of the latter by how many a job has
-/// under way.
+/// A thread pool with two FIFO queues: tasks that a client waits for run before background tasks. Admission
+/// control in the partitions bounds the first queue, and the jobs' limit on batches in flight bounds the
+/// second.
 #[derive(Debug)]
 pub(super) struct Pool {
     queues: Arc<Queues>,
@@ -47,32 +47,32 @@ impl Pool {
         Ok(Pool { queues, threads: Mutex::new(threads), count })
     }
 
-    /// How many threads there are.
+    /// The number of threads.
     pub(super) fn threads(&self) -> usize {
         self.count
     }
 
-    /// Queues a task; after [`Pool::stop`] it is dropped, with the node whose operations it served.
+    /// Queues a task. After [`Pool::stop`] the task is dropped, because the node is shutting down.
     pub(super) fn run(&self, task: impl FnOnce() + Send + 'static) {
         self.queues.push(|tasks| tasks.now.push_back(Box::new(task)));
     }
 
-    /// Queues a task that runs when nothing else waits.
+    /// Queues a background task, which runs only when the other queue is empty.
     pub(super) fn run_later(&self, task: impl FnOnce() + Send + 'static) {
         self.queues.push(|tasks| tasks.later.push_back(Box::new(task)));
     }
 
-    /// Finishes what is queued and ends the threads.
+    /// Finishes the queued tasks and joins the threads.
     pub(super) fn stop(&self) {
         self.queues.stop();
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // It does not panic: its tasks do.
+            // Cannot fail: the threads catch the panics of their tasks.
             let _ = thread.join();
         }
     }
 }
 
-/// Threads of a pool that nobody holds any more finish what is queued, and end.
+/// The threads finish the queued tasks and exit, without being joined.
 impl Drop for Pool {
     fn drop(&mut self) {
         self.queues.stop();
@@ -96,7 +96,7 @@ impl Queues {
 
     fn work(&self) {
         while let Some(task) = self.next() {
-            // Whoever waits for it finds its channel closed. The thread has others to run.
+            // The task's waiter sees its channel close. The thread continues with other tasks.
             if catch_unwind(AssertUnwindSafe(task)).is_err() {
                 tracing::error!("a task of the score pool has panicked: please report it");
             }

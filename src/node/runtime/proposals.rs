@@ -12,7 +12,8 @@ use embergrid_core::{
     worker::{BatchId, Input, Outcome, Proposals, Proposed, Settled},
 };
 
-/// Goes on until the node ends. What comes while as many commands are under way as may be goes into the next one.
+/// Runs until shutdown. Requests that arrive while the maximum number of commands is in flight are batched
+/// into the next command.
 pub(super) async fn run(
     shared: Weak<Shared>,
     control: Arc<Control>,
@@ -55,7 +56,7 @@ async fn propose(
             tracing::debug!(%error, "changes of configurations were not taken");
             Outcome::NotTaken
         }
-        // The primaries learn it from the epoch, or ask again.
+        // The primaries learn the outcome from the epoch, or ask again.
         Err(CallError::Unknown(error)) => {
             tracing::debug!(%error, "changes of configurations have an unknown outcome");
             Outcome::Unknown
@@ -64,7 +65,8 @@ async fn propose(
     (batch, outcome)
 }
 
-/// Tells the primaries what was refused, and the log of replicas that were too slow: nobody else knows why they are copied anew.
+/// Notifies the primaries of rejected changes. Also logs removed replicas, because only this node knows why
+/// they are copied again.
 fn settle(shared: &Weak<Shared>, Settled { refused, removed, stale }: Settled) {
     if stale > 0 {
         tracing::warn!(
@@ -80,7 +82,8 @@ fn settle(shared: &Weak<Shared>, Settled { refused, removed, stale }: Settled) {
     }
 }
 
-/// The node must not live on for what is measured of it.
+/// Records the commit latency. The reference is weak, so that a pending proposal does not keep the node
+/// alive.
 fn note_commit(shared: &Weak<Shared>, begun_us: Option<u64>) {
     if let (Some(shared), Some(begun_us)) = (shared.upgrade(), begun_us) {
         shared.metrics.control_committed(shared.clock.mono_us().saturating_sub(begun_us));

@@ -1,4 +1,4 @@
-//! Memory budget for what is being received: models that are uploaded, and long bodies of requests, all of them together.
+//! One memory budget for all model uploads and large request bodies that are being received.
 
 use std::sync::{
     Arc,
@@ -16,39 +16,39 @@ pub struct ReceiveBudget {
 }
 
 impl ReceiveBudget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `max` bytes.
     pub fn new(most: usize) -> Self {
         ReceiveBudget { free: Arc::new(AtomicUsize::new(most)), most }
     }
 
-    /// The share of one request, which has taken nothing yet.
+    /// Creates an empty share for one request.
     pub fn share(&self) -> ReceiveShare {
         ReceiveShare { budget: self.clone(), bytes: AtomicUsize::new(0), allowance: AtomicUsize::new(0) }
     }
 }
 
-/// What one request has taken of the budget. It is given back when this is dropped.
+/// The part of the budget that one request holds. It is released on drop.
 #[derive(Debug)]
 pub struct ReceiveShare {
     budget: ReceiveBudget,
     bytes: AtomicUsize,
-    /// The bytes that it may still take without the budget.
+    /// The bytes that it may still take without charging the budget.
     allowance: AtomicUsize,
 }
 
 impl ReceiveShare {
-    /// The same share, whose first bytes do not count.
+    /// Exempts the next `bytes` bytes from the budget.
     pub fn with_allowance(self, bytes: usize) -> Self {
         self.allowance.store(bytes, Relaxed);
         self
     }
 
-    /// The bytes that it has taken of the budget.
+    /// The bytes charged to the budget.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
-    /// Takes so many bytes more.
+    /// Takes `bytes` more. Fails with `overloaded` if the budget is exhausted.
     pub fn take(&self, bytes: usize) -> Result<()> {
         let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));
         let bytes = bytes.saturating_sub(allowed);

@@ -33,7 +33,8 @@ impl RetryBudget {
     }
 }
 
-/// `NotPrimary` tells a node where to look next. A client that may ask any node can only retry later.
+/// Turns `NotPrimary` into `Unavailable`. The former redirects a node; a client that may ask any node can
+/// only retry later.
 fn final_error(mut error: Error) -> Error {
     if error.class == Class::NotPrimary {
         error.class = Class::Unavailable;

@@ -1,4 +1,4 @@
-//! What all parts of a node see.
+//! The state that all parts of a node share.
 
 use std::{
     collections::BTreeMap,
@@ -41,16 +41,16 @@ use embergrid_core::{
     worker::{Forward, Input, Primaries, Proposed},
 };
 
-/// What a worker tells of itself.
+/// The status that a worker publishes, and its memory limit.
 #[derive(Debug)]
 pub(super) struct WorkerStatus {
     /// The catalog version that all its partitions have cut over to.
     pub(super) adopted: AtomicU64,
-    /// When it has to be woken, on the node's clock.
+    /// Its next deadline, on the node's clock.
     pub(super) deadline_us: AtomicU64,
-    /// What its rows take.
+    /// The memory used by its rows.
     pub(super) row_bytes: AtomicU64,
-    /// What its rows may take. This is told to the worker.
+    /// The limit for `row_bytes`. The memory monitor sets it, and the worker reads it.
     pub(super) row_limit: AtomicU64,
 }
 
@@ -65,11 +65,11 @@ impl Default for WorkerStatus {
     }
 }
 
-/// What all parts of a node see.
+/// The state that all parts of a node share.
 pub(super) struct Shared {
     pub(super) me: NodeId,
     pub(super) cluster: u64,
-    /// None for a node that is alone.
+    /// `None` for a standalone node.
     pub(super) net: Option<Net>,
     pub(super) clock: Clock,
     pub(super) time: ClusterTime,
@@ -86,25 +86,25 @@ pub(super) struct Shared {
     pub(super) token_key: TokenKey,
     /// By worker.
     pub(super) status: Vec<WorkerStatus>,
-    /// A worker has cut over.
+    /// Signals that a worker has cut over.
     pub(super) adopted: Notify,
-    /// Where each partition's primary is.
+    /// The node of each partition's primary.
     pub(super) primaries: ArcSwap<Primaries>,
     /// The memory of each member, by its last heartbeat.
     pub(super) memory: ArcSwap<BTreeMap<NodeId, MemoryUse>>,
-    /// What this node has observed of the others last.
+    /// This node's latest observations of the other nodes.
     pub(super) observed: ArcSwap<Observations>,
-    /// The placement that every worker was told of.
+    /// The placement version that was posted to every worker.
     pub(super) placed: watch::Sender<PlacementVersion>,
     /// By partition; none where this node is not the primary.
     pub(super) readers: Vec<ArcSwapOption<Reader>>,
-    /// What the primaries of this node ask the control group for.
+    /// Configuration changes that this node's primaries request from the control group.
     pub(super) proposals: mpsc::UnboundedSender<Proposed>,
-    /// Requests that wait while this node hands over a primary's role, for the new primary.
+    /// Requests that were queued during a handover, to be forwarded to the new primary.
     pub(super) forwards: mpsc::UnboundedSender<Vec<Forward>>,
-    /// Something has panicked that leaves the node in a state that nobody knows: it must end.
+    /// A panic has left the node in an unknown state, so it must exit.
     pub(super) is_broken: watch::Sender<bool>,
-    /// Set once, as soon as the workers stand: they hold this structure themselves.
+    /// Set once after construction, because the workers refer to this structure.
     pub(super) workers: OnceLock<Vec<Combiner<Driver>>>,
 }
 
@@ -121,14 +121,14 @@ impl Shared {
         }
     }
 
-    /// Leaves a message to a worker, which handles it together with all that arrives at the same time.
+    /// Defers a message to a worker, which handles it in one batch with others that arrive at the same time.
     pub(super) fn leave_to(&self, number: usize, message: Message) {
         if let Some(worker) = self.worker(number) {
             worker.leave(message);
         }
     }
 
-    /// Has a worker handle what is left to it, from now on.
+    /// Handles a worker's deferred messages forever.
     pub(super) async fn attend(self: Arc<Self>, number: usize) {
         if let Some(worker) = self.worker(number) {
             worker.attend().await;
@@ -162,7 +162,7 @@ impl Shared {
         }
     }
 
-    /// The partitions that this node leads by the catalog and does not serve at the moment: it has no lease.
+    /// The partitions that this node leads in the catalog, but cannot serve now because it has no lease.
     pub(super) fn unserved(&self, catalog: &Catalog) -> Vec<PartitionId> {
         let now_us = self.clock.mono_us();
         let is_served = |partition| self.read(partition, |reader| reader.check(now_us)).is_ok();
@@ -171,20 +171,20 @@ impl Shared {
         led.map(|(partition, _)| partition).filter(|partition| !is_served(*partition)).collect()
     }
 
-    /// Lets the partition be read through this reader from now on.
+    /// Sets or clears the reader of a partition.
     pub(super) fn publish_reader(&self, partition: PartitionId, reader: Option<Arc<Reader>>) {
         if let Some(place) = self.readers.get(usize::from(partition.0)) {
             place.store(reader);
         }
     }
 
-    /// Has a change of a configuration proposed.
+    /// Queues a configuration change for the control group.
     pub(super) fn propose(&self, proposed: Proposed) {
-        // Whoever proposes ends with the node.
+        // Fails only during shutdown.
         let _ = self.proposals.send(proposed);
     }
 
-    /// Which worker has the partition.
+    /// The index of the worker that owns the partition.
     pub(super) fn worker_of(&self, partition: PartitionId) -> usize {
         usize::from(partition.0) % self.status.len()
     }
@@ -205,7 +205,8 @@ impl Shared {
         scores
     }
 
-    /// Runs what leaves the node in a state that nobody knows if it panics. None then, and the node ends.
+    /// Runs `work`, whose panic would leave the node in an unknown state. On a panic, marks the node as
+    /// broken and returns `None`.
     pub(super) fn guard<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let done = catch_unwind(AssertUnwindSafe(work)).ok();
         if done.is_none() {
@@ -222,7 +223,7 @@ impl Shared {
             if !self.status.iter().any(behind) {
                 return;
             }
-            // A worker's last notice may have come before this task listened.
+            // A worker's last notification may have come before this task listened.
             let _ = tokio::time::timeout(Duration::from_millis(20), notified).await;
         }
     }

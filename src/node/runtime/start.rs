@@ -1,4 +1,4 @@
-//! Bringing a node up, and down again.
+//! Startup and shutdown of a node.
 
 use std::{
     future::pending,
@@ -59,29 +59,30 @@ use embergrid_core::{
     worker::{self, Primaries, Worker},
 };
 
-/// How long a node may take to serve what it holds, once it is a member: others may have to agree to it.
+/// The time for which startup waits for the node to serve its partitions, which may need the agreement of
+/// other nodes.
 const SERVE_WITHIN: Duration = Duration::from_secs(10);
-/// How often it is looked whether it does.
+/// The polling interval of that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-// The parts of the memory limit that buffers may take: one in so many.
+// The fractions of the memory limit (1/n) for subscriber queues and incoming data.
 const SUBSCRIBER_PART: u64 = 16;
 const RECEIVE_PART: u64 = 4;
-/// What the tokens of subscriptions are signed for.
+/// The key derivation context for subscription tokens.
 const TOKENS: &str = "embergrid 2026 subscription tokens";
-/// Bytes that may wait for all subscribers, if the memory limit allows.
+/// The maximum size of all subscriber queues, if the memory limit allows.
 const SUBSCRIBER_BYTES: usize = 128 << 20;
 
 /// A running node.
 pub struct Node {
     tasks: JoinSet<()>,
-    /// Dropped before the grid, which holds the lock of the data folder.
+    /// Dropped before the grid, which holds the lock on the data directory.
     disk_threads: DiskThreads,
     grid: Grid,
 }
 
 impl Node {
-    /// Starts a node; returns once it is a member of a cluster and serves what it holds.
+    /// Starts a node. Returns once it is a member of a cluster and serves its partitions.
     pub async fn start(options: Options) -> Result<Node> {
         let metrics = Arc::new(Metrics::new());
         let opened = Control::open(options.data_dir.clone()).await?;
@@ -118,7 +119,7 @@ impl Node {
         self.grid.clone()
     }
 
-    /// Returns when the node can go on no more, with the reason; it is to be shut down then.
+    /// Waits for a fatal error, and returns it. The caller must then shut the node down.
     pub async fn failed(&mut self) -> Error {
         let inner = &self.grid.inner;
         let mut is_broken = inner.shared.is_broken.subscribe();
@@ -133,7 +134,7 @@ impl Node {
         }
     }
 
-    /// Ends the node's tasks and threads. Its log is synced.
+    /// Stops the node's tasks and threads, and syncs its log.
     pub async fn shutdown(mut self) {
         self.tasks.shutdown().await;
         let shared = &self.grid.inner.shared;
@@ -146,7 +147,7 @@ impl Node {
     }
 }
 
-/// Returns when one of the node's tasks has panicked. Each is there for as long as the node is.
+/// Waits until one of the node's tasks panics. All of them are needed for as long as the node runs.
 async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
     loop {
         match tasks.join_next().await {
@@ -157,7 +158,8 @@ async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
     }
 }
 
-/// Returns when the disk has failed and other nodes can take over. Until then this one serves reads, and backups.
+/// Waits until the disk has failed and other nodes can take over. Until then, this node serves reads and
+/// backups.
 async fn disk_failed(grid: &Grid) -> Error {
     let Some(handle) = &grid.inner.shared.storage else { return pending().await };
     loop {
@@ -172,13 +174,13 @@ fn holds_alone(grid: &Grid) -> bool {
     grid.catalog().configurations().iter().any(|held| held.sole_node() == Some(grid.me()))
 }
 
-/// Runs what waits for the disk.
+/// Runs disk I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| Error::internal(format!("the start has failed: {error}")))?
 }
 
-/// Listens for peers, if there is a secret by which to know them.
+/// Starts the peer network, if a cluster secret is configured.
 async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -> Result<Option<Net>> {
     if options.secret.is_empty() {
         return Ok(None);
@@ -227,7 +229,7 @@ async fn start_workers(
     let memory_limit = options.memory_limit.bytes();
     tracing::info!(bytes = memory_limit, "the memory limit of this node");
     let score_threads = options.score_threads.unwrap_or_else(|| processors().saturating_sub(1));
-    // Models run on the workers, on the score pool, on as many threads for requests, and on one that loads.
+    // Models run on the workers, on the score pool, on as many inference threads, and on one loader thread.
     options.engine.limits =
         model_limits(options.engine.limits, memory_limit, workers + 2 * score_threads + 1);
     let models = Models::default();
@@ -323,10 +325,10 @@ async fn start_workers(
     Ok(Node { grid, tasks, disk_threads })
 }
 
-/// Waits until what this node holds as primary is served, and the other nodes have confirmed the time.
+/// Waits until this node serves the partitions that it leads, and other nodes have confirmed its clock.
 async fn wait_until_settled(grid: &Grid) {
     let waiting = async {
-        // The first of several nodes has nobody to confirm its clock yet.
+        // The first of several nodes to start has no peer to confirm its clock yet.
         let is_first = || grid.others().is_empty() && grid.catalog().members().len() > 2;
         let awaits_time = || grid.cluster_time() == Timestamp::UNKNOWN && !is_first();
         while !grid.is_settled() || awaits_time() {
@@ -344,7 +346,7 @@ pub(super) fn processors() -> usize {
     available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Starts the workers, which share the partitions.
+/// Creates the workers, and distributes the recovered partitions among them.
 fn share_out(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
     let mut found: Vec<_> = replayed.into_states().collect();
     let worker = |number| {
@@ -354,6 +356,6 @@ fn share_out(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
         let worker = if journal.is_some() { Worker::durable(setup, own) } else { Worker::new(setup) };
         Combiner::new(Driver::new(number, worker, journal, Arc::downgrade(shared)), shared.clock)
     };
-    // Set once: this is the only place.
+    // Cannot fail: this is the only call.
     let _ = shared.workers.set((0..setup.workers).map(worker).collect());
 }

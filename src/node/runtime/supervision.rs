@@ -1,7 +1,9 @@
-//! Runs a node's supervision: heartbeats out and in, its decisions carried out, and the workers brought to each placement.
+//! Runs a node's supervision state machine: exchanges heartbeats, performs its effects, and posts each
+//! placement to the workers.
 //!
-//! One task does both, because a lease of the control leader may be used only after the placement by which it was granted
-//! (protocol rule 14): what this task posts to a worker first, the worker sees first.
+//! One task posts both placements and leases, because a lease from the control leader may be used only after
+//! the placement under which it was granted (protocol rule 14). A worker sees this task's messages in the
+//! order in which they were posted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,39 +30,39 @@ use embergrid_core::{
     },
 };
 
-/// How long a new control leader waits before it asks again for its confirmation.
+/// The delay before a new control leader retries the confirmation of its leadership.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
 
-/// The task and what it works with.
+/// The state of the supervision task.
 pub(super) struct Supervision {
     shared: Arc<Shared>,
     control: Arc<Control>,
     machine: Machine,
     memory: MemoryWatch,
     failure_timeout: Duration,
-    /// Sends to [`inputs`](Self::inputs), for whoever carries something out.
+    /// Sends to [`inputs`](Self::inputs), for the results of spawned effects.
     back: mpsc::UnboundedSender<Arrived>,
     inputs: mpsc::UnboundedReceiver<Arrived>,
-    /// What is being carried out.
+    /// The effects in progress.
     under_way: JoinSet<()>,
-    /// What the log has told of.
+    /// The catalog up to which changes have been logged.
     told: Arc<Catalog>,
-    /// The leader that the log has told of.
+    /// The last leader that was logged.
     told_leader: Option<NodeId>,
     last_beacon_us: Option<u64>,
     effects: Vec<Effect>,
 }
 
-/// Something for the task.
+/// An event for the supervision task.
 enum Arrived {
     Message(Message),
     Input(Input),
-    /// What was asked of the control group on becoming its leader, in that term.
+    /// A quorum has confirmed this node's leadership in this term.
     Confirmed(u64),
 }
 
 impl Supervision {
-    /// Listens to other nodes from now on.
+    /// Creates the state, and registers the handler of control messages.
     pub(super) fn new(
         shared: &Arc<Shared>,
         control: Arc<Control>,
@@ -93,7 +95,7 @@ impl Supervision {
         }
     }
 
-    /// Goes on until the node ends.
+    /// Runs until the node shuts down.
     pub(super) async fn run(mut self) {
         let mut catalog = self.control.watch();
         let mut leadership = self.control.leadership();
@@ -109,7 +111,7 @@ impl Supervision {
                         return;
                     }
                     let latest = catalog.borrow_and_update().clone();
-                    // Another process has this node's replicas now, and this one is about to end.
+                    // Another process has replaced this one, which is about to exit.
                     if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
                         return;
                     }
@@ -136,7 +138,7 @@ impl Supervision {
         Duration::from_micros(due_us.saturating_sub(self.shared.clock.mono_us()))
     }
 
-    /// Has the log tell what is new.
+    /// Logs the changes since the previous catalog.
     fn tell(&mut self, catalog: &Arc<Catalog>) {
         let before = std::mem::replace(&mut self.told, catalog.clone());
         for change in definitions::changes(&before, catalog) {
@@ -150,7 +152,7 @@ impl Supervision {
         }
     }
 
-    /// Has the log tell who leads; that nobody does for a moment is no news.
+    /// Logs a change of leader. Periods without a leader are not logged.
     fn tell_leader(&mut self, leader: Option<NodeId>) {
         if leader.is_some() && self.told_leader != leader {
             self.told_leader = leader;
@@ -160,7 +162,8 @@ impl Supervision {
         }
     }
 
-    /// A leader begins when the first entry of its term is applied, which a confirmation shows.
+    /// Handles a change of leadership. A new leader acts only after the first entry of its term is applied,
+    /// which a quorum confirmation ensures.
     fn lead(&mut self, latest: Leadership) {
         self.tell_leader(latest.leader);
         if !latest.is_me {
@@ -171,7 +174,7 @@ impl Supervision {
             while let Err(error) = control.confirm_quorum().await {
                 tracing::debug!(%error, "the control leader is not confirmed yet");
                 sleep(CONFIRM_PAUSE).await;
-                // Another leader confirms itself.
+                // Leadership has changed, and the next call of `lead` handles that.
                 if *control.leadership().borrow() != latest {
                     return;
                 }
@@ -197,7 +200,7 @@ impl Supervision {
         }
     }
 
-    /// Tells everybody that this node is there, itself included, and what it does not serve.
+    /// Sends a heartbeat to all nodes, including this one, and reports the partitions that it does not serve.
     fn beacon(&mut self) {
         let now = self.shared.clock.now();
         self.tell_silence(now.mono_us);
@@ -218,7 +221,8 @@ impl Supervision {
         self.perform_all();
     }
 
-    /// Others take a node for dead that is silent for too long, whatever kept it. Only it can tell why.
+    /// Warns if this node has stalled for longer than the failure timeout. Other nodes see only silence, and
+    /// cannot log the cause.
     fn tell_silence(&mut self, now_us: u64) {
         let since_us = self.last_beacon_us.replace(now_us).unwrap_or(now_us);
         let silent = Duration::from_micros(now_us.saturating_sub(since_us));
@@ -276,7 +280,7 @@ impl Supervision {
     {
         let (doing, back) = (what(self.control.clone()), self.back.clone());
         self.under_way.spawn(async move {
-            // The task ends with the node.
+            // Fails only during shutdown.
             let _ = back.send(Arrived::Input(doing.await));
         });
     }

@@ -138,7 +138,7 @@ async fn a_subscription_gives_rows_then_changes_and_resumes_from_its_token() {
     node.shutdown().await;
 }
 
-/// The files of a bundled model's folder.
+/// Reads the files of a bundled model.
 fn bundled(name: &str, version: u32) -> Package {
     let folder =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../models/{name}/{version}"));
@@ -217,7 +217,7 @@ async fn a_node_alone_serves_rows_and_new_clients_while_its_disk_is_full() {
     node.shutdown().await;
 }
 
-/// Panics in whoever wakes it.
+/// A waker that panics.
 struct Fault;
 
 impl Wake for Fault {

@@ -1,5 +1,4 @@
-//! What runs a node's tasks, but for its connections to clients: these have threads of their own
-//! (`Lanes`).
+//! The runtime for a node's tasks. Client connections have threads of their own (`Lanes`).
 
 use std::panic::resume_unwind;
 
@@ -11,10 +10,11 @@ use tokio::{
 use super::start::processors;
 use embergrid_base::types::{Error, Result};
 
-/// A runtime for one node, with a thread for every two processors.
+/// Creates a runtime for one node, with one thread per two processors.
 ///
-/// What peers, consensus and upkeep hand one another is small, and a thread more is one more to wake: on two processors
-/// scored writes with two copies are about an eighth faster with one thread than with two (the bench `replicated`).
+/// Peer, consensus and maintenance tasks exchange small messages, so each extra thread mainly adds wake-ups.
+/// On two processors, scored writes with two copies are about an eighth faster with one thread than with two
+/// (the bench `replicated`).
 pub fn runtime() -> Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(processors().div_ceil(2))
@@ -23,8 +23,8 @@ pub fn runtime() -> Result<Runtime> {
         .map_err(|error| Error::internal(format!("cannot start the threads: {error}")))
 }
 
-/// The outcome of a task; none if the node is ending. If the task has panicked so does the caller, and the node ends: whoever waits
-/// for that outcome would wait for ever.
+/// Returns the result of a task; `None` if it was cancelled by shutdown. A panic propagates to the caller and
+/// stops the node, because anything that waits for the result would otherwise hang.
 pub(super) fn outcome<T>(ended: std::result::Result<T, JoinError>) -> Option<T> {
     match ended.map_err(JoinError::try_into_panic) {
         Ok(outcome) => Some(outcome),

@@ -1,4 +1,4 @@
-//! Cluster time on this node (protocol rules 55 and 56): who reads it, what the log says of it, and its reset.
+//! Cluster time on this node (protocol rules 55 and 56): reading it, logging its state, and resetting it.
 
 use std::{
     collections::BTreeMap,
@@ -22,17 +22,18 @@ use embergrid_core::{
     worker::{ClockStatus, Offset},
 };
 
-/// How often partition time is compared with cluster time.
+/// The interval at which partition time is compared with cluster time.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the supervision, which keeps the time, shares with the rest of the node.
+/// The time state that the supervision task maintains and shares with the rest of the node.
 #[derive(Debug)]
 pub(super) struct ClusterTime {
     offset: AtomicI64,
     clocks: ArcSwap<BTreeMap<NodeId, ClockStatus>>,
-    /// The latest partition time among the partitions that are led here.
+    /// The latest partition time among the partitions that this node leads.
     partition_time: AtomicI64,
-    /// True from when an operator vouches for the wall clock until the supervision has taken it.
+    /// Set when an operator declares the wall clock correct, and cleared once the supervision task has
+    /// adopted it.
     is_vouched: watch::Sender<bool>,
 }
 
@@ -65,7 +66,7 @@ impl ClusterTime {
 }
 
 impl Shared {
-    /// Both clocks, with cluster time as the time of day.
+    /// The monotonic clock, with cluster time in place of the wall clock.
     #[inline]
     pub(super) fn now(&self) -> Now {
         Offset(self.time.offset.load(Ordering::Relaxed)).now(self.clock.mono_us())
@@ -73,7 +74,8 @@ impl Shared {
 }
 
 impl Grid {
-    /// Cluster time, for whatever decides over rows. It is [`Timestamp::UNKNOWN`] while no other clock has confirmed this node's.
+    /// Cluster time, for all decisions about rows. It is [`Timestamp::UNKNOWN`] until another node's clock
+    /// has confirmed this one's.
     pub fn cluster_time(&self) -> Timestamp {
         self.inner.shared.now().wall
     }
@@ -83,13 +85,14 @@ impl Grid {
         self.cluster_time().known().unwrap_or_else(|_| self.inner.shared.clock.now().wall)
     }
 
-    /// The state of each member's time, as its last heartbeat told.
+    /// The clock status of each member, from its last heartbeat.
     pub fn clocks(&self) -> Arc<BTreeMap<NodeId, ClockStatus>> {
         self.inner.shared.time.clocks.load_full()
     }
 
-    /// Sets partition time back to cluster time in all partitions, and returns that time. Where no majority of clocks decides,
-    /// this node's wall clock becomes cluster time first, unless it is ahead of a cluster time that is known.
+    /// Sets partition time back to cluster time in all partitions, and returns that time. If no majority of
+    /// clocks agrees, this node's wall clock first becomes cluster time, unless it is ahead of a known
+    /// cluster time.
     pub async fn reset_time(&self) -> Result<Timestamp> {
         let is_vouched = &self.inner.shared.time.is_vouched;
         is_vouched.send_replace(true);
@@ -104,7 +107,7 @@ impl Grid {
 pub(super) async fn watch(grid: Grid) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Every start is without cluster time for a moment, which is no news.
+    // Cluster time is briefly unknown after every start. Do not warn about that.
     ticks.reset_after(2 * LOOK_EVERY);
     let mut told = ClockStatus { skew_ms: Some(0), partitions_ahead_ms: None };
     loop {

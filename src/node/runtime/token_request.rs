@@ -1,7 +1,7 @@
-//! A new administrator's token for a user who can write to a running node's data folder.
+//! Issues a new administrator token to a user who can write to a running node's data directory.
 //!
-//! The command leaves a request in the folder, and the node answers in a file that only its own user can read. So the file
-//! system decides who may ask, and the client port has no call that works without a token.
+//! The command writes a request file, and the node responds in a file that only its own user can read. So
+//! file permissions are the access control, and the client port needs no unauthenticated call.
 
 use std::{
     fs,
@@ -22,7 +22,7 @@ const REQUEST: &str = "token.request";
 const ANSWER: &str = "token.answer";
 /// Interval at which both sides look for the other's file.
 const POLL: Duration = Duration::from_millis(250);
-/// The time within which a node takes a request up. An older one was left by a command that has ended.
+/// The lifetime of a request. An older one was left by a command that has exited.
 const VALID_MS: i64 = 10_000;
 /// The time limit for the answer, which waits for the control group.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -30,13 +30,14 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 /// A request for the token of an administrator.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TokenRequest {
-    /// The administrator, who is added if there is no such user.
+    /// The administrator's name. The user is created if it does not exist.
     pub user: String,
     expires_at: Timestamp,
 }
 
 impl TokenRequest {
-    /// Asks the node that runs with this data folder. The user's present token ends at once.
+    /// Requests a token from the node that runs on this data directory. The user's current token is revoked
+    /// at once.
     pub async fn send(data_dir: &Path, user: &str) -> Result<AccessToken> {
         check_name("user", user)?;
         let clock = Clock::start();
@@ -67,7 +68,7 @@ impl TokenRequest {
         take(&data_dir.join(ANSWER))?;
         let partial = data_dir.join(REQUEST).with_extension("part");
         fs::write(&partial, serde_json::to_vec(self)?)?;
-        // It holds no secret, and the node must be able to read what root has written.
+        // The file holds no secret, and the node must be able to read it even if root wrote it.
         fs::set_permissions(&partial, fs::Permissions::from_mode(0o644))?;
         fs::rename(partial, data_dir.join(REQUEST))
     }
@@ -83,7 +84,8 @@ fn take(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 impl Grid {
-    /// Answers the requests in this node's data folder, for ever. `audit` gets each outcome before the requester does.
+    /// Serves the requests in this node's data directory forever. `audit` gets each outcome before the
+    /// requester does.
     pub async fn serve_token_requests<F: Future>(self, audit: impl Fn(TokenRequest, Option<Error>) -> F) {
         let Some(data_dir) = self.inner.options.data_dir.clone() else { return std::future::pending().await };
         loop {
@@ -102,7 +104,7 @@ impl Grid {
     async fn next_token_request(&self, path: PathBuf) -> Option<TokenRequest> {
         let bytes = tokio::task::spawn_blocking(move || take(&path)).await.ok()?.ok()??;
         let request: TokenRequest = serde_json::from_slice(&bytes).ok()?;
-        // The command has used this machine's clock, however wrong that is.
+        // Compare with the wall clock, not cluster time: the command used this machine's clock too.
         (self.inner.shared.clock.now().wall <= request.expires_at).then_some(request)
     }
 

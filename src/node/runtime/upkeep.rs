@@ -1,4 +1,4 @@
-//! What a node does by the clock.
+//! A node's periodic tasks.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -7,12 +7,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{grid::Grid, subscription::expire_lent};
 use embergrid_core::worker::Input;
 
-/// How often workers are looked at for something due, and subscribers for too much that waits.
+/// The interval for checking the workers' deadlines and the size of the subscriber queues.
 const WAKE_EVERY: Duration = Duration::from_millis(5);
-/// How often idle subscribers are told how far they are.
+/// The interval of bookmarks for idle subscribers.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(1);
 
-/// Wakes workers that have something due.
+/// Wakes the workers whose deadline has passed.
 pub(super) async fn wake_workers(grid: Grid) {
     let shared = &grid.inner.shared;
     let mut ticks = interval(WAKE_EVERY);
@@ -29,7 +29,8 @@ pub(super) async fn wake_workers(grid: Grid) {
     }
 }
 
-/// Tells idle subscribers how far they are, and ends what other nodes have abandoned here.
+/// Sends bookmarks to idle subscribers, expires abandoned subscribers, uploads and snapshots, and updates
+/// gauges.
 pub(super) async fn bookmark(grid: Grid) {
     let shared = &grid.inner.shared;
     let mut ticks = interval(BOOKMARK_EVERY);
@@ -48,7 +49,7 @@ pub(super) async fn bookmark(grid: Grid) {
     }
 }
 
-/// Proposes what the release before cannot read, until it is taken.
+/// Proposes a command that the previous release cannot decode, until it is accepted.
 #[cfg(feature = "next-release")]
 pub(super) async fn propose_canary(grid: Grid) {
     while let Err(error) = grid.inner.control.propose(embergrid_core::catalog::Command::Canary).await {

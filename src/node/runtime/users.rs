@@ -1,4 +1,4 @@
-//! The users of the cluster, as servers change them.
+//! User management.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,14 +8,14 @@ use embergrid_base::types::{AccessToken, Result};
 use embergrid_core::catalog::{Command, FIRST_ADMINISTRATOR, Grant};
 
 impl Grid {
-    /// Adds a user. Returns its access token, which nobody can learn later.
+    /// Adds a user. Returns its access token, which cannot be retrieved later.
     pub async fn add_user(&self, name: &str, grants: BTreeSet<Grant>) -> Result<AccessToken> {
         let token = random_token()?;
         let command = Command::AddUser { name: name.to_owned(), grants, token: token.digest() };
         self.change_access(command).await.map(|()| token)
     }
 
-    /// Gives a user a new access token, and returns it. The present one stays valid for so long.
+    /// Gives a user a new access token, and returns it. The current one stays valid for `overlap`.
     pub async fn rotate_token(&self, name: &str, overlap: Duration) -> Result<AccessToken> {
         let token = random_token()?;
         let command = Command::RotateToken {
@@ -32,7 +32,8 @@ impl Grid {
         self.change_access(Command::RemoveUser { name: name.to_owned() }).await
     }
 
-    /// Adds the administrator whose token the operator has given, if the cluster has no users: it may be older than they are.
+    /// Adds the administrator with the configured token if the cluster has no users, as when it was
+    /// bootstrapped without authentication.
     pub async fn add_given_administrator(&self) -> Result<()> {
         let FirstAdministrator::Given(token) = &self.inner.options.administrator else { return Ok(()) };
         if self.catalog().has_users() {
@@ -46,7 +47,8 @@ impl Grid {
         }
     }
 
-    /// Servers follow the catalog itself: partitions need not have cut over, which can take long.
+    /// Proposes a change of users or CAs. It does not wait for this node's cutover, which can be slow:
+    /// servers read these from the catalog directly.
     pub(super) async fn change_access(&self, command: Command) -> Result<()> {
         self.inner.control.propose(command).await?;
         cutover::others_reached(self, self.catalog().version).await;

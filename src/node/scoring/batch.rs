@@ -12,7 +12,7 @@ use embergrid_base::{
 use embergrid_core::binding::{Compiled, Features, Matrix, OutputPlan, Score, ScoreValue, Scores};
 use embergrid_engine::{Data, Model, Port, Tensor, TensorView};
 
-/// The rows of one tick that wait for scores, by binding. `T` is what the caller needs to know whose score it is.
+/// Groups the rows of one tick into batches by binding. `T` is the caller's tag for a row.
 #[derive(Debug)]
 pub struct Batcher<T> {
     open: Vec<Batch<T>>,
@@ -25,7 +25,7 @@ impl<T> Default for Batcher<T> {
 }
 
 impl<T> Batcher<T> {
-    /// Adds a row; refused if its features cannot be computed or the model is not here.
+    /// Adds a row. Fails if its features cannot be computed or the model is not loaded.
     pub fn add(
         &mut self,
         models: &Models,
@@ -71,7 +71,7 @@ impl<T> Batch<T> {
         Batch { binding, model, tags: Vec::new(), features }
     }
 
-    /// How many rows.
+    /// The number of rows.
     pub fn rows(&self) -> usize {
         self.tags.len()
     }
@@ -86,9 +86,9 @@ impl<T> Batch<T> {
         &self.model
     }
 
-    /// Runs the model and says for each row what its scores are.
+    /// Runs the model, and returns the scores of each row.
     ///
-    /// If the batch fails as a whole, it runs in halves.
+    /// If the batch fails, it is bisected to isolate the failing rows.
     pub fn run(self) -> Vec<(T, Result<Scores>)> {
         match run(&self.model, &self.binding, &self.features, 0..self.tags.len()) {
             Ok(scores) => self.tags.into_iter().zip(scores.into_iter().map(Ok)).collect(),
@@ -119,11 +119,11 @@ fn run(loaded: &Loaded, binding: &Compiled, features: &Features, rows: Range<usi
     (0..rows.len()).map(|row| binding.outputs.iter().map(|plan| score(row, plan)).collect()).collect()
 }
 
-/// Some rows of the features, as the model takes them.
+/// A range of rows of the features, as input tensors.
 struct Views<'a> {
     features: &'a Features,
     rows: Range<usize>,
-    /// Of each input: `[rows]` where the graph declares one dimension, else `[rows, columns]`.
+    /// The shape of each input: `[rows]` if the graph declares one dimension, else `[rows, columns]`.
     shapes: SmallVec<[SmallVec<[usize; 2]>; 2]>,
 }
 
@@ -193,7 +193,7 @@ fn complement(value: ScoreValue) -> ScoreValue {
     }
 }
 
-/// The value as its column holds it. The binding was only compiled if the two fit.
+/// Converts a value to the type of its column. Compiling the binding has checked that the two are compatible.
 fn cast(value: ScoreValue, kind: Kind) -> ScoreValue {
     match (value, kind) {
         (ScoreValue::F32(value), Kind::F64) => ScoreValue::F64(value.into()),

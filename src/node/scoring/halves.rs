@@ -1,11 +1,12 @@
-//! Rows that fail together run in halves.
+//! Bisects a failed batch.
 
 use std::ops::Range;
 
 use embergrid_base::types::{Error, Result};
 
-/// What `run` gives for each of some rows, for which it failed together. It is asked for each half of them, and so on: a row
-/// that the model cannot take costs its neighbours nothing, and rows that are too many for the model's limits fit in parts.
+/// Returns a result for each of `rows`, on which `run` has failed with `error`, by running each half
+/// recursively. So a bad row does not fail its neighbours, and a batch that exceeds the model's limits
+/// succeeds in parts.
 pub(super) fn in_halves<T>(
     error: Error,
     rows: Range<usize>,
@@ -39,7 +40,7 @@ mod tests {
         };
         let given = in_halves(Error::invalid("too many"), 0..16, &run);
         assert!((0..16).all(|row| if row == 9 { given[row].is_err() } else { given[row] == Ok(row) }));
-        // Rows 0 to 7, their halves, 8 to 15, its halves, those of the first, and those of the first of these.
+        // The runs: 0..8, 0..4, 4..8, 8..16, 8..12, 8..10, 8..9, 9..10, 10..12, 12..16.
         assert_eq!(runs.get(), 10);
     }
 }

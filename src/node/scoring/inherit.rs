@@ -1,7 +1,7 @@
-//! A file without a manifest inherits the description of the version before it.
+//! A model file without a manifest inherits the description of the previous version.
 //!
-//! What the file itself says wins: the names of its features. Labels pass to the same file alone: after another training, the
-//! same number may stand for another class.
+//! Feature names in the file take precedence. Labels are inherited only by an identical file: after
+//! retraining, the same number may stand for another class.
 
 use super::{Signature, element_kind, find_feature, signature::declared_width};
 use embergrid_base::types::{Digest, Error, Result};
@@ -9,11 +9,12 @@ use embergrid_core::catalog::{ElementKind, InputFile, InputSignature, ModelVersi
 use embergrid_engine::{Model, Port};
 
 impl Signature {
-    /// The signature of `model` with the features and nulls of `before`. `digest` is that of its file.
+    /// The signature of `model`, with the features and null policies of `before`. `digest` is that of its
+    /// file.
     ///
-    /// Fails if an input whose features the file does not name has another width now.
+    /// Fails if the width of an input has changed and the file does not name its features.
     pub fn inherited(model: &Model, digest: Digest, before: &ModelVersion) -> Result<Signature> {
-        // The only input is the same one, whatever an exporter calls it.
+        // A sole input matches whatever its name, because exporters name it differently.
         let is_only = before.inputs.len() == 1 && model.inputs().len() == 1;
         let inputs = model.inputs().iter().filter_map(|port| {
             let old = before.inputs.iter().find(|old| is_only || old.name == port.name)?;

@@ -1,4 +1,4 @@
-//! The kinds of models that a manifest can name, as the engine's formats.
+//! Converts between the model kinds of manifests and the engine's formats.
 
 use embergrid_core::catalog::ModelKind;
 use embergrid_engine::Format;

@@ -1,7 +1,7 @@
-//! Batches of rows over loaded models.
+//! Scores batches of rows with loaded models.
 //!
-//! A worker gathers the rows of one tick that wait for the same binding into a [`Batch`] and runs it, inline if it
-//! is cheap, else on the score pool: under load batches grow by themselves and no timer is needed.
+//! A worker gathers the rows of one tick that use the same binding into a [`Batch`]. It runs a cheap batch
+//! inline, and an expensive one on the score pool. Batches grow with the load, so no timer is needed.
 
 mod batch;
 mod halves;

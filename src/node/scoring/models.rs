@@ -14,41 +14,41 @@ use embergrid_engine::Model;
 /// A model that was loaded, warmed up and measured.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The engine's side.
+    /// The engine's model.
     pub model: Model,
     row_cost_ns: AtomicU64,
 }
 
 impl Loaded {
-    /// A model with a first measure of what a row costs.
+    /// Wraps a model with an initial estimate of its cost per row.
     pub fn new(model: Model, row_cost_ns: u64) -> Self {
         Loaded { model, row_cost_ns: AtomicU64::new(row_cost_ns) }
     }
 
-    /// What `rows` rows are expected to cost, in microseconds.
+    /// The expected cost of `rows` rows, in microseconds.
     pub fn cost_us(&self, rows: usize) -> u64 {
         self.row_cost_ns.load(Ordering::Relaxed).saturating_mul(rows as u64) / 1_000
     }
 
-    /// Takes in what a batch did cost: the estimate moves an eighth of the way.
+    /// Updates the cost estimate with a measured batch: an exponential moving average with weight 1/8.
     pub fn observe(&self, rows: usize, elapsed_us: u64) {
         let seen = elapsed_us.saturating_mul(1_000) / (rows as u64).max(1);
         let known = self.row_cost_ns.load(Ordering::Relaxed);
-        // Two workers may overwrite each other's eighth: it is an estimate.
+        // Concurrent updates may overwrite each other, which is acceptable for an estimate.
         self.row_cost_ns.store(known - known / 8 + seen / 8, Ordering::Relaxed);
     }
 }
 
-/// The models held here, by digest of their bytes.
+/// The loaded models, by the digest of their file.
 #[derive(Debug, Default)]
 pub struct Models {
     loaded: RwLock<HashMap<Digest, Arc<Loaded>>>,
-    /// Why those that could not be loaded are unavailable.
+    /// The errors of the models that failed to load.
     failures: RwLock<HashMap<Digest, Error>>,
 }
 
 impl Models {
-    /// Takes a model in; one that is already held stays.
+    /// Adds a model, unless one with this digest is loaded already.
     pub fn insert(&self, digest: Digest, loaded: Loaded) -> Arc<Loaded> {
         let mut held = self.loaded.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         held.entry(digest).or_insert_with(|| Arc::new(loaded)).clone()
@@ -59,7 +59,7 @@ impl Models {
         self.failures.write().unwrap_or_else(std::sync::PoisonError::into_inner).insert(digest, error);
     }
 
-    /// The reason why a model is not here, if loading it has failed.
+    /// The load error of a model that is not loaded.
     pub fn failure(&self, digest: &Digest) -> Option<Error> {
         let failures = self.failures.read().unwrap_or_else(std::sync::PoisonError::into_inner);
         failures.get(digest).filter(|_| self.find(digest).is_none()).cloned()
@@ -70,13 +70,13 @@ impl Models {
         self.loaded.read().unwrap_or_else(std::sync::PoisonError::into_inner).get(digest).cloned()
     }
 
-    /// The model of that digest, or why there is no score.
+    /// Returns the model with this digest, or the reason why it is unavailable.
     pub fn require(&self, digest: &Digest) -> Result<Arc<Loaded>> {
         let pending = || Error::unavailable(format!("model {digest} is not loaded on this node"));
         self.find(digest).ok_or_else(|| self.failure(digest).unwrap_or_else(pending))
     }
 
-    /// Drops every model but those of `keep`, and says how many went.
+    /// Drops all models that `keep` rejects, and returns their number.
     pub fn retain(&self, keep: impl Fn(&Digest) -> bool) -> usize {
         self.failures
             .write()

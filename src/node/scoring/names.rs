@@ -1,10 +1,11 @@
-//! Names of features, which exporters change: LightGBM and skl2onnx write `mean size` as `mean_size`.
+//! Matches feature names, which exporters change: LightGBM and skl2onnx write `mean size` as `mean_size`.
 
 use std::collections::HashMap;
 
 use embergrid_base::types::{Error, Result};
 
-/// The position of the column of this name; else of the only one with the same letters and digits, in any case.
+/// The index of the column with this name or, failing that, of the only one with the same letters and digits,
+/// ignoring case.
 pub fn find_feature<'a>(name: &str, columns: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
     columns.clone().position(|column| column == name).or_else(|| {
         let mut alike = columns.enumerate().filter(|(_, column)| letters(column).eq(letters(name)));
@@ -16,9 +17,10 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }
 
-/// Refuses a manifest that lists a feature in another place than the model's file does, as one copied from before a retraining may.
+/// Rejects a manifest that lists a feature at another index than the model file does, as one from before a
+/// retraining may.
 pub(super) fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
-    // A vector column fills several places.
+    // A vector column fills several indices, so the lists cannot be compared.
     if listed.len() != trained.len() {
         return Ok(());
     }

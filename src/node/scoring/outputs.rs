@@ -6,17 +6,17 @@ use embergrid_base::types::{Error, Result, canonical_label, is_same_class};
 use embergrid_core::catalog::{ElementKind, OutputFile, OutputRole, OutputSignature};
 use embergrid_engine::{Data, Labels, Model, Port, Tensor};
 
-/// Objectives of classifiers whose one output has floats that are no probabilities.
+/// Classifier objectives whose only output has floats that are not probabilities.
 const OBJECTIVES: [(&str, OutputRole); 3] = [
     ("xgboost:multi:softmax", OutputRole::Label),
     ("xgboost:binary:hinge", OutputRole::Label),
     ("xgboost:binary:logitraw", OutputRole::Other),
 ];
 
-/// How far rounding may take a probability, or the sum of all.
+/// The rounding tolerance for a probability, and for the sum of all.
 const ROUNDING: f64 = 0.01;
 
-/// The signatures of all outputs. `trial` has what the model gave for one row.
+/// The signatures of all outputs. `trial` is the model's output for one row.
 pub(super) fn describe(
     model: &Model,
     trial: &[Tensor],
@@ -51,16 +51,16 @@ fn are_margins(scores: &Data, has_label: bool) -> bool {
         Data::F64(scores) => scores.clone(),
         _ => return false,
     };
-    // NaN proves nothing: the trial row is made up.
+    // NaN proves nothing, because the trial row is synthetic.
     scores.iter().any(|score| (score - 0.5).abs() > 0.5 + ROUNDING)
         || (has_label && scores.len() > 1 && (scores.iter().sum::<f64>() - 1.0).abs() > ROUNDING)
 }
 
-/// `named` are the manifest's labels. `of_numbers` is the role of floats that are no probabilities.
+/// `named` are the manifest's labels. `of_numbers` is the role of floats that are not probabilities.
 fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole) -> Result<OutputSignature> {
     let (kind, width) = (kind(port, trial)?, trial.data.len());
     let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
-    // Of two classes, a sigmoid gives the second alone.
+    // For two classes, a sigmoid gives only the probability of the second.
     let fits = |labels: usize| labels == width || (is_float && (labels, width) == (2, 1));
     let known = port.labels.as_ref().map(Labels::names).filter(|labels| fits(labels.len()));
     let has_classes = known.is_some() || (width > 1 && port.name.to_lowercase().contains("probabilit"));
@@ -88,7 +88,8 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
     Ok(OutputSignature { name: port.name.clone(), kind, elements: labels, role, negative_class })
 }
 
-/// The manifest may name numbered classes, or rename all. Labels that are partly the file's are those of another training.
+/// The manifest may name numbered classes, or rename all classes. Labels that partly match the file's come
+/// from another training run, and are rejected.
 fn renamed(port: &Port, known: Vec<String>, named: &[String]) -> Result<Vec<String>> {
     let is_numbered = known.iter().enumerate().all(|(at, label)| *label == at.to_string());
     let all: BTreeSet<&str> = known.iter().map(|label| canonical_label(label)).collect();

@@ -1,5 +1,5 @@
-//! What the catalog is told of a model: its inputs with the features that fill them, its outputs with the names
-//! of their elements. From the graph's ports, the manifest and one trial run.
+//! Derives a model's signature for the catalog: its inputs with their features, and its outputs with the
+//! names of their elements. The sources are the graph's ports, the manifest and one trial run.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ impl Signature {
     }
 }
 
-/// Every input and output that the manifest names is one of the graph's.
+/// Checks that the graph has every input and output that the manifest names.
 fn check_names(model: &Model, manifest: &Manifest) -> Result<()> {
     let check = |what: &str, name: &str, ports: &[Port]| {
         if ports.iter().any(|port| port.name == name) {
@@ -67,7 +67,7 @@ fn check_names(model: &Model, manifest: &Manifest) -> Result<()> {
     manifest.outputs.iter().try_for_each(|output| check("output", &output.name, model.outputs()))
 }
 
-/// `summary` has what the file itself calls the columns, and what it knows of their categories.
+/// `summary` has the column names and categories from the model file.
 fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<InputSignature> {
     let columns = &summary.features;
     let categories = match summary.categories.iter().any(Option::is_some) {
@@ -80,7 +80,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
     let Some(named) = named else {
         return match &columns[..] {
             [] => bare_input(port, kind, declared),
-            // Only boosted trees come with names, and they know what a missing value is.
+            // Only boosted trees come with feature names, and they handle missing values.
             _ => Ok(InputSignature {
                 name: port.name.clone(),
                 kind,
@@ -154,10 +154,11 @@ fn bare_input(port: &Port, kind: ElementKind, declared: Option<usize>) -> Result
     })
 }
 
-/// Elements a row of an input: what the largest row could fill. A file may claim any number, and memory is taken for it.
+/// The maximum number of elements per row: as many as the largest row could fill. A file may claim any width,
+/// and memory is allocated for it.
 const MAX_WIDTH: usize = 1 << 20;
 
-/// Elements a row of the input; none where the graph leaves it open.
+/// The number of elements per row of an input; `None` if the graph leaves it open.
 pub(super) fn declared_width(port: &Port) -> Result<Option<usize>> {
     match port.shape.as_slice() {
         [] | [_] => Ok(Some(1)),
@@ -189,8 +190,9 @@ pub fn element_kind(port: &Port) -> Result<ElementKind> {
     }
 }
 
-/// Runs one row of zeros: what comes back tells the real widths of the outputs, which graphs often declare wrong. A
-/// model may refuse a category that it was not trained with, such as 0 or an empty text: of it the declared widths are taken.
+/// Runs one row of zeros to find the real widths of the outputs, which graphs often declare wrongly. A model
+/// may reject a category that it was not trained with, such as 0 or an empty string. In that case the
+/// declared widths are used.
 fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     let zeros: Vec<Tensor> =
         model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, 1)).collect();
@@ -199,7 +201,7 @@ fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
         Ok(outputs) => return Ok(outputs),
         Err(refused) => refused,
     };
-    // Where the graph leaves a width open, the features may be too few: then this is no matter of the values.
+    // If the graph leaves a width open, the cause may be too few features instead of their values.
     let is_known = || model.inputs().iter().all(|port| matches!(declared_width(port), Ok(Some(_))));
     let by_value =
         may_refuse_zeros(model) && matches!(refused, embergrid_engine::Error::Run { .. }) && is_known();
@@ -212,13 +214,13 @@ fn try_row(model: &Model, inputs: &[InputSignature]) -> Result<Vec<Tensor>> {
     }
 }
 
-/// Whether the model reads texts or encodes categories. Then a row of zeros may not be one that it takes.
+/// Whether the model reads strings or encodes categories, so that it may reject a row of zeros.
 pub fn may_refuse_zeros(model: &Model) -> bool {
     model.inputs().iter().any(|port| port.dtype == DType::Str)
         || model.summary().operators.contains_key("ai.onnx.ml:OneHotEncoder")
 }
 
-/// Elements a row of an output as the graph declares it.
+/// The declared number of elements per row of an output.
 fn declared_output(port: &Port) -> Option<usize> {
     match port.shape.as_slice() {
         [_] => Some(1),

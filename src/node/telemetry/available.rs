@@ -1,13 +1,13 @@
-//! How much memory this process may have: the least of what the machine has and what its control groups and `ulimit -v` allow.
+//! The memory available to this process: the minimum of physical memory, cgroup limits and `ulimit -v`.
 
 use std::{fs, path::Path};
 
 use super::process::field;
 
-/// Where control groups are mounted. In a container the process's own group is at the root of the mount.
+/// The mount point of cgroups. In a container, the process's own cgroup is at its root.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// The bytes that this process may have; `None` where the system does not say (no `/proc`).
+/// The memory available to this process, in bytes; `None` without `/proc`.
 pub fn available_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let proc = |name: &str| read(&Path::new("/proc").join(name));
@@ -17,7 +17,7 @@ pub fn available_bytes() -> Option<u64> {
     [machine, groups, space()].into_iter().flatten().min()
 }
 
-/// The least limit of the process's groups and of those that they are in. `groups` has a line for each hierarchy:
+/// The lowest limit of the process's cgroups and their ancestors. `groups` has a line for each hierarchy:
 /// `0::/path` for version 2, `4:memory:/path` for version 1.
 fn group_limit(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
@@ -37,7 +37,8 @@ fn group_limit(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u
     limits.min()
 }
 
-/// What may be resident once the rest of the address space is in use. Much more is mapped than used, from the start.
+/// The resident size at which the address space limit would be reached. A process maps much more than it
+/// uses, right from the start.
 fn address_space(limits: &str, status: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max address space"))?;
     let limit: u64 = line.split_whitespace().next()?.parse().ok()?;
@@ -84,7 +85,7 @@ mod tests {
         ];
         let groups = "9:name=systemd:/\n4:cpu,memory:/docker/x\n3:cpuset:/\n0::/\n";
         assert_eq!(limit(groups, &files), Some(700_000));
-        // Within a container the path is that of the host, and the own group is at the root.
+        // In a container the path is that of the host, and the process's own cgroup is at the root.
         assert_eq!(limit("4:memory:/docker/y\n", &files[1..2]), Some(9_223_372_036_854_771_712));
     }
 

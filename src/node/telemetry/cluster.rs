@@ -1,28 +1,28 @@
-//! What is measured of the cluster as a whole, as this node finds it.
+//! Metrics of the whole cluster, as this node sees it.
 
 use std::fmt;
 
 use super::{family::Family, series::Gauge};
 use embergrid_base::types::NodeId;
 
-/// The cluster as one node finds it at one moment.
+/// The state of the cluster as one node sees it at one moment.
 #[derive(Clone, Debug)]
 pub struct ClusterState<'a> {
-    /// The number of partitions in each health, by its name.
+    /// The number of partitions in each health state, by its name.
     pub partitions: Vec<(&'static str, usize)>,
     /// Each node with its name, and whether it is up. Nodes that have left, or that restart as planned, are left out.
     pub nodes: Vec<(NodeId, &'a str, bool)>,
-    /// Whether the control group has a leader that can decide.
+    /// Whether the control group has a leader with a quorum.
     pub has_leader: bool,
     /// The copies that have acknowledged writes which their partitions lack.
     pub diverged: usize,
-    /// How far this node's wall clock is from cluster time; none while it does not know that.
+    /// The distance of this node's wall clock from cluster time; `None` while cluster time is unknown.
     pub clock_skew_ms: Option<u64>,
-    /// How far partition time is ahead of cluster time here.
+    /// The lead of partition time over cluster time on this node.
     pub partitions_ahead_ms: u64,
 }
 
-/// The families of the cluster's state.
+/// The metric families of the cluster's state.
 #[derive(Debug)]
 pub(super) struct Cluster {
     partitions: Family<Gauge>,
@@ -35,7 +35,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Nothing observed yet.
+    /// Creates the families, without series.
     pub(super) fn new() -> Self {
         Cluster {
             partitions: Family::new(

@@ -1,4 +1,4 @@
-//! The series of one name, told apart by labels.
+//! Metric families.
 
 use std::{
     collections::BTreeMap,
@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 
 use super::series::Series;
 
-/// The series of one name, told apart by labels.
+/// A metric family: the series with one name, distinguished by labels.
 ///
-/// Look a series up once and keep the handle: looking up takes a lock.
+/// Look a series up once and keep the handle, because a lookup takes a lock.
 #[derive(Debug)]
 pub(super) struct Family<S> {
     name: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct Family<S> {
 }
 
 impl<S: Series> Family<S> {
-    /// A family without series yet; `empty` makes each.
+    /// Creates an empty family. `empty` creates each series.
     pub(super) fn new(
         name: &'static str,
         help: &'static str,
@@ -39,7 +39,7 @@ impl<S: Series> Family<S> {
         Arc::clone(self.series.lock().entry(key).or_insert_with(|| Arc::new((self.empty)())))
     }
 
-    /// Drops every series: what follows is set anew.
+    /// Drops all series.
     pub(super) fn clear(&self) {
         self.series.lock().clear();
     }
@@ -58,7 +58,7 @@ impl<S: Series> Family<S> {
     }
 }
 
-/// `name="value"`, escaped as the text format asks.
+/// Formats `name="value"`, escaped for the Prometheus text format.
 fn pair(name: &str, value: &str) -> String {
     let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     format!("{name}=\"{value}\"")

@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 
 use embergrid_base::types::{Error, Result, escape, is_deceptive};
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -18,7 +18,7 @@ pub enum Format {
     Json,
 }
 
-/// What is logged, and how.
+/// The logging options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
@@ -30,13 +30,13 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        // On `info`, openraft says what only its authors want to know.
+        // At `info`, openraft logs only internals.
         Options { format: Format::Text, filter: "info,openraft=off".to_owned() }
     }
 }
 
-/// stderr without the characters that reorder text. Control characters in fields are escaped by `tracing_subscriber`, whose
-/// own ones colour the lines.
+/// A writer to stderr that escapes characters that reorder text. `tracing_subscriber` already escapes control
+/// characters in fields, and its own ones must pass to colour the lines.
 struct Visible(io::Stderr);
 
 impl Write for Visible {

@@ -1,4 +1,4 @@
-//! Everything a node measures, by name.
+//! The registry of a node's metrics.
 
 use std::{fmt, sync::Arc};
 
@@ -12,12 +12,12 @@ use super::{
 };
 use embergrid_base::types::{Class, Result};
 
-/// How an operation or a score ended.
+/// The outcome of an operation or a score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// As asked.
+    /// Succeeded.
     Ok,
-    /// Refused, and why.
+    /// Failed with this error class.
     Refused(Class),
 }
 
@@ -37,7 +37,7 @@ impl Outcome {
         Outcome::Refused(Class::Internal),
     ];
 
-    /// How something ended that gave this.
+    /// The outcome of a result.
     pub fn of<T>(result: &Result<T>) -> Self {
         result.as_ref().map_or_else(|error| Outcome::Refused(error.class), |_| Outcome::Ok)
     }
@@ -50,7 +50,7 @@ impl Outcome {
         }
     }
 
-    /// Its place in [`ALL`](Self::ALL).
+    /// Its index in [`ALL`](Self::ALL).
     pub fn index(self) -> usize {
         match self {
             Outcome::Ok => 0,
@@ -59,12 +59,13 @@ impl Outcome {
     }
 }
 
-/// Everything a node measures. Names follow Prometheus; those of inference end as Triton's `nv_inference_*` do.
+/// All metrics of a node. Names follow Prometheus conventions; inference metrics have the suffixes of
+/// Triton's `nv_inference_*`.
 #[derive(Debug)]
 pub struct Metrics {
     operations: Family<Counter>,
     operation_durations: Family<Histogram>,
-    /// Of both, looked up once.
+    /// The series of the two families above, looked up once.
     kinds: [KindSeries; Kind::ALL.len()],
     scores: Family<Counter>,
     request_success: Family<Counter>,
@@ -99,20 +100,20 @@ pub struct Metrics {
     peers: Peers,
 }
 
-/// What is counted of one binding; keep it as long as the binding is compiled.
+/// The counters of one binding. Keep them for as long as the binding is compiled.
 #[derive(Clone, Debug)]
 pub struct BindingMetrics {
     outcomes: [Arc<Counter>; Outcome::ALL.len()],
 }
 
 impl BindingMetrics {
-    /// Counts rows whose score ended this way.
+    /// Counts rows with this outcome.
     pub fn count(&self, outcome: Outcome, rows: u64) {
         self.outcomes[outcome.index()].add(rows);
     }
 }
 
-/// What is counted of one model version; keep it as long as the model is loaded.
+/// The counters of one model version. Keep them for as long as the model is loaded.
 #[derive(Clone, Debug)]
 pub struct ModelMetrics {
     request_success: Arc<Counter>,
@@ -130,13 +131,13 @@ pub struct ModelMetrics {
 pub struct ModelTotals {
     /// Rows that were scored.
     pub rows: u64,
-    /// Rows that were not.
+    /// Rows that failed.
     pub failed_rows: u64,
     /// Executions.
     pub runs: u64,
-    /// How long they waited, in microseconds.
+    /// Their total time in the queue, in microseconds.
     pub queue_us: u64,
-    /// How long they took, in microseconds.
+    /// Their total run time, in microseconds.
     pub infer_us: u64,
 }
 
@@ -173,7 +174,7 @@ impl ModelMetrics {
 const MODEL: &[&str] = &["model", "version"];
 
 impl Metrics {
-    /// Nothing measured yet.
+    /// Creates an empty registry.
     pub fn new() -> Self {
         let counter = Counter::default;
         let gauge = Gauge::default;
@@ -367,7 +368,7 @@ impl Metrics {
         self.overruns.with(&[map])
     }
 
-    /// Events of a map with rolling features that came out of order in this way.
+    /// Out-of-order events of this kind, in a map with rolling features.
     pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
         self.untimely_events.with(&[map, kind])
     }
@@ -382,17 +383,17 @@ impl Metrics {
         self.lost_audit_lines.with(&[])
     }
 
-    /// The control group has decided on what this node's primaries proposed, within so many microseconds.
+    /// Records the commit latency of a configuration change that this node's primaries proposed.
     pub fn control_committed(&self, within_us: u64) {
         self.control_commits.with(&[]).record(within_us);
     }
 
-    /// Times that replicas were found to differ, with too few to tell which are right.
+    /// The times that replicas were found to differ, with too few of them to determine the correct one.
     pub fn differences(&self) -> Arc<Counter> {
         self.differences.with(&[])
     }
 
-    /// Replicas that this node began to receive in this way.
+    /// Replicas that this node began to receive, by kind of transfer.
     pub fn fills(&self, kind: &str) -> Arc<Counter> {
         self.fills.with(&[kind])
     }
@@ -412,14 +413,14 @@ impl Metrics {
         self.peers.refused(reason)
     }
 
-    /// The bytes on disk, whether there is room for more, and the bytes logged since the last call.
+    /// Records the bytes on disk, whether the disk is full, and the bytes logged since the last call.
     pub fn storage(&self, used: u64, is_full: bool, logged: u64) {
         self.storage_bytes.with(&[]).set(used);
         self.storage_full.with(&[]).set(is_full.into());
         self.logged_bytes.with(&[]).add(logged);
     }
 
-    /// The memory of this process: what it uses, and what it may use.
+    /// Records the memory use of this process and its limit.
     pub fn memory(&self, used: u64, limit: Option<u64>) {
         self.memory_used.with(&[]).set(used);
         if let Some(limit) = limit {
@@ -427,8 +428,8 @@ impl Metrics {
         }
     }
 
-    /// Sets what is looked up rather than counted; call it before [`render`](Self::render). Each map comes with its rows and
-    /// its memory; maps not given are gone.
+    /// Sets the gauges of the catalog and the maps; call it before [`render`](Self::render). Each map comes
+    /// with its row count and memory use. The series of other maps are dropped.
     pub fn observe<'a>(
         &self,
         catalog_version: u64,
@@ -446,12 +447,12 @@ impl Metrics {
         }
     }
 
-    /// Sets what this node finds of the cluster; call it before [`render`](Self::render).
+    /// Sets the gauges of the cluster's state; call it before [`render`](Self::render).
     pub fn observe_cluster(&self, state: &ClusterState<'_>) {
         self.cluster.observe(state);
     }
 
-    /// Everything in Prometheus's text format, version 0.0.4.
+    /// Renders all metrics in the Prometheus text format, version 0.0.4.
     pub fn render(&self) -> String {
         let mut out = String::new();
         // Writing to a String does not fail.
@@ -502,7 +503,7 @@ impl Default for Metrics {
     }
 }
 
-/// The process's own figures under the names that Prometheus's client libraries use.
+/// Writes the process metrics, under the names that Prometheus client libraries use.
 fn write_process(out: &mut String) -> fmt::Result {
     out.push_str("# HELP process_cpu_seconds_total Processor time used.\n");
     out.push_str("# TYPE process_cpu_seconds_total counter\n");

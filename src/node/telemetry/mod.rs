@@ -1,7 +1,7 @@
 //! Tracing and metrics.
 //!
-//! Metrics belong to a node, not to the process: two nodes of one test count apart. Nothing here is touched once an
-//! operation: workers count in plain integers ([`Tally`]) and hand them over once a tick.
+//! Metrics belong to a node, not to the process, so two nodes in one test count separately. No shared counter
+//! is updated per operation: workers count in plain integers ([`Tally`]) and flush them once per tick.
 
 mod available;
 mod cluster;

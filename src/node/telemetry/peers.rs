@@ -1,4 +1,4 @@
-//! What is measured of the traffic between nodes.
+//! Metrics of the traffic between nodes.
 
 use std::{fmt, sync::Arc};
 
@@ -7,7 +7,7 @@ use super::{
     series::{Counter, Gauge},
 };
 
-/// The families of the traffic between nodes.
+/// The metric families of the traffic between nodes.
 #[derive(Debug)]
 pub(super) struct Peers {
     messages_sent: Family<Counter>,
@@ -19,7 +19,7 @@ pub(super) struct Peers {
     refused: Family<Counter>,
 }
 
-/// What is counted of one lane, over all peers.
+/// The counters of one lane, over all peers.
 #[derive(Clone, Debug)]
 pub struct LaneMetrics {
     /// One-way messages, calls and answers sent.
@@ -30,7 +30,8 @@ pub struct LaneMetrics {
     pub messages_received: Arc<Counter>,
     /// Their bytes.
     pub bytes_received: Arc<Counter>,
-    /// One-way messages that were never sent: no room, nobody connected, too long.
+    /// One-way messages that were dropped: the outbox was full, there was no connection, or they were too
+    /// long.
     pub dropped: Arc<Counter>,
     /// Connections on which this node sends.
     pub connections: Arc<Gauge>,
@@ -40,7 +41,7 @@ pub struct LaneMetrics {
 const LANE: &[&str] = &["lane"];
 
 impl Peers {
-    /// Nothing measured yet.
+    /// Creates the families, without series.
     pub(super) fn new() -> Self {
         let counter = Counter::default;
         let family = |name, help| Family::new(name, help, LANE, counter);

@@ -1,4 +1,4 @@
-//! What the operating system says of this process.
+//! The CPU and memory use of this process.
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -8,7 +8,7 @@ pub fn cpu_us() -> u64 {
     spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1_000
 }
 
-/// The memory that this process holds, in bytes; `None` where the system does not say (no `/proc`).
+/// The resident set size of this process, in bytes; `None` without `/proc`.
 pub fn resident_bytes() -> Option<u64> {
     field(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }

@@ -1,14 +1,15 @@
-//! One number, or one distribution, that many threads add to.
+//! Counters, gauges and histograms that many threads update.
 //!
-//! The `metrics` crate's exporter keeps every sample of a histogram until the next scrape, and reads the clock for
-//! each: too dear and unbounded at a million operations a second. These are fixed arrays of atomics.
+//! The `metrics` crate's exporter keeps every sample of a histogram until the next scrape, and reads the
+//! clock for each. That is too expensive, and unbounded, at a million operations a second. These types are
+//! fixed arrays of atomics.
 
 use std::{
     fmt::{self, Write},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// What a family holds one of for each set of labels.
+/// A time series: a family has one for each set of label values.
 pub(super) trait Series {
     /// The type as Prometheus names it.
     const TYPE: &'static str;
@@ -17,7 +18,7 @@ pub(super) trait Series {
     fn write(&self, out: &mut String, name: &str, labels: &str) -> fmt::Result;
 }
 
-/// Only ever rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -27,7 +28,7 @@ impl Counter {
         self.0.fetch_add(amount, Relaxed);
     }
 
-    /// What was added so far.
+    /// The current total.
     pub fn value(&self) -> u64 {
         self.0.load(Relaxed)
     }
@@ -41,7 +42,7 @@ impl Series for Counter {
     }
 }
 
-/// A level at this moment.
+/// A value that can go up and down.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
@@ -75,16 +76,16 @@ impl Series for Gauge {
     }
 }
 
-/// The upper bounds of a histogram's buckets, and how many of its units make one unit of what is shown.
+/// The bucket bounds of a histogram, and the conversion from recorded to exported units.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scale {
-    /// Inclusive upper bounds, rising; a last bucket without bound follows.
+    /// Inclusive upper bounds in ascending order. A last, unbounded bucket follows.
     pub(super) bounds: &'static [u64],
-    /// 1,000,000 where microseconds are recorded and seconds are shown.
+    /// Recorded units per exported unit: 1,000,000 for microseconds exported as seconds.
     pub(super) per_shown: f64,
 }
 
-/// Microseconds recorded, seconds shown: 10 us to 10 s.
+/// Recorded in microseconds and exported in seconds: 10 us to 10 s.
 pub(super) const DURATION: Scale = Scale {
     bounds: &[
         10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000,
@@ -93,7 +94,7 @@ pub(super) const DURATION: Scale = Scale {
     per_shown: 1e6,
 };
 
-/// The same from 1 ms to 5 s, in steps of about a fifth: of what happens seldom, the slowest matter.
+/// Like [`DURATION`], from 1 ms to 5 s in steps of about a fifth, for rare events whose tail latency matters.
 pub(super) const FINE_DURATION: Scale = Scale {
     bounds: &[
         1_000, 1_500, 2_000, 2_500, 3_000, 4_000, 5_000, 6_000, 7_500, 9_000, 11_000, 13_000, 16_000, 20_000,
@@ -113,7 +114,7 @@ impl Scale {
         self.bounds.partition_point(|bound| *bound < value)
     }
 
-    /// How many buckets there are.
+    /// The number of buckets.
     pub(super) const fn buckets(&self) -> usize {
         self.bounds.len() + 1
     }
@@ -139,7 +140,7 @@ impl Histogram {
         self.add(self.scale.bucket(value), 1, value);
     }
 
-    /// Adds `count` values that fall into `bucket` and come to `sum` together.
+    /// Adds `count` values that fall into `bucket` and total `sum`.
     pub(super) fn add(&self, bucket: usize, count: u64, sum: u64) {
         if let Some(cell) = self.counts.get(bucket) {
             cell.fetch_add(count, Relaxed);

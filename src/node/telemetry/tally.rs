@@ -1,4 +1,4 @@
-//! Operations, counted by whoever answers them.
+//! Unsynchronised operation counters, flushed to the shared metrics in batches.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::{
     series::{Counter, DURATION, Histogram},
 };
 
-/// What kind of operation a client asked for.
+/// The kind of a client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// put, set, put_if_absent, replace.
@@ -57,7 +57,7 @@ impl KindSeries {
     }
 }
 
-/// Operations counted in plain integers by whoever answers them, handed over by [`flush`](Self::flush) many at a time.
+/// Counts operations in plain integers. [`flush`](Self::flush) adds them to the shared metrics.
 #[derive(Debug)]
 pub struct Tally {
     metrics: Arc<Metrics>,
@@ -87,7 +87,7 @@ impl Tally {
         tally.sum_us += duration_us;
     }
 
-    /// Adds what was counted to the node's metrics and starts anew.
+    /// Adds the counts to the node's metrics, and resets them.
     pub fn flush(&mut self) {
         for (tally, series) in self.kinds.iter_mut().zip(self.metrics.kinds()) {
             if tally.touched {

@@ -4,7 +4,8 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// The rows and the histories of a map in some partitions, without what the tables and the allocator add.
+/// The size of a map's rows and histories in some partitions, excluding the overhead of hash tables and the
+/// allocator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapUsage {
     /// The bytes of its rows.

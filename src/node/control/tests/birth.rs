@@ -1,4 +1,4 @@
-//! How clusters come to be, and how nodes join them.
+//! Bootstrapping and joining clusters.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ async fn three_nodes_found_one_cluster_and_each_proposes() {
         assert_eq!(node.started(), started);
         assert_eq!(catalog.members().count(), 3);
         assert!(catalog.members().all(|member| member.incarnation == Incarnation(1)));
-        // All three found it: every partition has its copies from the first moment.
+        // All three take part in the bootstrap, so every partition has its replicas from the start.
         assert!(catalog.configurations().iter().all(|held| held.in_sync.len() == 2));
     }
     nodes[0].voters(3).await;
     for (number, node) in nodes.iter().enumerate() {
         let name = format!("m{number}");
         node.create(&name).await.unwrap();
-        // Applied where it was proposed, on return.
+        // On return, the command is applied on the proposing node.
         assert!(node.maps().contains(&name));
     }
     for node in &nodes {
@@ -44,7 +44,7 @@ async fn a_fourth_node_joins_by_any_member() {
     let fifth = Listening::with_seeds(&[fourth.address()]).await.enter(Some(3)).await;
     assert_eq!(fifth.cluster(), nodes[0].cluster());
     assert_eq!(fifth.maps(), ["a"]);
-    // Three vote while there are four, five once there are five.
+    // Four nodes have three voters; five have five.
     fifth.voters(5).await;
 }
 
@@ -129,7 +129,7 @@ async fn a_node_that_comes_late_is_given_a_snapshot() {
     for number in 0..3 {
         leader.create(&format!("m{number}")).await.unwrap();
     }
-    // Long enough for more than one part.
+    // Large enough for several snapshot chunks.
     let features = (0..6_000).map(|number| format!("{number:0200}")).collect();
     leader.control.propose(model("m", b"", features)).await.unwrap();
     let raft = &leader.control.group.raft;

@@ -1,4 +1,4 @@
-//! Models that one node has and another wants.
+//! Fetching model files from other nodes.
 
 use bytes::Bytes;
 
@@ -13,13 +13,13 @@ fn version(bytes: &Bytes) -> Command {
 async fn a_model_is_fetched_from_whoever_has_it_and_kept() {
     let nodes = found(3).await;
     let (has, wants) = (&nodes[0], &nodes[1]);
-    // More than one part of it.
+    // Large enough for several parts.
     let bytes: Bytes = (0..9u32 << 20).map(|at| (at % 251) as u8).collect::<Vec<u8>>().into();
     let digest = has.control.blobs().put(bytes.clone()).await.unwrap();
     let unknown = wants.control.fetch(digest).await.unwrap_err();
     assert_eq!(unknown.class, Class::NotFound);
 
-    // The connection for what is large may come after the others.
+    // The bulk lane may connect after the others.
     let fetched = async {
         loop {
             match wants.control.fetch_sized(digest, bytes.len() as u64).await {

@@ -53,7 +53,7 @@ impl StorageBackend for Small {
     }
 }
 
-/// What a node finds on a disk that becomes full, and has space again, as the flag says.
+/// Opens control state on a disk that is full while the returned flag is set.
 pub(crate) fn opened_on_small_disk(node: NodeId) -> (Opened, Arc<AtomicBool>) {
     let is_full = Arc::new(AtomicBool::new(false));
     let small = Small { disk: InMemoryBackend::new(), is_full: Arc::clone(&is_full) };
@@ -77,7 +77,7 @@ async fn a_node_alone_waits_for_space_and_leads_meanwhile() {
     soon(control.confirm_quorum()).await.unwrap();
 
     is_full.store(false, Ordering::SeqCst);
-    // What was under way is carried out, what was refused is not.
+    // The blocked command is applied; the rejected one is not.
     soon(control.watch().wait_for(|catalog| catalog.map("b").is_ok())).await.unwrap();
     create("d").await.unwrap();
     assert!(control.catalog().map("c").is_err());
@@ -100,7 +100,8 @@ async fn a_node_whose_disk_is_full_says_so_and_the_others_go_on() {
     first.voters(3).await;
 
     is_full.store(true, Ordering::SeqCst);
-    // It needs the disk for the next entry at the latest. If it leads, it may refuse that one.
+    // The third node needs its disk for the next entry at the latest. If it is the leader, it may reject that
+    // entry.
     let create = async {
         while first.create("a").await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;

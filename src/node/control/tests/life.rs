@@ -1,10 +1,10 @@
-//! Leaders that stop, nodes that come back, and proposals meanwhile.
+//! Proposals across leader failures and restarts.
 
 use super::*;
 use embergrid_base::types::{CallError, Class, Error, Incarnation};
 use embergrid_core::catalog::MapOutcome;
 
-/// Takes the leader out.
+/// Removes the leader from `nodes` and returns it.
 async fn leader(nodes: &mut Vec<Node>) -> Node {
     let id = nodes[0].leadership(|leadership| leadership.leader.is_some()).await.leader.unwrap();
     let at = nodes.iter().position(|node| node.id() == id).unwrap();
@@ -65,13 +65,14 @@ async fn without_a_quorum_nothing_is_decided_and_it_is_said() {
         node.stop().await;
     }
     assert_eq!(leader.control.confirm_quorum().await.unwrap_err().class, Class::Unavailable);
-    // Not even tried: nobody confirms that this node still leads. To itself all others are silent, whoever is cut off.
+    // These never reach the log, because no quorum confirms the leader. It cannot know which side of a
+    // partition it is on.
     let fail = Command::FailNode { node: silent, incarnation: Incarnation(1) };
     for asked in [Command::CreateMap(MapFile::plain("a")), fail] {
         let refused = soon(leader.control.propose_once(asked)).await.unwrap_err();
         assert!(matches!(refused, CallError::NotDone(_)), "{refused:?}");
     }
-    // In its log, and never decided.
+    // This one reaches the log, but is never committed.
     let unknown = soon(leader.control.propose_once(Command::GrantSessions { count: 1 })).await.unwrap_err();
     assert!(matches!(unknown, CallError::Unknown(_)), "{unknown:?}");
 }
@@ -95,7 +96,8 @@ async fn a_node_that_restarts_takes_up_its_place() {
     all_vote(&nodes, 3).await;
     nodes[0].create("a").await.unwrap();
     let cluster = nodes[0].cluster();
-    // Each in turn, the leader among them. It needs no seeds: its folder knows the others.
+    // Restart each node in turn, including the leader. Seeds are not needed: the data directory knows the
+    // peers.
     for (at, folder) in folders.iter().enumerate() {
         let node = nodes.remove(at);
         let (id, address) = (node.id(), node.address());
@@ -110,7 +112,7 @@ async fn a_node_that_restarts_takes_up_its_place() {
         assert_eq!(node.maps().len(), at + 2);
         nodes.insert(at, node);
     }
-    // All of them at once.
+    // Restart all nodes at once.
     let addresses: Vec<String> = nodes.iter().map(Node::address).collect();
     for node in nodes {
         node.stop().await;
@@ -158,7 +160,7 @@ async fn the_leader_admits_for_all() {
         options.admission = admission.clone();
     };
     let (first, second) = tokio::join!(first.enter_with(tell), second.enter_with(tell));
-    // Both at once, from both: what is admitted holds when it is applied.
+    // Concurrent proposals from both nodes: an admission check must still hold when its command is applied.
     let (one, two) = tokio::join!(first.create("a"), second.create("b"));
     let refused = [one, two].into_iter().filter_map(Result::err).collect::<Vec<_>>();
     assert_eq!(refused, [Error::conflict("one map is enough")]);
@@ -189,7 +191,7 @@ async fn a_voter_that_stays_dead_is_replaced_and_comes_back_as_it_can() {
     let spare = nodes.iter().find(|node| !voters.contains(&node.id())).unwrap();
     let (id, incarnation) = (dead.id(), dead.started().incarnation);
     dead.stop().await;
-    // What the supervisor proposes of a silent node.
+    // The supervisor would propose this for a silent node.
     leader.control.propose(Command::FailNode { node: id, incarnation }).await.unwrap();
     let replaced = async {
         loop {

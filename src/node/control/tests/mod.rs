@@ -1,6 +1,6 @@
-//! The control group: on one node, and on several over loopback with real sockets.
+//! Tests of the control group: on one node, and on several over loopback with real sockets.
 //!
-//! What is waited for is an event; the time limits are far beyond what anything takes, and reached where something hangs.
+//! Tests wait for events, not for time to pass. The timeouts only detect hangs.
 
 mod birth;
 mod blobs;
@@ -32,15 +32,15 @@ use embergrid_core::catalog::{
 
 const SECRET: &[u8] = b"a secret of the tests";
 
-/// Far more than anything takes: reached, something hangs.
+/// A timeout that only a hang reaches.
 const HANGS: Duration = Duration::from_secs(60);
 
-/// Fails where something hangs.
+/// Awaits `event`, and panics on a hang.
 async fn soon<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(HANGS, event).await.expect("something hangs")
 }
 
-/// What a node alone is told.
+/// The options of a single node.
 fn options() -> Options {
     Options {
         partition_count: 4,
@@ -61,7 +61,7 @@ fn options() -> Options {
     }
 }
 
-/// A node that listens for its peers and has no place in a cluster yet.
+/// A node that listens for peers, and has not joined a cluster yet.
 struct Listening {
     opened: super::Opened,
     net: Net,
@@ -102,7 +102,7 @@ impl Listening {
             };
             Net::start(options, Arc::new(Metrics::new()))
         };
-        // A socket that was used before is closed by a task of its own.
+        // A background task closes the previous socket, so the port may still be in use.
         let listening = async {
             loop {
                 match listen() {
@@ -123,7 +123,7 @@ impl Listening {
         self.net.listening_at().to_string()
     }
 
-    /// Finds its place in a cluster; ends when it has.
+    /// Joins or bootstraps a cluster.
     async fn enter(self, expect: Option<u32>) -> Node {
         self.enter_with(|options| options.expect = expect).await
     }
@@ -182,12 +182,12 @@ impl Node {
         *soon(leadership.wait_for(|leadership| of(leadership))).await.unwrap()
     }
 
-    /// Those that vote, by the first set where it is being changed.
+    /// The voters; during joint consensus, the old set.
     async fn voting(&self) -> BTreeSet<NodeId> {
         self.control.group.voters_and_nodes().await.0.swap_remove(0)
     }
 
-    /// Waits until so many nodes vote, as this node knows.
+    /// Waits until this node knows of `count` voters.
     async fn voters(&self, count: usize) {
         let mut metrics = self.control.group.raft.metrics();
         let voters = metrics.wait_for(|metrics| {
@@ -201,19 +201,19 @@ impl Node {
         self.follows.abort();
         self.control.shutdown().await;
         self.net.shutdown().await;
-        // The last handle frees the port and the data folder.
+        // Dropping the last handle frees the port and the data directory.
         drop(self.follows.await);
     }
 }
 
-/// Waits until all nodes know that so many vote: while only some do, the group depends on its founder.
+/// Waits until all nodes know of `count` voters. Before that, the group depends on the bootstrapping node.
 async fn all_vote(nodes: &[Node], count: usize) {
     for node in nodes {
         node.voters(count).await;
     }
 }
 
-/// Adds a model of these bytes.
+/// The command that adds a model with this file.
 fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
     let input = InputSignature {
         name: "X".into(),
@@ -237,7 +237,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
     Command::AddModel { version, alias: None }
 }
 
-/// Starts nodes that found a cluster together; the first one is the seed of all.
+/// Starts nodes that bootstrap a cluster together. The first is the seed of all others.
 async fn found(count: u32) -> Vec<Node> {
     let first = Listening::with_seeds(&[]).await;
     let seeds = [first.address()];

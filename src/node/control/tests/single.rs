@@ -26,7 +26,7 @@ impl StoreBuilder<Types, Log, Machine, tempfile::TempDir> for OnDisk {
     }
 }
 
-/// Ten seconds: the suite sleeps.
+/// Takes ten seconds, because the suite sleeps.
 #[test]
 fn openraft_is_content_with_the_storage_on_disk() {
     Suite::test_all(OnDisk).unwrap();
@@ -42,7 +42,7 @@ fn create(name: &str) -> Command {
     Command::CreateMap(MapFile::plain(name))
 }
 
-/// Runs one life of a node: the process ends when its runtime is dropped, with no shutdown in good order.
+/// Runs a node from start to crash: dropping the runtime ends it without a clean shutdown.
 fn life<T>(data_dir: &Path, live: impl AsyncFnOnce(&Control) -> T) -> Result<(Started, T)> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
@@ -185,7 +185,7 @@ fn a_founder_leaves_the_administrators_token_in_its_folder() {
     });
     let token: AccessToken = std::fs::read_to_string(&file).unwrap().trim().parse().unwrap();
     assert_eq!(founded, [token.digest()]);
-    // A cluster is founded once: the next start finds its users, and writes no other token.
+    // A cluster is bootstrapped only once: the next start finds its users, and writes no new token.
     std::fs::remove_file(&file).unwrap();
     assert_eq!(life(folder.path(), async |control| users(control)).unwrap().1, founded);
     assert!(!file.exists());

@@ -12,7 +12,7 @@ use crate::net::{
     transport,
 };
 
-/// A client that speaks QUIC and knows what `identity` knows.
+/// A raw QUIC client with an identity derived from a given secret.
 struct Client {
     endpoint: Endpoint,
     config: ClientConfig,
@@ -39,7 +39,7 @@ impl Client {
     }
 }
 
-/// What the node says when it closes the connection.
+/// Waits until the node closes the connection, and returns its reason.
 async fn closed(connection: &Connection) -> String {
     soon(connection.closed()).await.to_string()
 }
@@ -142,7 +142,7 @@ async fn a_stranger_without_a_certificate_is_refused() {
     one.refuses("stranger", 1).await;
 }
 
-/// Believes whatever certificate it is shown.
+/// Accepts any server certificate.
 #[derive(Debug)]
 struct Gullible;
 
@@ -225,7 +225,7 @@ async fn a_malformed_hello_is_refused() {
     }
 }
 
-/// A client that has been let in on a lane.
+/// Connects a client that has passed all checks for a lane.
 async fn member(one: &Node, client: &Client, lane: Lane) -> PeerConnection {
     let connection = client.connect(one).await.unwrap();
     let mut hellos = HelloStream::new(soon(connection.open_bi()).await.unwrap());
@@ -300,7 +300,7 @@ async fn a_peer_cannot_open_more_streams_than_the_lane_allows() {
     assert!(futures_pending(member.connection.open_bi()).await);
 }
 
-/// Whether a future has nothing to give at its first look.
+/// Whether a future is pending on its first poll.
 async fn futures_pending<T>(future: impl Future<Output = T>) -> bool {
     let mut future = std::pin::pin!(future);
     std::future::poll_fn(|cx| std::task::Poll::Ready(future.as_mut().poll(cx).is_pending())).await

@@ -4,7 +4,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
 
-/// What arrives at a node on a lane.
+/// Collects the messages that a node receives on a lane.
 fn arrivals(node: &Node, lane: Lane) -> UnboundedReceiver<(NodeId, u16, u64)> {
     let (sender, receiver) = unbounded_channel();
     node.net.receive(lane, move |from, (key, number): (u16, u64)| {
@@ -27,7 +27,7 @@ async fn every_lane_carries_messages_of_its_own() {
 const KEYS: u16 = 24;
 const MESSAGES: u64 = 20_000;
 
-/// Sends messages of all keys from three threads, as fast as there is room for them.
+/// Sends messages for all keys from three threads, as fast as the outbox accepts them.
 fn send_load(from: &Node, to: NodeId) -> Vec<thread::JoinHandle<()>> {
     let worker = |worker| {
         let net = from.net.clone();
@@ -46,11 +46,12 @@ fn send_load(from: &Node, to: NodeId) -> Vec<thread::JoinHandle<()>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_key_stays_in_order_under_load() {
-    // A machine that stands still for seconds loses the connection, and with it messages: then it is done over.
+    // A machine that stalls for seconds loses the connection, and messages with it. The test then starts
+    // over.
     while !stays_in_order().await {}
 }
 
-/// False if the connection did not last.
+/// Returns false if the connection was lost.
 async fn stays_in_order() -> bool {
     let (one, two) = pair().await;
     let mut arrived = arrivals(&two, Lane::Data);
@@ -102,7 +103,7 @@ async fn what_finds_nobody_is_dropped_and_counted() {
     let one = Node::start(options(1, &[]));
     assert!(!one.net.send(NodeId(9), Lane::Data, 0, &(0u16, 0u64)));
     assert_eq!(one.metrics.lane("data").dropped.value(), 1);
-    // Listed, and not reached: the port is one that nobody listens at.
+    // Listed but unreachable: nothing listens on this port.
     one.net.list(&BTreeMap::from([(NodeId(9), "127.0.0.1:9".to_owned())]));
     assert!(!one.net.send(NodeId(9), Lane::Data, 0, &(0u16, 0u64)));
     assert_eq!(one.metrics.lane("data").dropped.value(), 2);

@@ -1,4 +1,4 @@
-//! The room over loopback, with real sockets. Nothing here waits for time to pass: what is waited for is an event.
+//! Tests of the network over loopback, with real sockets. They wait for events, not for time to pass.
 
 mod calls;
 mod hostile;
@@ -15,7 +15,7 @@ use embergrid_base::types::{Incarnation, NodeId};
 const SECRET: &[u8] = b"a secret of the tests";
 const CLUSTER: u64 = 77;
 
-/// Far more than anything takes: reached, something hangs.
+/// A timeout that only a hang reaches.
 const HANGS: Duration = Duration::from_secs(30);
 
 struct Node {
@@ -47,7 +47,8 @@ impl Node {
         Ok(Node { id, net, metrics })
     }
 
-    /// Starts again where another has just stopped: its socket is closed by a task of its own.
+    /// Starts a node on the address of one that has just stopped. Retries until a background task has closed
+    /// the old socket.
     async fn start_at(address: std::net::SocketAddr, id: u64) -> Node {
         let start = async {
             loop {
@@ -82,7 +83,7 @@ impl Node {
         soon(seen.wait_for(|seen| !seen.contains_key(&other))).await.unwrap();
     }
 
-    /// Waits until a lane to `to` takes messages, by sending one that the test tells apart.
+    /// Waits until a lane to `to` accepts `message`, which the test must be able to recognise.
     async fn opens(&self, to: NodeId, lane: Lane, message: &(u16, u64)) {
         let sent = async {
             while !self.net.send(to, lane, message.0, message) {
@@ -96,7 +97,7 @@ impl Node {
         self.net.0.links.find(to).and_then(|link| link.connection(lane)).expect("it is connected")
     }
 
-    /// Where its control connection to a node leads.
+    /// The remote address of the control connection to a node.
     fn reaches(&self, to: NodeId) -> Option<std::net::SocketAddr> {
         let link = self.net.0.links.find(to)?;
         link.connection(Lane::Control).map(|connection| connection.remote_address())
@@ -106,7 +107,8 @@ impl Node {
         self.metrics.refused_peers(reason).value()
     }
 
-    /// Returns once so many were refused for this reason. Whoever is refused may know of it before it is counted here.
+    /// Waits until `count` connections were refused for this reason. The peer may see a refusal before it is
+    /// counted here.
     async fn refuses(&self, reason: &str, count: u64) {
         let counted = async {
             while self.refused(reason) != count {
@@ -117,7 +119,7 @@ impl Node {
     }
 }
 
-/// Two members that can talk on all lanes as soon as these are open.
+/// Starts two members that are connected on the control lane. The other lanes may open later.
 async fn pair() -> (Node, Node) {
     let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
     one.list(&two);
@@ -127,7 +129,7 @@ async fn pair() -> (Node, Node) {
     (one, two)
 }
 
-/// Fails where something hangs.
+/// Awaits `event`, and panics on a hang.
 async fn soon<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(HANGS, event).await.expect("something hangs")
 }

@@ -63,7 +63,7 @@ async fn identity_changes_reach_connected_peers() {
             .is_some_and(|seen| (seen.peer.incarnation, seen.peer.cluster) == (Incarnation(4), CLUSTER))
     };
     soon(seen.wait_for(told)).await.unwrap();
-    // So is the side that reads.
+    // The receiving side of the other connection is updated too.
     let incarnation = async {
         loop {
             two.opens(one.id, Lane::Control, &(0, 0)).await;
@@ -101,7 +101,7 @@ async fn a_restarted_process_resets_the_connections_of_the_old_one() {
     let mut warnings = Warnings::listen();
     let one = Node::start(options(1, &[]));
     let (address, runtime) = std::thread::spawn(|| {
-        // A process of its own: when its runtime is dropped, it has said goodbye to nobody.
+        // Simulates a separate process: dropping its runtime closes no connection.
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let two = runtime.block_on(async { Node::start(options(2, &[])) });
@@ -115,19 +115,19 @@ async fn a_restarted_process_resets_the_connections_of_the_old_one() {
     runtime.shutdown_background();
     drop(two);
     let again = Node::start_at(address, 2).await;
-    // The new process resets the old one's connections: they need not be waited out.
+    // The new process resets the old one's connections, so they need not time out.
     warnings.hear(vec![format!("no connection to node {} at {address}: reset by peer", again.id)]).await;
     one.sees(again.id).await;
 }
 
-/// What leads to the process before it may take seconds to end by itself, if nothing can be sent there.
+/// Otherwise a connection to the old process could take seconds to time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_process_replaces_the_connections_to_the_old_one() {
     let (one, two) = (Node::start(options(1, &[])), Node::start(options(2, &[])));
     one.list(&two);
     one.sees(two.id).await;
     let before = one.connection(two.id, Lane::Control);
-    // The process before it lives on, and says nothing.
+    // The old process keeps running, and closes nothing.
     let again = Node::start(options(2, &[]));
     again.list(&one);
     soon(before.closed()).await;
@@ -146,7 +146,7 @@ async fn another_node_at_a_members_address_is_not_taken_for_it() {
     two.net.shutdown().await;
     drop(two);
     let other = Node::start_at(address, 3).await;
-    // Met, because it was dialled; known by its own name.
+    // Dialling the address discovers the new node, under its own id.
     assert_eq!(one.sees(other.id).await.peer.node, NodeId(3));
     one.misses(NodeId(2)).await;
     assert!(!one.net.send(NodeId(2), Lane::Data, 0, &0u64));
@@ -165,7 +165,7 @@ async fn an_unexpected_node_keeps_its_connections() {
     let kept = one.connection(other.id, Lane::Control);
     let address = address.to_string();
     for _ in 0..3 {
-        // As one goes on doing for as long as the one that is gone is a member.
+        // The link keeps dialling like this for as long as the old node is a member.
         let sought = one.net.0.dial(&address, Some(NodeId(2)), Purpose::Lane(Lane::Control));
         let refusal = soon(sought).await.err().expect("it is another");
         assert_eq!(refusal.text, "node 0000000000000003 answers where node 0000000000000002 was expected");

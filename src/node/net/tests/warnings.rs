@@ -13,7 +13,7 @@ use tracing_subscriber::{
 
 use super::HANGS;
 
-/// Every warning of this thread, as it is said.
+/// Captures the warnings that this thread logs.
 pub(super) struct Warnings(UnboundedReceiver<String>, #[expect(dead_code, reason = "held")] DefaultGuard);
 
 struct Listener(UnboundedSender<String>);
@@ -46,7 +46,7 @@ impl Warnings {
         Warnings(receiver, guard)
     }
 
-    /// Waits until each of these was said, in any order.
+    /// Waits until each expected text has been logged, in any order.
     pub(super) async fn hear(&mut self, mut expected: Vec<String>) {
         while !expected.is_empty() {
             let heard = self.0.recv();

@@ -23,15 +23,15 @@ use embergrid_core::{partition::Snapshot, storage::Journal};
 pub(super) enum Message {
     /// One input.
     Input(Input),
-    /// The results of a batch that ran elsewhere.
+    /// The results of a batch that ran on the score pool.
     Scored(Vec<(Row, Result<Scores>)>),
     /// Frames from other nodes.
     Frames(Vec<Frame>),
-    /// How far are the replicas of the partitions that are led here?
+    /// Requests the replication progress of the partitions that this worker leads.
     Accounts(oneshot::Sender<Vec<Account>>),
-    /// The sync that this worker has asked for is over.
+    /// The fsync that this worker requested has finished.
     Synced,
-    /// The partition's snapshot on disk is to be renewed.
+    /// Requests a new snapshot of the partition on disk.
     Compact(PartitionId),
     /// A backup asks for a snapshot of the partition.
     Snapshot(PartitionId, oneshot::Sender<Option<Snapshot>>),
@@ -43,29 +43,29 @@ impl From<Input> for Message {
     }
 }
 
-/// Whose score it is.
+/// Identifies the row that a score belongs to.
 type Row = (PartitionId, Ticket);
 
-/// A worker, and what it gathers within a tick.
+/// A worker, and the output that it buffers during a tick.
 pub(super) struct Driver {
     number: usize,
-    /// Weak: the node holds its workers, not they the node.
+    /// Weak, because the node owns its workers.
     shared: Weak<Shared>,
     worker: Worker,
     /// None if rows are in memory only.
     journal: Option<Journal>,
     awaits_sync: bool,
-    /// The catalog version that the node knows of as adopted here.
+    /// The catalog version last published in this worker's status.
     adopted: CatalogVersion,
     batcher: Batcher<Row>,
-    /// Rows that no model can take: their cores have yet to hear why.
+    /// Rows that could not be added to a batch. Their errors have yet to be passed to the partitions.
     unscorable: Vec<(Row, Error)>,
     deliveries: Deliveries,
-    /// Requests that another node's primary decides on.
+    /// Requests to forward to a primary on another node.
     forwards: Vec<Forward>,
-    /// For subscribers.
+    /// Events for subscribers.
     events: Vec<(PartitionId, feed::Effect)>,
-    /// Filled and emptied within a call; kept for their capacity.
+    /// Filled and emptied within a call; kept for its capacity.
     effects: Vec<Effect>,
 }
 
@@ -75,7 +75,7 @@ impl Owner for Driver {
     fn handle(&mut self, messages: &mut Vec<Message>) {
         let Some(shared) = self.shared.upgrade() else { return messages.clear() };
         if shared.guard(|| self.handle_all(&shared, messages)).is_none() {
-            // What the worker holds now is not to be served: it takes nothing any more.
+            // After a panic the worker's state is unreliable, so it handles no more messages.
             self.shared = Weak::new();
             messages.clear();
         }
@@ -134,7 +134,7 @@ impl Driver {
         }
     }
 
-    /// Prefetches what the requests among the messages will touch.
+    /// Prefetches the rows that the requests among the messages will access.
     fn prefetch(&self, messages: &[Message]) {
         self.worker.prefetch(messages.iter().filter_map(|message| match message {
             Message::Input(Input::Request(partition, request)) => Some((*partition, &**request)),
@@ -212,29 +212,29 @@ impl Driver {
         }
     }
 
-    /// Frames leave first: commits wait for them.
+    /// Flushes the tick's output. Frames go first, because commits wait for them.
     fn end_tick(&mut self, shared: &Arc<Shared>, now: Now) {
         self.worker.flush(now, &mut self.effects);
         self.send_frames(shared);
         self.perform_all(shared, now);
-        // Writers do not wait for the conditions of subscribers.
+        // Reply before evaluating subscription filters, so that writers do not wait for them.
         self.deliveries.flush(&shared.connections);
         self.worker.serve_feeds(&mut self.effects);
         self.perform_all(shared, now);
         shared.subscribers.deliver(&mut self.events);
         if !self.forwards.is_empty() {
-            // The task ends with the node.
+            // Fails only during shutdown.
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));
         }
         if self.worker.has_feeds_left() {
-            // Another tick, after what has arrived meanwhile.
+            // Continue in another tick, after the messages that have arrived meanwhile.
             shared.leave_to(self.number, Input::Tick.into());
         }
         self.publish_status(shared);
     }
 
     fn send_frames(&mut self, shared: &Shared) {
-        // A stream a worker: the frames of a partition keep their order.
+        // One stream per worker keeps the frames of a partition in order.
         let stream = self.number as u16;
         self.worker.send_frames(|to, traffic, frames| {
             let lane = match traffic {
@@ -247,7 +247,8 @@ impl Driver {
         });
     }
 
-    /// Tells when this worker has to be woken, and which catalog all its partitions have cut over to.
+    /// Publishes this worker's next deadline, its memory use, and the catalog version that its partitions
+    /// have cut over to.
     fn publish_status(&mut self, shared: &Shared) {
         let Some(status) = shared.status.get(self.number) else { return };
         status.deadline_us.store(self.worker.next_deadline(), Ordering::Relaxed);

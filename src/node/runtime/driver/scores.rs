@@ -1,4 +1,4 @@
-//! Rows that wait for scores: the batch is whatever one tick brought.
+//! Scoring within a worker: the rows of one tick form the batches.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Driver {
         }
     }
 
-    /// Runs what the tick gathered, until nothing waits: a score can let the next write of its key in.
+    /// Runs the tick's batches until none is left: a score can unblock the next write to the same key.
     pub(super) fn run_batches(&mut self, shared: &Arc<Shared>, now: Now) {
         loop {
             let batches: Vec<Batch<Row>> = self.batcher.take().collect();

@@ -14,7 +14,7 @@ use embergrid_core::{
     store::{Cursor, Record},
 };
 
-/// Makes all rolling features of the map ready, and computes these for the rows that lack them.
+/// Makes all rolling features of the map ready, and computes `features` for the rows that lack them.
 pub(super) async fn backfill(target: Target, features: &[String]) -> Result<JobPart> {
     let behind = || Error::unavailable("this node is yet to learn of the features");
     let plan = target.map.rolling.clone().ok_or_else(behind)?;
@@ -42,7 +42,7 @@ impl Backfill {
         answered(self.target.submit(JobWork::Backfill(step))).await
     }
 
-    /// Replays the rows up to a barrier, and has the primary take each step.
+    /// Replays the rows up to a barrier, and submits each step to the primary.
     async fn replay(
         &self,
         barrier: &Outcome,
@@ -80,7 +80,7 @@ impl Backfill {
         Ok(records)
     }
 
-    /// Runs work behind everything that a client waits for.
+    /// Runs `work` on the score pool, at low priority.
     async fn on_pool<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
         let (sender, done) = oneshot::channel();
         self.target.shared.pool.run_later(move || drop(sender.send(work())));

@@ -1,4 +1,4 @@
-//! Rows into scores, on a thread of the score pool.
+//! Scores one batch of a job, on a thread of the score pool.
 
 use std::mem;
 
@@ -14,24 +14,24 @@ use embergrid_core::{
     store::Record,
 };
 
-/// Rows that were looked at together.
+/// The result of processing a batch of rows.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// What is certain by now.
+    /// The counts of the rows whose outcome is already final.
     pub(super) tally: JobTally,
-    /// Why a row was refused.
+    /// The first error that a row was refused with.
     pub(super) refusal: Option<Error>,
-    /// The rows that were scored, as they were found.
+    /// The rows that were scored, as they were read.
     pub(super) scored: Vec<Record>,
-    /// What becomes of them.
+    /// The pending result of committing the scores.
     pub(super) answer: Option<oneshot::Receiver<Result<Outcome>>>,
-    /// Rows that were not looked at, because the condition took too long on those before.
+    /// Rows that were not processed, because the condition used up the step budget on earlier ones.
     pub(super) rest: Vec<Record>,
-    /// Scores and refusals that are yet to be handed to the core.
+    /// Scores and refusals that are not yet submitted to the partition.
     results: Vec<ScoredRow>,
 }
 
-/// Looks at rows, scores those that are to be scored, and hands them to the core. An error is about all of them.
+/// Filters and scores rows, and submits the results to the partition. An error applies to the whole batch.
 pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
     let mut batch = Batch::default();
     let turn = StepBudget::new(TURN_STEPS);
@@ -90,7 +90,8 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
 }
 
 impl Batch {
-    /// Counts a row that cannot be scored as it is, and gives it the reason; what is not the row's own fault is an error.
+    /// If `added` is an error, counts the row as refused and records the reason in it. A transient error is
+    /// not the row's fault, and fails the batch.
     fn note(&mut self, work: &Work, row: &Record, added: Result<()>) -> Result<()> {
         let Err(error) = added else { return Ok(()) };
         if error.is_transient() {

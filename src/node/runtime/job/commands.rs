@@ -1,4 +1,4 @@
-//! What users ask of jobs.
+//! User commands for jobs: start, pause, resume, cancel.
 
 use crate::runtime::Grid;
 use embergrid_base::types::{Error, JobId, Result};
@@ -8,7 +8,8 @@ use embergrid_core::{
 };
 
 impl Grid {
-    /// Begins to score the stored rows of a map, `rows` of them, that satisfy the condition.
+    /// Starts a job that scores the stored rows of a map that satisfy the condition. `rows` is the size of
+    /// the map.
     pub async fn start_job(
         &self,
         map: &str,
@@ -28,7 +29,8 @@ impl Grid {
         self.propose_job(command).await
     }
 
-    /// Begins to compute these rolling features for the stored rows of a map, `rows` of them.
+    /// Starts a job that computes rolling features for the stored rows of a map. `rows` is the size of the
+    /// map.
     pub async fn start_backfill(&self, map: &str, features: Vec<String>, rows: u64) -> Result<JobId> {
         self.propose_job(Command::StartBackfill {
             map: map.to_owned(),
@@ -46,17 +48,17 @@ impl Grid {
         }
     }
 
-    /// Lets a job rest.
+    /// Pauses a job.
     pub async fn pause_job(&self, job: JobId) -> Result<()> {
         self.propose(Command::PauseJob { job, at: self.time_of_day() }).await.map(drop)
     }
 
-    /// Lets a paused job go on.
+    /// Resumes a paused job.
     pub async fn resume_job(&self, job: JobId) -> Result<()> {
         self.propose(Command::ResumeJob { job, at: self.time_of_day() }).await.map(drop)
     }
 
-    /// Ends a job; what it scored stays.
+    /// Cancels a job. The scores that it has written remain.
     pub async fn cancel_job(&self, job: JobId) -> Result<()> {
         self.propose(Command::CancelJob { job, at: self.time_of_day() }).await.map(drop)
     }

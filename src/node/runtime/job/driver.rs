@@ -1,4 +1,4 @@
-//! Which partitions of which jobs are worked at.
+//! Schedules the passes of jobs over the partitions that this node leads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,13 +13,13 @@ use crate::runtime::Grid;
 use embergrid_base::types::{JobId, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{Catalog, Job, JobPart};
 
-/// When a partition is tried again that could not be looked through.
+/// The delay before a failed pass is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// A job in a partition.
 type Part = (JobId, PartitionId);
 
-/// Works at jobs for as long as the node runs.
+/// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
     let mut catalog = grid.inner.catalog.clone();
     let reports = Arc::new(Reports::default());
@@ -47,7 +47,7 @@ struct Driver {
     reports: Arc<Reports>,
     passes: JoinSet<Result<JobPart>>,
     running: BTreeMap<Part, AbortHandle>,
-    /// What could not be looked through a moment ago.
+    /// Parts whose pass has just failed, and that wait for a retry.
     resting: BTreeSet<Part>,
     most: usize,
 }
@@ -60,7 +60,7 @@ impl Driver {
         Driver { grid, reports, passes, running, resting, most }
     }
 
-    /// Lets what is no longer to be done, and begins what is.
+    /// Cancels obsolete passes and starts pending ones.
     fn follow(&mut self, catalog: &Catalog) {
         self.reports.settle(catalog);
         let me = self.grid.me();
@@ -102,7 +102,7 @@ impl Driver {
     fn ended(&mut self, ended: std::result::Result<(tokio::task::Id, Result<JobPart>), JoinError>) {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let part = self.running.iter().find(|(_, pass)| pass.id() == id).map(|(part, _)| *part);
-        // One that was let go is not missed.
+        // The pass was cancelled.
         let Some((job, partition)) = part else { return };
         self.running.remove(&(job, partition));
         match ended {
@@ -119,8 +119,8 @@ impl Driver {
     }
 }
 
-/// Whether the node is the partition's primary by this catalog. Others may take a moment to follow it: a pass that
-/// comes too early is begun again.
+/// Whether the node is the partition's primary in this catalog. The workers may lag behind it: a pass that
+/// starts too early fails and is retried.
 fn is_at(node: NodeId, catalog: &Catalog, partition: PartitionId) -> bool {
     catalog.configuration(partition).and_then(|held| held.primary_node()) == Some(node)
 }

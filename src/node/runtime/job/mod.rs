@@ -1,10 +1,11 @@
-//! Jobs: every node works at the partitions that it is the primary of.
+//! Jobs: every node processes the partitions that it leads.
 //!
-//! What runs, and which partitions are finished, stands in the catalog. A node looks through each open partition of
-//! its own ([`pass`]): it scans the rows shard by shard, scores them on the score pool behind everything that somebody
-//! waits for, and hands them to the core, a batch an entry. A partition is reported when nothing is left to do in it
-//! ([`reports`]). Nothing else is remembered: a pass that is cut short, by a pause or with its node, is begun anew, and
-//! passes over the rows that carry the job's name. A job that computes rolling features does a [`backfill`] instead.
+//! The catalog records the running jobs and their finished partitions. A node makes a [`pass`] over each of
+//! its unfinished partitions: it scans the rows shard by shard, scores them on the score pool at low
+//! priority, and commits each batch as one log entry. Then it reports the partition as finished
+//! ([`reports`]). There is no other checkpoint: a pass that is interrupted by a pause or a node failure
+//! starts again, and skips the rows that are already marked with the job's id. A job that computes rolling
+//! features runs a [`backfill`] instead.
 
 mod backfill;
 mod batch;

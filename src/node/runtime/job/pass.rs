@@ -1,4 +1,4 @@
-//! One pass over one partition: everything in it that the job is to score.
+//! One pass of a job over one partition.
 
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
@@ -16,20 +16,20 @@ use embergrid_core::{
     store::{Cursor, Record},
 };
 
-/// Rows scored together and committed in one entry: enough for the model and the backups, few enough for a write that
-/// comes meanwhile.
+/// The rows that are scored together and committed as one entry. Large enough for efficient scoring and
+/// replication, and small enough not to delay concurrent writes.
 const BATCH_ROWS: usize = 256;
-/// Their bytes; a row that is larger goes alone.
+/// The maximum size of a batch. A larger row forms a batch of its own.
 const BATCH_BYTES: usize = 256 << 10;
-/// Batches of one partition between the pool and their commit: one is scored while the one before is acknowledged.
+/// The batches in flight per partition: one is scored while the previous one is replicated.
 const UNDER_WAY: usize = 2;
-/// Delays before rows are looked at again that were under a write.
+/// The delays before rows are retried that conflicted with a write.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 
-/// Looks through a partition until nothing is left to do in it.
+/// Processes a partition until no row is left to do.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
     if !grid.has_room(partition) {
-        // Scores take bytes, too: they would be computed to be refused.
+        // Scores take memory too, so the partition would reject them.
         return Err(Error::overloaded("a node that keeps the partition has reached its memory limit"));
     }
     let target = Target::new(&grid, job.map, partition)?;
@@ -59,7 +59,7 @@ async fn score(work: Work) -> Result<JobPart> {
         place = next;
     }
     pass.drain(0).await?;
-    // Rows that were under a write are looked at again, until the write has scored them or come to nothing.
+    // Retry rows that conflicted with a write, until either that write or this job has scored them.
     let mut backoff = RETRY;
     while !pass.left.is_empty() {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
@@ -76,7 +76,7 @@ struct Pass {
     under_way: VecDeque<oneshot::Receiver<Result<Batch>>>,
     tally: JobTally,
     refusal: Option<Error>,
-    /// Rows that were under a write, or have changed since they were scored.
+    /// Rows that had a write in progress, or have changed since they were scored.
     left: Vec<Record>,
 }
 
@@ -97,16 +97,16 @@ impl Pass {
         Ok(())
     }
 
-    /// Gives rows to the score pool, behind what writes wait for.
+    /// Submits rows to the score pool, at low priority.
     fn begin(&mut self, rows: Vec<Record>) {
         let (sender, scored) = oneshot::channel();
         let work = self.work.clone();
-        // A pass that was cut short takes nothing any more.
+        // The receiver is gone if the pass was cancelled.
         self.work.target.shared.pool.run_later(move || drop(sender.send(batch::score(&work, rows))));
         self.under_way.push_back(scored);
     }
 
-    /// Waits until so many batches are under way.
+    /// Waits until at most `max` batches are in flight.
     async fn drain(&mut self, most: usize) -> Result<()> {
         while self.under_way.len() > most
             && let Some(scored) = self.under_way.pop_front()
@@ -132,7 +132,7 @@ impl Pass {
         Ok(())
     }
 
-    /// Rows that were not all taken: some were, some have changed, some may be tried again.
+    /// Re-reads the rows of batches that were not fully applied, and retries those that still lack a score.
     async fn look_again(&mut self, rows: Vec<Record>) -> Result<()> {
         let mut again = Vec::new();
         for before in rows {
@@ -147,7 +147,7 @@ impl Pass {
         self.look_at(again).await
     }
 
-    /// Whether the row has its score: of this job, or of a later write.
+    /// Whether the row was scored, by this job or by a later write.
     fn is_scored(&self, before: &Record, row: &Record) -> bool {
         let binding = &self.work.binding;
         let is_newer = || {

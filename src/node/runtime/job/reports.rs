@@ -1,4 +1,4 @@
-//! What is finished here and the control group does not know yet.
+//! Reports finished partitions to the control group.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::runtime::Grid;
 use embergrid_base::types::{JobId, PartitionId};
 use embergrid_core::catalog::{Catalog, Command, JobPart};
 
-/// Partitions finished within so long are reported together.
+/// Partitions that finish within this interval are reported together.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Finished partitions, until the catalog shows them as such.
@@ -21,23 +21,23 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// A partition is finished.
+    /// Queues the report of a finished partition.
     pub(super) fn add(&self, job: JobId, part: JobPart) {
         self.waiting.lock().entry(job).or_default().insert(part.partition, part);
         self.news.notify_one();
     }
 
-    /// Whether a partition is finished, though the catalog may not say so yet.
+    /// Whether a partition is finished here, and its report is pending.
     pub(super) fn has(&self, job: JobId, partition: PartitionId) -> bool {
         self.waiting.lock().get(&job).is_some_and(|parts| parts.contains_key(&partition))
     }
 
-    /// Nothing more is to come for now: what waits need wait no longer.
+    /// Sends the pending reports without delay, because no more are expected for now.
     pub(super) fn hurry(&self) {
         self.hurry.notify_one();
     }
 
-    /// Forgets what the catalog knows, or has no use for.
+    /// Drops the reports that the catalog already has, and those of jobs that are over.
     pub(super) fn settle(&self, catalog: &Catalog) {
         let mut waiting = self.waiting.lock();
         waiting.retain(|job, parts| {
@@ -51,7 +51,7 @@ impl Reports {
         let at = grid.time_of_day();
         let waiting = self.waiting.lock();
         let command = |(job, parts): (&JobId, &BTreeMap<PartitionId, JobPart>)| {
-            // One explanation is kept of a job.
+            // The catalog keeps only one refusal per job.
             let mut refusal = parts.values().find_map(|part| part.refusal.clone());
             let part = |part: &JobPart| JobPart { refusal: refusal.take(), ..*part };
             Command::JobProgress { job: *job, finished: parts.values().map(part).collect(), at }
@@ -59,7 +59,7 @@ impl Reports {
         waiting.iter().map(command).collect()
     }
 
-    /// Reports for as long as the node runs.
+    /// Sends reports until the node shuts down.
     pub(super) async fn keep_reporting(&self, grid: &Grid) {
         loop {
             self.news.notified().await;
@@ -74,7 +74,7 @@ impl Reports {
         }
     }
 
-    /// A report that was taken may be made again: a partition counts once.
+    /// Proposes the pending reports. They are idempotent: a partition counts once.
     async fn report(&self, grid: &Grid) -> embergrid_base::types::Result<()> {
         self.settle(&grid.catalog());
         for command in self.commands(grid) {

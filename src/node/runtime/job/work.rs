@@ -1,4 +1,4 @@
-//! What a pass over one partition goes by.
+//! The context of a pass over one partition.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// By the catalog that this node's partitions have cut over to.
+    /// Looks up the map in the view that this node's partitions have cut over to.
     pub(super) fn new(grid: &Grid, map: MapId, partition: PartitionId) -> Result<Self> {
         let behind = || Error::unavailable("this node is yet to learn of the map");
         let map = grid.view().maps.get(&map).ok_or_else(behind)?.clone();
@@ -33,7 +33,7 @@ impl Target {
         Ok(Target { shared, partition, map, reader })
     }
 
-    /// Hands results to the partition's core.
+    /// Submits work to the partition.
     pub(super) fn submit(&self, work: JobWork) -> oneshot::Receiver<Result<Outcome>> {
         let (origin, answer) = self.shared.connections.call();
         self.shared.post(
@@ -45,8 +45,8 @@ impl Target {
 }
 
 impl Grid {
-    /// Drops the histories of entities in a partition that this node leads, unless they have an event after `idle_since`.
-    /// True if there was any.
+    /// Drops the histories of entities in a partition that this node leads, unless they have an event after
+    /// `idle_since`. Returns whether any was dropped.
     pub async fn forget_entities(
         &self,
         map: MapId,
@@ -82,13 +82,13 @@ impl Work {
         Ok(Work { filter, target, job: job.id, binding })
     }
 
-    /// Hands rows to the partition's core.
+    /// Submits scored rows to the partition.
     pub(super) fn submit(&self, rows: Vec<ScoredRow>) -> oneshot::Receiver<Result<Outcome>> {
         self.target.submit(JobWork::Scores { job: self.job, binding: self.binding.id, rows })
     }
 
-    /// Waits until everything is committed that was prepared in the partition before this call: what is written from
-    /// then on is scored under the binding, or one that came later.
+    /// A barrier: waits until all writes that the partition has prepared so far are committed. Later writes
+    /// are scored with this binding or a newer one.
     pub(super) async fn settle(&self) -> Result<()> {
         answered(self.submit(Vec::new())).await.map(drop)
     }

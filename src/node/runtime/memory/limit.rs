@@ -1,4 +1,4 @@
-//! The memory limit as users write it: `2 GiB`, or a share such as `80%`.
+//! The memory limit as users write it: a size such as `2 GiB`, or a percentage such as `80%`.
 
 use std::{fmt, str::FromStr};
 
@@ -8,18 +8,18 @@ use serde::{Deserialize, Serialize};
 use crate::telemetry::available_bytes;
 use embergrid_base::types::Error;
 
-/// How much memory a node may use.
+/// The amount of memory that a node may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "String")]
 pub enum MemoryLimit {
-    /// So many bytes.
+    /// A number of bytes.
     Bytes(u64),
-    /// So many hundredths of what the process may have: see [`available_bytes`].
+    /// A percentage of [`available_bytes`].
     Percent(u8),
 }
 
 impl MemoryLimit {
-    /// The limit in bytes; none for a share where the system does not say how much memory there is.
+    /// The limit in bytes; `None` for a percentage if the available memory is unknown.
     pub(in crate::runtime) fn bytes(self) -> Option<u64> {
         match self {
             MemoryLimit::Bytes(bytes) => Some(bytes),
@@ -28,7 +28,7 @@ impl MemoryLimit {
     }
 }
 
-/// In a settings file: text, or a number of bytes.
+/// The forms in a settings file: text, or a number of bytes.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a memory limit is a number of bytes, or text such as \"2 GiB\" or \"80%\"")]
 enum Written {
@@ -65,7 +65,7 @@ impl FromStr for MemoryLimit {
     }
 }
 
-/// Reads back the same.
+/// The output parses back to the same limit.
 impl fmt::Display for MemoryLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! Watches the memory of this process, and limits the rows of its workers by it.
+//! Monitors the memory of this process, and derives the workers' limits for rows from it.
 
 mod limit;
 mod models;
@@ -26,12 +26,13 @@ impl MemoryWatch {
         MemoryWatch { gauge: MemoryGauge::new(limit), last: MemoryUse::default() }
     }
 
-    /// Measures the memory in use, and says how far the rows of each worker may grow until the next time.
+    /// Measures the memory in use, and sets the size to which each worker's rows may grow until the next
+    /// measurement.
     pub(super) fn measure(&mut self, shared: &Shared) -> MemoryUse {
         let rows: Vec<u64> =
             shared.status.iter().map(|status| status.row_bytes.load(Ordering::Relaxed)).collect();
         let total = rows.iter().sum();
-        // Where the system does not say what is resident, the rows are all that is known.
+        // If the resident size is unknown, count only the rows.
         let resident = resident_bytes().unwrap_or(total);
         let memory = self.gauge.update(Sample { resident, rows: total });
         let workers = rows.len().max(1) as u64;
@@ -51,7 +52,7 @@ impl MemoryWatch {
         }
     }
 
-    /// Has the log tell when the limit is reached, and when there is room again.
+    /// Logs when memory use reaches the limit, and when it falls below it again.
     fn tell(&mut self, memory: MemoryUse) {
         let was_full = std::mem::replace(&mut self.last, memory).is_full();
         let MemoryUse { used, limit, .. } = memory;
@@ -67,7 +68,7 @@ impl MemoryWatch {
     }
 }
 
-/// What buffers may take: as much as wanted, but at most this part of the limit, so that a small node has room for rows.
+/// Caps a buffer size at `limit / part`, so that a small node keeps memory for rows.
 pub(super) fn within(limit: Option<u64>, part: u64, wanted: usize) -> usize {
     let most = limit.and_then(|limit| usize::try_from(limit / part).ok());
     most.map_or(wanted, |most| wanted.min(most))

@@ -1,22 +1,22 @@
-//! The part of the memory limit that runs and loads of models share.
+//! The share of the memory limit for loading and running models.
 
 use super::within;
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::supervisor::MemoryUse;
 use embergrid_engine::Limits;
 
-/// Large runs and loads together take one part of the limit in so many.
+/// Large runs and loads together may take 1/4 of the limit.
 const LARGE_PART: u64 = 4;
-/// So do the small ones of all threads.
+/// The small runs of all threads together may take 1/16.
 const SMALL_PART: u64 = 16;
-/// The least that counts as small: a batch that runs between other operations is not to wait.
+/// Runs up to this size always count as small: a batch that runs inline must not wait.
 const MIN_SMALL_BYTES: usize = 4 << 20;
-/// A loaded model may take so many times its file.
+/// The assumed memory of a loaded model, as a multiple of its file size.
 const FILE_COPIES: u64 = 4;
-/// Deploys may take a node beyond its limit by one part in so many: a node with a cache is always full.
+/// Deploys may exceed the limit by 1/16, because a node with a cache is always full.
 const DEPLOY_PART: u64 = 16;
 
-/// The engine's limits on a node where so many threads run models.
+/// The engine's limits on a node where `threads` threads run models.
 pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threads: usize) -> Limits {
     let large = within(limit, LARGE_PART, usize::MAX);
     let memory = wanted.memory.min(large);
@@ -24,7 +24,7 @@ pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threa
     Limits { memory, small_memory, large_runs: large / memory.max(1), ..wanted }
 }
 
-/// Refuses a model whose files a node has no room to load. Loaded models stay in memory.
+/// Rejects a model that the node lacks the memory to load. Loaded models stay in memory.
 pub(in crate::runtime) fn check_room_for_model(memory: MemoryUse, file_bytes: u64) -> Result<()> {
     let (MemoryUse { used, limit, .. }, needed) = (memory, FILE_COPIES * file_bytes);
     match limit {

@@ -1,4 +1,4 @@
-//! How the nodes agree that a session is over.
+//! The protocol by which nodes agree that a session has ended.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,15 +16,15 @@ use crate::{
 use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_core::worker::Input;
 
-/// How often abandoned sessions are looked for, and nodes that did not answer asked again.
+/// The interval for finding abandoned sessions, and for retrying nodes that did not respond.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long another node may take to answer.
+/// The timeout of a call to another node.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The most sessions of one call.
+/// The maximum number of sessions in one call.
 const MOST: usize = 1_024;
 
-/// Asks whether a node holds sessions: by a stream, or by one that broke not long ago. Those that it does not hold it
-/// will not take up for a while.
+/// Asks whether a node holds sessions: it has a stream for them, or had one recently. For a while afterwards,
+/// the node refuses to resume those that it does not hold.
 #[derive(Debug, Serialize, Deserialize)]
 struct IsOpen {
     sessions: Vec<SessionId>,
@@ -32,11 +32,11 @@ struct IsOpen {
 
 impl Call for IsOpen {
     const NAME: &'static str = "session.is_open";
-    /// One a session, in their order.
+    /// One flag per session, in order.
     type Answer = Vec<bool>;
 }
 
-/// Tells a node that sessions are over.
+/// Notifies a node that sessions have ended.
 #[derive(Debug, Serialize, Deserialize)]
 struct End {
     sessions: Vec<SessionId>,
@@ -47,7 +47,7 @@ impl Call for End {
     type Answer = ();
 }
 
-/// Answers the other nodes' questions about sessions from now on. The network must not keep the node alive.
+/// Registers the handlers of the session calls. They do not keep the node alive.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     let node = grid.downgrade();
     net.answer(move |_, IsOpen { sessions }| {
@@ -66,7 +66,7 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     });
 }
 
-/// The node that is called, unless it is called for too much at once.
+/// Checks the size of a call, and returns the grid.
 fn reached(node: &WeakGrid, sessions: &[SessionId]) -> Result<Grid> {
     if sessions.len() > MOST {
         return Err(Error::invalid(format!("{} sessions in one call, more than {MOST}", sessions.len())));
@@ -74,7 +74,7 @@ fn reached(node: &WeakGrid, sessions: &[SessionId]) -> Result<Grid> {
     node.upgrade()
 }
 
-/// Keeps ids at hand, ends what was abandoned, and tells the other nodes what is over.
+/// Prefetches session ids, ends abandoned sessions, and notifies the other nodes of ended ones.
 pub(in crate::runtime) async fn keep(grid: Grid) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -91,15 +91,17 @@ pub(in crate::runtime) async fn keep(grid: Grid) {
 }
 
 impl Grid {
-    /// Has ids granted before they run out: sessions begin while the control group has no quorum (protocol rule 11).
+    /// Requests ids before they run out, so that sessions can open while the control group has no quorum
+    /// (protocol rule 11).
     async fn fetch_ahead(&self) {
         if self.inner.sessions.left() < u64::from(BLOCK / 2) {
-            // Later is early enough. A block that comes too late to be kept is lost: ids are plenty.
+            // The next tick retries. A block that is granted after the timeout is wasted, but ids are
+            // plentiful.
             let _ = tokio::time::timeout(PATIENCE, self.fetch_block()).await;
         }
     }
 
-    /// Another node says that a session is over, and tells the rest.
+    /// Ends a session at the request of another node, which also notifies the remaining nodes.
     fn end_here(&self, session: SessionId) {
         if self.inner.sessions.registry.lock().end(session, BTreeSet::new()) {
             self.inner.shared.broadcast(|| Input::EndSession(session));
@@ -111,7 +113,7 @@ impl Grid {
         while self.end_some_abandoned().await == MOST {}
     }
 
-    /// How many it has dealt with: none if a node did not answer.
+    /// Handles one batch of abandoned sessions. Returns its size, or zero if a node did not respond.
     async fn end_some_abandoned(&self) -> usize {
         let sessions = self.inner.sessions.registry.lock().abandoned(self.mono_us(), MOST);
         if sessions.is_empty() {
@@ -125,14 +127,14 @@ impl Grid {
                 self.inner.sessions.registry.lock().forget(session, now_us);
             } else if self.inner.sessions.registry.lock().is_abandoned(session, now_us) {
                 self.end_session(session);
-                // Many clients may go at once, and a node without others has nobody to wait for.
+                // Many clients may disconnect at once, and on a single node nothing else in this loop yields.
                 yield_now().await;
             }
         }
         count
     }
 
-    /// Which of the sessions another node holds; none if one did not say. It is asked again later.
+    /// Returns for each session whether another node holds it; `None` if a node did not respond.
     async fn ask(&self, sessions: &[SessionId]) -> Option<Vec<bool>> {
         let mut held = vec![false; sessions.len()];
         for peer in self.peers(false) {
@@ -146,8 +148,8 @@ impl Grid {
         Some(held)
     }
 
-    /// Tells the other nodes what is over. Who does not answer is told again, for as long as it is a member: it may only be
-    /// cut off.
+    /// Notifies the other nodes of ended sessions. A node that does not respond may only be partitioned, so
+    /// it is retried for as long as it is a member.
     async fn tell(&self) {
         let listeners = self.inner.sessions.registry.lock().listeners();
         let peers = self.peers(true);

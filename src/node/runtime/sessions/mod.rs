@@ -1,8 +1,9 @@
-//! Client sessions at this node: ids from blocks granted in advance, the streams that are open here, and how sessions end.
+//! Client sessions on this node: ids from preallocated blocks, open streams, and the end of sessions.
 //!
-//! A session is the cluster's, not a node's: its id is granted by the control group, and every node takes it up. So a
-//! node on which it has no stream (any more) must not end it before all the others have said that they do not hold it
-//! either ([`ending`]). Once it is over, every node has the partitions that it leads forget the session's answers.
+//! A session belongs to the cluster: the control group grants its id, and any node can resume it. So a node
+//! without a stream for a session may end it only after all other nodes have confirmed that they do not hold
+//! it either ([`ending`]). Once it has ended, every node drops its cached responses from the partitions that
+//! it leads.
 
 mod ending;
 mod registry;
@@ -26,31 +27,31 @@ use embergrid_core::{
     worker::Input,
 };
 
-/// How many ids one command of the control group grants: enough for clients to come and go for long while it cannot decide, for
-/// want of a quorum or of space on its disks.
+/// The number of ids that one command grants. It lasts through a long outage of the control group, caused by
+/// a lost quorum or full disks.
 const BLOCK: u32 = MAX_SESSION_BLOCK;
-/// How long a node may be behind the grant of a session that comes to it.
+/// The time for which a node waits to learn of the grant of a session that a client resumes.
 const BEHIND_MOST: Duration = Duration::from_secs(1);
-/// How often it looks whether it has caught up.
+/// The polling interval of that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The sessions of this node.
 pub(super) struct Sessions {
     secrets: SecretKey,
-    /// Blocks of ids that nobody has.
+    /// Blocks of unused ids.
     granted: Mutex<VecDeque<Range<u64>>>,
     registry: Mutex<Registry>,
-    /// There is something to tell the other nodes.
+    /// Signals that other nodes must be notified of ended sessions.
     news: Notify,
 }
 
 impl Sessions {
-    /// None yet.
+    /// Creates an empty set of sessions.
     pub(super) fn new(secrets: SecretKey) -> Self {
         Sessions { secrets, granted: Mutex::default(), registry: Mutex::default(), news: Notify::new() }
     }
 
-    /// An id that nobody has; none while no block is left.
+    /// Takes an unused id; `None` if all blocks are used up.
     fn next(&self) -> Option<SessionId> {
         let mut granted = self.granted.lock();
         loop {
@@ -61,12 +62,12 @@ impl Sessions {
         }
     }
 
-    /// How many ids are left.
+    /// The number of unused ids.
     fn left(&self) -> u64 {
         self.granted.lock().iter().map(|block| block.end - block.start).sum()
     }
 
-    /// How many have streams here, or had one not long ago.
+    /// The number of sessions that have a stream here, or had one recently.
     pub(super) fn len(&self) -> usize {
         self.registry.lock().len()
     }
@@ -85,7 +86,7 @@ impl Grid {
         }
     }
 
-    /// Has a block of ids granted.
+    /// Requests a block of ids from the control group.
     async fn fetch_block(&self) -> Result<()> {
         let response = self.inner.control.propose(Command::GrantSessions { count: BLOCK }).await?;
         let Response::Sessions { first, count } = response else {
@@ -95,12 +96,13 @@ impl Grid {
         Ok(())
     }
 
-    /// What a client has to show to take up a session.
+    /// The secret that a client must present to resume a session.
     pub fn session_secret(&self, session: SessionId) -> [u8; 32] {
         self.inner.sessions.secrets.secret(session)
     }
 
-    /// Takes up a session of this cluster, wherever it was opened; false if it is over. Refused without its secret.
+    /// Resumes a session that was opened on any node of this cluster. Returns false if it has ended. Fails if
+    /// the secret is wrong.
     pub async fn resume_session(&self, session: SessionId, secret: &[u8]) -> Result<bool> {
         self.inner.sessions.secrets.check(session, secret)?;
         self.await_grant(session).await?;
@@ -113,7 +115,8 @@ impl Grid {
         }
     }
 
-    /// The grant may be known elsewhere first.
+    /// Waits until this node's catalog has the grant of the session, which another node may have applied
+    /// first.
     async fn await_grant(&self, session: SessionId) -> Result<()> {
         let is_granted = || (1..self.inner.catalog.borrow().next_session().0).contains(&session.0);
         let waiting = async {
@@ -127,12 +130,13 @@ impl Grid {
         })
     }
 
-    /// A stream of the session is gone. The session ends if none is opened again in time, here or at another node.
+    /// Records that a stream of the session has closed. The session ends unless it is resumed in time, on any
+    /// node.
     pub fn suspend_session(&self, session: SessionId) {
         self.inner.sessions.registry.lock().suspend(session, self.mono_us());
     }
 
-    /// The session is over, as its client says: its request results are forgotten, at all nodes.
+    /// Ends a session at its client's request. All nodes drop its cached responses.
     pub fn end_session(&self, session: SessionId) {
         let peers = self.peers(true);
         if self.inner.sessions.registry.lock().end(session, peers) {

@@ -1,25 +1,26 @@
-//! What a node knows of sessions. Time comes in as an argument.
+//! The state of sessions on one node. The time is passed in as an argument.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use embergrid_base::types::{NodeId, SessionId};
 
-/// How long a session outlives its last stream, in microseconds: longer than clients wait for an answer. Until then its answers
-/// take memory.
+/// The time for which a session outlives its last stream; longer than clients wait for a response. Its cached
+/// responses take memory until then.
 const ABANDONED_AFTER_US: u64 = 60_000_000;
-/// How long a session whose end another node considers is not taken up here: longer than that takes.
+/// The time for which a session cannot be resumed here after another node has asked about ending it. It is
+/// longer than that decision takes.
 const IN_QUESTION_US: u64 = 10_000_000;
-/// How many sessions that are over are remembered, so that none is taken up again.
+/// The number of ended sessions that are remembered, so that they cannot be resumed.
 const OVER: usize = 65_536;
 
-/// What a node knows of sessions.
+/// The sessions that a node knows.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
     here: HashMap<SessionId, Presence>,
-    /// Those whose end another node considers, and until when.
+    /// Sessions that another node may be ending, with the time until which they are blocked.
     in_question: BTreeMap<SessionId, u64>,
     over: BTreeSet<SessionId>,
-    /// Those that are over, and the nodes that have not been told.
+    /// Ended sessions, with the nodes that have not been notified yet.
     untold: BTreeMap<SessionId, BTreeSet<NodeId>>,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct Registry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Presence {
     streams: u32,
-    /// When the last one ended, while there is none.
+    /// The time at which the last stream closed.
     left_us: u64,
 }
 
@@ -37,19 +38,19 @@ impl Presence {
     }
 }
 
-/// What becomes of a wish to take a session up.
+/// The result of an attempt to resume a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resumed {
-    /// It has one stream more.
+    /// The session has one more stream.
     Yes,
-    /// It is over.
+    /// The session has ended.
     Over,
     /// Another node is about to end it, unless a third one holds it.
     InQuestion,
 }
 
 impl Registry {
-    /// A session begins, with one stream.
+    /// Registers a new session with one stream.
     pub(super) fn open(&mut self, session: SessionId) {
         self.here.insert(session, Presence { streams: 1, left_us: 0 });
     }
@@ -66,7 +67,7 @@ impl Registry {
         Resumed::Yes
     }
 
-    /// One of its streams is gone.
+    /// Records that a stream of the session has closed.
     pub(super) fn suspend(&mut self, session: SessionId, now_us: u64) {
         if let Some(presence) = self.here.get_mut(&session) {
             presence.streams = presence.streams.saturating_sub(1);
@@ -74,7 +75,7 @@ impl Registry {
         }
     }
 
-    /// The session is over, and these nodes are to be told; false if that was known.
+    /// Ends a session, and queues notifications for `peers`. Returns false if it had already ended.
     pub(super) fn end(&mut self, session: SessionId, peers: BTreeSet<NodeId>) -> bool {
         self.here.remove(&session);
         self.in_question.remove(&session);
@@ -87,33 +88,34 @@ impl Registry {
         if !peers.is_empty() {
             self.untold.insert(session, peers);
             if self.untold.len() > OVER {
-                // A node has been away for so long that it is told nothing of them: it ends them by itself.
+                // A node has been unreachable for too long. It misses this notification, and ends the session
+                // itself.
                 self.untold.pop_first();
             }
         }
         true
     }
 
-    /// The session is held elsewhere: what becomes of it is decided there.
+    /// Drops an abandoned session that another node holds. That node decides when it ends.
     pub(super) fn forget(&mut self, session: SessionId, now_us: u64) {
         if self.is_abandoned(session, now_us) {
             self.here.remove(&session);
         }
     }
 
-    /// Whether it had streams here, and has had none for too long.
+    /// Whether the session had streams here, but has had none for too long.
     pub(super) fn is_abandoned(&self, session: SessionId, now_us: u64) -> bool {
         self.here.get(&session).is_some_and(|presence| presence.is_abandoned(now_us))
     }
 
-    /// Sessions that were abandoned here, `most` of them at most.
+    /// Up to `max` sessions that were abandoned here.
     pub(super) fn abandoned(&self, now_us: u64, most: usize) -> Vec<SessionId> {
         let abandoned = self.here.iter().filter(|(_, presence)| presence.is_abandoned(now_us));
         abandoned.map(|(session, _)| *session).take(most).collect()
     }
 
-    /// Whether a session has streams here, or had one not long ago. If not, it will not be taken up here for a while:
-    /// whoever asks may end it meanwhile.
+    /// Returns whether a session has a stream here, or had one recently. If not, blocks it from being resumed
+    /// here for a while, so that the asking node can end it.
     pub(super) fn release(&mut self, session: SessionId, now_us: u64) -> bool {
         if self.here.get(&session).is_some_and(|presence| !presence.is_abandoned(now_us)) {
             return true;
@@ -123,18 +125,18 @@ impl Registry {
         false
     }
 
-    /// Sessions whose end a node has not been told, `most` of them at most.
+    /// Up to `max` ended sessions of which `peer` has not been notified.
     pub(super) fn untold(&self, peer: NodeId, most: usize) -> Vec<SessionId> {
         let untold = self.untold.iter().filter(|(_, peers)| peers.contains(&peer));
         untold.map(|(session, _)| *session).take(most).collect()
     }
 
-    /// The nodes that are to be told something.
+    /// The nodes with pending notifications.
     pub(super) fn listeners(&self) -> BTreeSet<NodeId> {
         self.untold.values().flatten().copied().collect()
     }
 
-    /// A node has been told, or is to be told no more.
+    /// Clears the pending notifications of `peer` for these sessions.
     pub(super) fn told(&mut self, peer: NodeId, sessions: &[SessionId]) {
         for session in sessions {
             if let Some(peers) = self.untold.get_mut(session) {

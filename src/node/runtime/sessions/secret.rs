@@ -1,14 +1,14 @@
-//! Session secrets: whoever takes up a session shows that it is the client to which the session was granted.
+//! Session secrets, with which a client that resumes a session proves that it owns it.
 //!
-//! A secret is a message authentication code of the session's id. So every node of the cluster can check it, also when the
-//! node that granted the session is gone.
+//! A secret is a message authentication code of the session id. So every node of the cluster can verify it,
+//! even if the node that opened the session is gone.
 
 use embergrid_base::types::{Class, Error, Result, SessionId};
 use embergrid_core::catalog::Catalog;
 
 const PURPOSE: &str = "embergrid 2026 session secret";
 
-/// Makes the secrets of sessions; the same on every node of a cluster.
+/// The key from which session secrets are derived; the same on every node of a cluster.
 pub(in crate::runtime) struct SecretKey([u8; 32]);
 
 impl SecretKey {

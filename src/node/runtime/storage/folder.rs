@@ -1,4 +1,4 @@
-//! The folder with a node's log and snapshots.
+//! The directory with a node's log and snapshots.
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::control::private;
 
 const MAX_OPEN: usize = 48;
 
-/// A folder of the file system. Errors name their file.
+/// A [`Disk`] backed by a directory of the file system. Errors include the file name.
 pub(super) struct Folder {
     path: PathBuf,
     /// Segments, and the files that are being written.
@@ -40,7 +40,7 @@ impl Folder {
         Ok(handle)
     }
 
-    /// The oldest segment makes room. Those that are written are the newest.
+    /// Caches a handle, evicting the oldest segment if necessary. Only the newest segments are written.
     fn keep_open(&self, file: File, handle: Arc<fs::File>) {
         let mut open = self.open.lock();
         if open.len() >= MAX_OPEN {
@@ -49,7 +49,7 @@ impl Folder {
         open.insert(file, handle);
     }
 
-    /// Closes a file outside of the lock: the system frees a removed one then, which takes long.
+    /// Closes a file outside the lock: closing a deleted file frees its blocks, which is slow.
     fn close(&self, file: File) {
         let handle = self.open.lock().remove(&file);
         drop(handle);

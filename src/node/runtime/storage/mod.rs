@@ -1,4 +1,4 @@
-//! Rows on disk: [`embergrid_core::storage`] with a real folder and threads.
+//! Rows on disk: runs [`embergrid_core::storage`] with a real directory and threads.
 
 mod folder;
 mod recover;

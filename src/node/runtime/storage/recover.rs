@@ -1,4 +1,4 @@
-//! Reads a node's rows from its data folder, before it joins its cluster.
+//! Recovers a node's rows from its data directory, before it joins its cluster.
 
 use std::{fs, path::Path, sync::Arc, thread};
 
@@ -15,13 +15,13 @@ use crate::{
     runtime::{Clock, Options, start::processors},
 };
 
-/// Within the data folder.
+/// The subdirectory of the data directory that holds the rows.
 const ROWS: &str = "rows";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// The length of a segment, where the disk has room for [`SEGMENTS_OF_A_DISK`] of them.
+/// The size of a segment, if the disk can hold [`MIN_SEGMENTS`] of them.
 const SEGMENT_BYTES: u64 = 32 << 20;
 const SEGMENTS_OF_A_DISK: u64 = 32;
-/// Each of them reads the whole log.
+/// The maximum number of replay threads. Each reads the whole log.
 const MAX_THREADS: usize = 16;
 /// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
 const RETAINED_ENTRIES: usize = 256;
@@ -30,7 +30,7 @@ const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from o
     `embergrid cluster status` shows them as lost: put the files back and restart, if you can; then `embergrid cluster \
     reset-lost` goes on with what can be read";
 
-/// The rows of a node whose start is yet to be recorded.
+/// The recovered rows of a node whose start is not recorded yet.
 pub(in crate::runtime) struct Recovered {
     pub(in crate::runtime) recovery: Recovery,
     pub(in crate::runtime) replayed: Replayed,
@@ -41,7 +41,7 @@ impl Recovered {
         self.recovery.inventory(&self.replayed)
     }
 
-    /// Has the log tell what may be missing.
+    /// Logs possible data loss.
     fn warn(&self) {
         for what in self.replayed.damages() {
             tracing::error!("{what}. {AFTER_DAMAGE}");
@@ -54,7 +54,7 @@ impl Recovered {
     }
 }
 
-/// Reads the rows; none if the node keeps none. It blocks for as long as that takes.
+/// Recovers the rows; `None` if the node does not persist rows. Blocks until the replay is complete.
 pub(in crate::runtime) fn recover(
     options: &Options,
     limits: Limits,
@@ -111,7 +111,7 @@ fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Option
     }
 }
 
-/// Replays the partitions in parallel. The first thread speaks for all.
+/// Replays the partitions in parallel. Only the first thread logs its progress.
 fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Result<Replayed> {
     let threads = processors().min(MAX_THREADS);
     let share = |number: usize| {

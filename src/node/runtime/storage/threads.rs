@@ -1,5 +1,5 @@
-//! The threads that wait for the disk, so that no worker does: one syncs the log, one writes snapshots, one reads older entries,
-//! and one seals and deletes segments.
+//! The threads for disk I/O, so that workers never block on it. One syncs the log, one writes snapshots, one
+//! reads older entries, and one seals and deletes segments.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -23,26 +23,26 @@ use crate::runtime::{driver::Message, shared::Shared};
 
 const SYNC_EVERY_US: u64 = 1_000_000;
 const REPAIR_EVERY_US: u64 = 500_000;
-/// While a sync takes longer, the disk counts as failed.
+/// The disk counts as failed while a sync takes longer than this.
 const HANGS_US: u64 = 10_000_000;
 /// The longest sleep of a thread, and the pause after a write that found the disk full.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The storage, and the work for its threads.
+/// The storage, and the work queues of its threads.
 pub(in crate::runtime) struct StorageHandle {
     pub(in crate::runtime) storage: Arc<Storage>,
     /// The numbers of the workers that wait for a sync.
     pub(in crate::runtime) syncs: Queue<usize>,
     pub(in crate::runtime) tasks: Queue<Task>,
     pub(in crate::runtime) reads: Queue<LogRead>,
-    /// As last measured.
+    /// The last measured disk usage.
     disk: Mutex<DiskUse>,
-    /// When the sync began that is under way; `u64::MAX` without one.
+    /// The start time of the sync in progress; `u64::MAX` if there is none.
     syncing_since_us: AtomicU64,
     is_stopped: AtomicBool,
 }
 
-/// Work for one thread.
+/// The work queue of one thread.
 pub(in crate::runtime) struct Queue<T> {
     items: Mutex<VecDeque<T>>,
     arrived: Condvar,
@@ -58,7 +58,7 @@ impl<T> Queue<T> {
         self.arrived.notify_one();
     }
 
-    /// All that is there, or that arrives within a [`PAUSE`].
+    /// Takes all items, waiting up to [`PAUSE`] for the first.
     fn take(&self) -> VecDeque<T> {
         let mut items = self.items.lock();
         if items.is_empty() {
@@ -82,7 +82,7 @@ impl StorageHandle {
         }
     }
 
-    /// What heartbeats tell of the disk.
+    /// The disk usage to report in heartbeats.
     pub(in crate::runtime) fn disk_use(&self, now_us: u64) -> DiskUse {
         let hangs = now_us.saturating_sub(self.syncing_since_us.load(Ordering::Relaxed)) > HANGS_US;
         let disk = *self.disk.lock();
@@ -107,7 +107,8 @@ impl StorageHandle {
             if !is_synced {
                 thread::sleep(PAUSE);
             }
-            // One that has begun to wait meanwhile may be covered too, but it has asked for the next turn.
+            // A worker that began to wait during this sync may be covered too, but it is queued for the next
+            // one.
             for worker in waiting {
                 shared.post_to(worker, Message::Synced);
             }
@@ -118,7 +119,7 @@ impl StorageHandle {
         let (mut tasks, mut last) = (Vec::new(), None);
         while self.is_running() {
             tasks.extend(self.tasks.take());
-            // One that finds no room holds up its own partition only: others may free some.
+            // A task that finds the disk full blocks only its own partition: other tasks may free space.
             let mut blocked = BTreeSet::new();
             tasks.retain(|task| {
                 let is_done =
@@ -128,7 +129,7 @@ impl StorageHandle {
             });
             let due = self.storage.due_snapshot();
             match due {
-                // It has just failed.
+                // The same snapshot has just failed.
                 Some(_) if due == last => thread::sleep(PAUSE),
                 Some(partition) => shared.post(partition, Message::Compact(partition)),
                 None => {}
@@ -156,7 +157,8 @@ impl StorageHandle {
         }
     }
 
-    /// Replaces the files that are gone, and returns them. The log tells of those that were there the last time.
+    /// Replaces missing files, and returns them. Logs an error if one of them is not in `known`, the previous
+    /// result.
     fn repair(&self, shared: &Shared, known: &[File]) -> Vec<File> {
         let lost = self.storage.repair(shared.now().wall);
         if let Some(file) = lost.iter().find(|file| !known.contains(file)) {
@@ -170,7 +172,7 @@ impl StorageHandle {
     }
 
     fn upkeep(&self, shared: &Shared) {
-        // The start has told of the files that were missing then.
+        // Recovery has already logged the files that were missing at startup.
         let mut lost = self.storage.repair(shared.now().wall);
         let (mut logged, mut repair_us) = (0, 0);
         while self.is_running() {
@@ -194,14 +196,14 @@ impl StorageHandle {
     }
 }
 
-/// The threads. They end with this.
+/// The disk threads. Dropping this stops them.
 pub(in crate::runtime) struct DiskThreads {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl DiskThreads {
-    /// Starts them, if the node has a storage.
+    /// Starts the threads, if the node persists rows.
     pub(in crate::runtime) fn start(shared: &Arc<Shared>) -> Result<Self> {
         let mut started = DiskThreads { shared: shared.clone(), threads: Vec::new() };
         if shared.storage.is_some() {
@@ -224,12 +226,12 @@ impl DiskThreads {
     }
 }
 
-/// Ends the log in good order.
+/// Stops the threads and closes the log cleanly.
 impl Drop for DiskThreads {
     fn drop(&mut self) {
         let Some(handle) = &self.shared.storage else { return };
         handle.is_stopped.store(true, Ordering::Relaxed);
-        // They do not panic: their work is guarded.
+        // Cannot fail: the threads catch panics.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
         handle.storage.close(self.shared.now().wall);
     }

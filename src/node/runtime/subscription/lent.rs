@@ -1,4 +1,4 @@
-//! Subscriptions of other nodes, as the node sees them that has the primaries.
+//! Serves this node's change feeds to subscribers on other nodes.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -18,15 +18,15 @@ use embergrid_core::{
     worker::Input,
 };
 
-/// A subscriber that has not asked for so long is gone, in microseconds.
+/// A remote subscriber expires after this long without a poll.
 const GONE_US: u64 = 10_000_000;
-/// The most subscribers of all other nodes.
+/// The maximum number of remote subscribers, over all nodes.
 const MOST: usize = 65_536;
 
-/// By node and the number that it gave the reading.
+/// The remote subscribers, by their node and the id that it assigned.
 pub(super) type Lent = HashMap<(NodeId, u64), Reading>;
 
-/// One reading on behalf of a subscription of another node.
+/// The local state of one subscriber on another node.
 #[derive(Debug)]
 pub(super) struct Reading {
     id: SubscriberId,
@@ -36,7 +36,7 @@ pub(super) struct Reading {
     asked_us: u64,
 }
 
-/// Opens parts, takes credits, or ends it all.
+/// Handles a [`Change`]: opens parts, grants credits, or closes the subscriber.
 pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
     let shared = &node.inner.shared;
     let key = (from, change.what.subscriber);
@@ -72,7 +72,7 @@ pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
     }
     let known = change.credits.into_iter().filter(|(partition, _)| reading.parts.contains(partition));
     inputs.extend(known.map(|(partition, credits)| (partition, feed::Input::Credit { id, credits })));
-    // A worker may deliver to subscribers at once.
+    // Unlock first: a worker may deliver to subscribers on this thread.
     drop(lent);
     for (partition, input) in inputs {
         shared.post(partition, Input::Feed(partition, input));
@@ -87,7 +87,7 @@ fn filter(catalog: &Catalog, change: &Change) -> Result<RowFilter> {
     RowFilter::compile(map, change.what.condition.as_deref())
 }
 
-/// What has come; waits for it a moment.
+/// Handles a long poll: returns the queued items, waiting up to [`HOLD`] for the first.
 pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Vec<(PartitionId, Item)>> {
     let queue = {
         let shared = &node.inner.shared;
@@ -98,7 +98,7 @@ pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Ve
         reading.asked_us = shared.clock.mono_us();
         reading.queue.clone()
     };
-    // The subscription of a node that is ending must not keep it.
+    // A pending poll must not keep a stopping node alive.
     drop(node);
     let until = tokio::time::sleep(HOLD);
     tokio::pin!(until);
@@ -114,7 +114,7 @@ pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Ve
     }
 }
 
-/// Ends the subscriptions of those who have not asked for long.
+/// Closes the remote subscribers that have stopped polling.
 pub(in crate::runtime) fn expire_lent(shared: &Arc<Shared>) {
     let now_us = shared.clock.mono_us();
     let gone: Vec<Reading> = {

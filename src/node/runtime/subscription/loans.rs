@@ -1,13 +1,14 @@
-//! Credits for rows that are longer than the credits of a partition pay for.
+//! Extra flow control credits for rows that exceed a partition's own window.
 //!
-//! Each partition has a few credits of its own, so that short rows arrive without being asked for. Long ones would take much memory
-//! if every partition could send one. So a partition that lacks credits is lent them in its turn.
+//! Each partition has a small window, so that short rows flow without a round trip. A window for large rows
+//! in every partition would take too much memory. So a partition that lacks credits borrows them from a
+//! shared pool, in FIFO order.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use embergrid_base::types::PartitionId;
 
-/// Credits that are lent at the same time. A single row may need more.
+/// The maximum number of credits on loan at once. A single row may exceed it.
 const MAX_LENT: u32 = 16_384;
 
 /// Credits that are lent to the partitions of one subscription.
@@ -19,12 +20,12 @@ pub(super) struct Loans {
 }
 
 impl Loans {
-    /// A partition lacks credits.
+    /// Queues a partition's request for credits.
     pub(super) fn request(&mut self, partition: PartitionId, credits: u32) {
         self.waiting.push_back((partition, credits));
     }
 
-    /// The next partition that gets what it lacks.
+    /// Grants the next request, if the pool allows.
     pub(super) fn grant(&mut self) -> Option<(PartitionId, u32)> {
         let total = self.total.saturating_add(self.waiting.front()?.1);
         if self.total > 0 && total > MAX_LENT {
@@ -36,7 +37,8 @@ impl Loans {
         Some((partition, credits))
     }
 
-    /// Takes back what was lent to a partition, out of credits that it has used. The rest is the partition's own.
+    /// Repays a partition's loan from the credits that it has `used`. Returns the remainder, which is the
+    /// partition's own.
     pub(super) fn repay(&mut self, partition: PartitionId, used: u32) -> u32 {
         let Some(lent) = self.lent.get_mut(&partition) else { return used };
         let repaid = used.min(*lent);
@@ -48,7 +50,7 @@ impl Loans {
         used - repaid
     }
 
-    /// A partition begins anew, with nothing but its own credits.
+    /// Cancels the loan and the requests of a partition that starts again.
     pub(super) fn cancel(&mut self, partition: PartitionId) {
         self.total -= self.lent.remove(&partition).unwrap_or_default();
         self.waiting.retain(|(waiting, _)| *waiting != partition);

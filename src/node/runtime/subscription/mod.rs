@@ -1,14 +1,14 @@
-//! Subscriptions over all partitions: rows, then every change, from wherever the primaries are.
+//! Subscriptions over all partitions: a snapshot of the rows, then every change, read from the primaries.
 //!
-//! - [`queue`]: what arrives for a subscriber, and the subscribers of this node;
-//! - [`loans`]: credits for rows that are longer than those of a partition pay for;
-//! - [`parts`]: how far a subscription is in each partition, and where that part comes from;
+//! - [`queue`]: the queue of a subscriber, and the registry of this node's subscribers;
+//! - [`loans`]: extra flow control credits for large rows;
+//! - [`parts`]: the progress and the source of a subscription in each partition;
 //! - [`remote`]: the calls by which nodes read each other's feeds;
 //! - [`pump`]: reads the feeds of one other node for one subscription;
-//! - [`lent`]: subscriptions of other nodes, as the node sees them that has the primaries.
+//! - [`remote_subscribers`]: serves this node's feeds to subscribers on other nodes.
 //!
-//! A part whose source ends (the primary moved, its node is gone) is opened again at the present primary, after the
-//! position that was told last: the subscriber notices nothing but a pause.
+//! If the source of a part ends (the primary has moved, or its node is down), the part is reopened at the
+//! current primary, after the last delivered position. The subscriber notices only a pause.
 
 mod lent;
 mod loans;
@@ -38,30 +38,30 @@ use embergrid_core::{
     worker::Input,
 };
 
-/// What a subscriber is told next.
+/// The next item of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// Rows of the snapshot, or changes.
     Events {
         /// The partition they belong to.
         partition: PartitionId,
-        /// What happened, in order.
+        /// The events, in order.
         events: Vec<Event>,
-        /// Where the partition stands after them; none for rows of the snapshot.
+        /// The partition's position after them; `None` for rows of the snapshot.
         upto: Option<Position>,
     },
     /// The snapshot is complete in every partition.
     SnapshotEnd,
-    /// Nothing of interest happened, and there is a newer token.
+    /// No matching change has occurred, but there is a newer token.
     Bookmark,
-    /// Changes of this partition were missed, or its snapshot begins anew; a snapshot of it follows.
+    /// Changes of this partition were missed, or its snapshot was interrupted. A new snapshot of it follows.
     Overrun {
-        /// Which.
+        /// The affected partition.
         partition: PartitionId,
     },
 }
 
-/// What a subscription is to.
+/// The parameters of a subscription.
 pub(super) struct Target {
     pub(super) filter: RowFilter,
     pub(super) condition: Option<String>,
@@ -81,14 +81,14 @@ pub struct Subscription {
     credits: u32,
     loans: Loans,
     token: Token,
-    /// The token has moved on without a notice.
+    /// The token has advanced since the last notice.
     has_moved: bool,
-    /// The subscriber has, or was told of, a token from which it can resume.
+    /// The subscriber has a token to resume from, or was notified of one.
     is_resumable: bool,
     key: TokenKey,
     /// By partition.
     parts: Vec<Part>,
-    /// Opens the parts, and those again whose source has ended.
+    /// Schedules the opening of parts, and their reopening after a source has ended.
     fan_out: FanOut,
     pumps: HashMap<NodeId, Pump>,
 }
@@ -119,20 +119,20 @@ impl Subscription {
             has_moved: false,
             is_resumable: target.start.iter().all(|start| matches!(start, Start::After(_))),
             key: shared.token_key.clone(),
-            // A subscription waits for a partition as long as its subscriber does.
+            // There is no retry limit: the subscriber decides how long to wait for a partition.
             fan_out: FanOut::new((0..target.start.len() as u16).map(PartitionId), Duration::MAX),
             parts: target.start.into_iter().map(Part::new).collect(),
             pumps: HashMap::new(),
         };
-        // What fails here fails again in `next`.
+        // An error here recurs in `next`.
         let _ = subscription.open_parts();
         subscription
     }
 
-    /// What comes next; waits for it. An error is the last that comes. Cancel-safe.
+    /// Waits for the next notice. An error ends the subscription. Cancel-safe.
     pub async fn next(&mut self) -> Result<Notice> {
         loop {
-            // Whoever begins with the next change needs a first token, however much there is to tell.
+            // A subscriber without a snapshot needs a first token, even if the queue is never empty.
             if !self.is_resumable && self.has_moved && self.is_complete() {
                 return Ok(self.bookmark());
             }
@@ -145,7 +145,7 @@ impl Subscription {
                     return Ok(notice);
                 }
             }
-            // One bookmark for all partitions: each has a position to tell.
+            // One bookmark covers the new positions of all partitions.
             if self.has_moved && self.is_complete() {
                 return Ok(self.bookmark());
             }
@@ -158,8 +158,8 @@ impl Subscription {
         }
     }
 
-    /// Resumes after the last notice; none until the snapshot is complete. It has the positions of all partitions, and is
-    /// signed: ask only for those that somebody wants.
+    /// The token that resumes after the last notice; `None` until the snapshot is complete. It encodes and
+    /// signs the positions of all partitions, so call this only when the token is needed.
     pub fn token(&self) -> Option<String> {
         self.is_complete().then(|| self.token.encode(&self.key))
     }
@@ -197,21 +197,22 @@ impl Subscription {
         let pump = self.pumps.remove(&node).filter(|pump| pump.open(opening));
         let pump = pump.unwrap_or_else(|| {
             let pump = Pump::start(&self.shared, node, self.reading(), self.queue.clone());
-            // A pump that was just started takes what it is given, or ends the part.
+            // A new pump either accepts the part, or ends it with an item.
             pump.open(opening);
             pump
         });
         self.pumps.insert(node, pump);
     }
 
-    /// Another reading of what the subscription is to. Each has a number of its own: what an earlier one has left at the
-    /// other node, unread, must not come up among what its successor is told.
+    /// Describes this subscription for a new pump. Each pump gets a new id, so that it cannot receive items
+    /// that its predecessor left unread on the other node.
     fn reading(&self) -> What {
         let (map, condition) = (self.filter.map(), self.condition.clone());
         What { subscriber: self.shared.subscribers.number().0, map, condition, kinds: self.kinds }
     }
 
-    /// The source of a part has ended. A transient error has it opened again; any other ends the subscription.
+    /// Handles the end of a part's source. A transient error reopens the part; any other ends the
+    /// subscription.
     fn source_ended(&mut self, partition: PartitionId, error: Error) -> Result<Option<Notice>> {
         self.fan_out.retry(partition, error, self.shared.clock.mono_us(), fastrand::u64(..))?;
         self.loans.cancel(partition);
@@ -240,7 +241,7 @@ impl Subscription {
             feed::Message::Changes { after, upto, events } => {
                 let known = self.token.positions[at];
                 if self.parts[at].is_filled() && after != known {
-                    // Never told as if nothing had been missed, or nothing were told twice.
+                    // Never hide a gap or a duplicate from the subscriber.
                     return Err(Error::internal(format!(
                         "the changes of partition {partition} after {after} came where those after {known} were due"
                     ))
@@ -266,7 +267,7 @@ impl Subscription {
         })
     }
 
-    /// A partition may send as much again as it was read of.
+    /// Returns the credits of a consumed message to its partition.
     fn give_back(&mut self, partition: PartitionId, credits: u32) {
         let own = self.loans.repay(partition, credits);
         if own > 0 {

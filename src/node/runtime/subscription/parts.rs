@@ -1,14 +1,14 @@
-//! How far a subscription is in one partition, and where that part comes from.
+//! The progress and the source of a subscription in one partition.
 
 use embergrid_base::types::{NodeId, Position};
 use embergrid_core::feed::Start;
 
-/// Where a part comes from.
+/// The feed that a part is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     /// This node's feed.
     Here,
-    /// That node's.
+    /// Another node's feed.
     There(NodeId),
 }
 
@@ -21,11 +21,11 @@ pub(super) struct Part {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// No position to resume from is known: this is how it begins, when it does.
+    /// There is no position to resume from yet. The part opens with this start.
     Beginning(Start),
-    /// Rows of a snapshot were given, which is not complete.
+    /// Some rows of a snapshot were delivered, but not all.
     Filling,
-    /// Whatever happened up to the token's position was told.
+    /// All changes up to the token's position were delivered.
     Following,
 }
 
@@ -38,7 +38,7 @@ impl Part {
         Part { progress, source: None }
     }
 
-    /// How it is opened, where `position` is the token's.
+    /// The start with which to open the part, given the token's `position`.
     pub(super) fn start(&self, position: Position) -> Start {
         match self.progress {
             Progress::Beginning(start) => start,
@@ -55,7 +55,7 @@ impl Part {
         self.source = Some(source);
     }
 
-    /// Its source is gone. True if rows were given that will be given again.
+    /// Records that the source has ended. Returns true if delivered snapshot rows will be delivered again.
     pub(super) fn ended(&mut self) -> bool {
         self.source = None;
         let is_anew = self.progress == Progress::Filling;
@@ -65,17 +65,17 @@ impl Part {
         is_anew
     }
 
-    /// Rows of a snapshot were given.
+    /// Records that rows of a snapshot were delivered.
     pub(super) fn has_given(&mut self) {
         self.progress = Progress::Filling;
     }
 
-    /// A position to resume from is known.
+    /// Records that there is a position to resume from.
     pub(super) fn filled(&mut self) {
         self.progress = Progress::Following;
     }
 
-    /// It begins anew, with a snapshot.
+    /// Restarts the part with a snapshot.
     pub(super) fn overrun(&mut self) {
         self.progress = Progress::Beginning(Start::Snapshot);
     }

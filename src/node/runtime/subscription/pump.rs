@@ -16,7 +16,7 @@ pub(super) struct Pump {
     asked: mpsc::UnboundedSender<Asked>,
 }
 
-/// What the subscription wants.
+/// A request from the subscription to its pump.
 #[derive(Debug)]
 enum Asked {
     Open(Opening),
@@ -32,7 +32,8 @@ impl Pump {
         Pump { asked }
     }
 
-    /// Opens a part there; false if the task has ended. A part that was opened is ended by an item, whatever happens.
+    /// Opens a part on the other node. Returns false if the task has ended. Otherwise any failure of the part
+    /// arrives as an [`Item::End`].
     pub(super) fn open(&self, opening: Opening) -> bool {
         self.asked.send(Asked::Open(opening)).is_ok()
     }
@@ -44,7 +45,7 @@ impl Pump {
     }
 }
 
-/// The task's side.
+/// The state of the pump's task.
 struct Reading {
     node: NodeId,
     what: What,
@@ -60,7 +61,7 @@ impl Reading {
             None => Err(Error::unavailable("this node has no peers")),
         };
         let Err(error) = outcome else { return };
-        // What is asked for from now on is refused; what was asked for before is ended.
+        // Refuse new requests, and end the parts of those that are already queued.
         self.asking.close();
         while let Some(asked) = self.asking.recv().await {
             self.note(&asked);
@@ -74,7 +75,7 @@ impl Reading {
         self.queue.push_all(open.into_iter().map(|partition| (partition, Item::End(error.clone()))));
     }
 
-    /// Until the subscription is over, or the other node cannot be reached.
+    /// Polls until the subscription is dropped or the other node is unreachable.
     async fn read(&mut self, net: &Net) -> Result<()> {
         let Some(first) = self.asking.recv().await else { return Ok(()) };
         self.change(net, first).await?;
@@ -102,7 +103,7 @@ impl Reading {
         }
     }
 
-    /// Passes on what was asked for, with all that was asked for since.
+    /// Sends `first` and all other queued requests in one call.
     async fn change(&mut self, net: &Net, first: Asked) -> Result<()> {
         let mut change =
             Change { what: self.what.clone(), opens: Vec::new(), credits: Vec::new(), is_over: false };
@@ -130,7 +131,7 @@ impl Reading {
     }
 }
 
-/// A task that panics ends its parts too: the subscription would wait for them for ever.
+/// Ends the parts if the task panics, or the subscription would wait for them forever.
 impl Drop for Reading {
     fn drop(&mut self) {
         if thread::panicking() {

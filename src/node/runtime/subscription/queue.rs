@@ -1,4 +1,4 @@
-//! What arrives for a subscriber, and the subscribers of this node.
+//! The queue of a subscriber, and the registry of this node's subscribers.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -16,21 +16,21 @@ use super::lent::Lent;
 use embergrid_base::types::{Error, Incarnation, PartitionId, Result};
 use embergrid_core::feed::{self, SubscriberId};
 
-/// What the source of one part says.
+/// An item from the source of one part.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Item {
     /// A message of the feed.
     Message(feed::Message),
-    /// It says nothing more.
+    /// The source has ended.
     End(Error),
 }
 
-/// Items on their way to one subscriber; bounded by the credits it gave.
+/// The undelivered items of one subscriber, bounded by the credits that it has granted.
 #[derive(Debug)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     arrived: Notify,
-    /// Bytes that wait for all subscribers of the node.
+    /// The size of all subscriber queues on this node.
     total: Arc<AtomicUsize>,
 }
 
@@ -66,13 +66,13 @@ impl Queue {
         self.arrived.notify_one();
     }
 
-    /// The next item. An error if the subscriber was cut off.
+    /// Takes the next item. Fails if the subscriber was cut off.
     pub(super) fn pop(&self) -> Result<Option<(PartitionId, Item)>> {
         let mut waiting = self.waiting()?;
         Ok(self.next(&mut waiting))
     }
 
-    /// Takes the first items, as long as they have less than so many bytes together.
+    /// Takes items from the front until their size reaches `max_bytes`.
     pub(super) fn take(&self, most_bytes: usize) -> Result<Vec<(PartitionId, Item)>> {
         let mut waiting = self.waiting()?;
         let (mut items, before) = (Vec::new(), waiting.bytes);
@@ -101,7 +101,7 @@ impl Queue {
         self.waiting.lock().bytes
     }
 
-    /// Drops what waits, and all that comes.
+    /// Drops all queued and future items.
     fn cut_off(&self) {
         let cut_off = Waiting { is_cut_off: true, ..Waiting::default() };
         let waiting = std::mem::replace(&mut *self.waiting.lock(), cut_off);
@@ -109,7 +109,7 @@ impl Queue {
         self.arrived.notify_one();
     }
 
-    /// Returns when something may have arrived since the last look. For one task at a time.
+    /// Waits until an item may have arrived. Only one task may wait at a time.
     pub(super) async fn arrived(&self) {
         self.arrived.notified().await;
     }
@@ -121,14 +121,14 @@ impl Drop for Queue {
     }
 }
 
-/// Transient: whoever resumes from the last token misses nothing that the log has still.
+/// The error is transient: resuming from the last token misses nothing that is still in the log.
 fn too_slow() -> Error {
     Error::unavailable("the subscriber reads too slowly, and the node needs the memory")
         .hint("read faster, or subscribe to fewer rows; the last token resumes")
 }
 
 impl Item {
-    /// About how many bytes it has.
+    /// The approximate size in bytes.
     fn size(&self) -> usize {
         let events = match self {
             Item::Message(feed::Message::Snapshot { events } | feed::Message::Changes { events, .. }) => {
@@ -147,15 +147,15 @@ pub(in crate::runtime) struct Subscribers {
     queues: RwLock<HashMap<SubscriberId, Arc<Queue>>>,
     next: AtomicU64,
     pub(super) lent: Mutex<Lent>,
-    /// Bytes that wait for all of them.
+    /// The size of all queues.
     waiting: Arc<AtomicUsize>,
-    /// Past so many, the slowest one is cut off.
+    /// Above this size, the slowest subscriber is cut off.
     max_bytes: usize,
 }
 
 impl Subscribers {
-    /// None yet, with a bound on the bytes that may wait for all of them. The numbers that they will be given differ from those of
-    /// every other start of this node.
+    /// Creates an empty registry whose queues may hold `max_bytes` in total. Subscriber ids include the
+    /// incarnation, so they are unique across restarts.
     pub(in crate::runtime) fn new(incarnation: Incarnation, max_bytes: usize) -> Self {
         Subscribers {
             queues: RwLock::default(),
@@ -173,7 +173,7 @@ impl Subscribers {
         (id, queue)
     }
 
-    /// A number that no other subscriber has, and no other reading of another node's feeds.
+    /// Allocates a unique id, for a subscriber or a pump.
     pub(super) fn number(&self) -> SubscriberId {
         SubscriberId(self.next.fetch_add(1, Ordering::Relaxed))
     }
@@ -182,7 +182,7 @@ impl Subscribers {
         self.queues.write().remove(&id);
     }
 
-    /// Passes on what the feeds of partitions say.
+    /// Routes the output of the partitions' feeds to the subscribers' queues.
     pub(in crate::runtime) fn deliver(&self, effects: &mut Vec<(PartitionId, feed::Effect)>) {
         if effects.is_empty() {
             return;
@@ -199,7 +199,7 @@ impl Subscribers {
         }
     }
 
-    /// Cuts off the subscribers for whom most is waiting, while too much waits for all of them together.
+    /// Cuts off the subscribers with the largest queues until the total is within the limit.
     pub(in crate::runtime) fn bound_bytes(&self) {
         while self.waiting.load(Ordering::Relaxed) > self.max_bytes {
             let queues = self.queues.read();
@@ -209,7 +209,7 @@ impl Subscribers {
         }
     }
 
-    /// How many there are.
+    /// The number of subscribers.
     pub(in crate::runtime) fn len(&self) -> usize {
         self.queues.read().len()
     }
@@ -227,7 +227,7 @@ mod tests {
 
     const BYTES: usize = 1 << 20;
 
-    /// Rows of a mebibyte. They share their memory, and count as if they did not.
+    /// Rows of 1 MiB each. They share their memory, but are counted separately.
     fn rows(count: usize) -> Item {
         let row = Record::new(&Parts {
             key: Key::from(1).packed(),

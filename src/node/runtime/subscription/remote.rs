@@ -1,8 +1,7 @@
 //! The calls by which nodes read each other's feeds.
 //!
-//! The node of the subscriber asks again and again for what has come ([`Poll`]); an answer is held back until something
-//! has. So every loss shows as a call that failed, and then all parts are opened anew, each after the last position that
-//! arrived.
+//! The subscriber's node long-polls for items ([`Poll`]). So every lost item shows up as a failed call. All
+//! parts are then reopened, each after the last position that arrived.
 
 use std::time::Duration;
 
@@ -16,17 +15,17 @@ use crate::{
 use embergrid_base::types::{MapId, PartitionId};
 use embergrid_core::feed::{EventKinds, Start};
 
-/// How long an answer is held back while nothing comes.
+/// The time for which a poll is held while there are no items.
 pub(super) const HOLD: Duration = Duration::from_secs(1);
-/// How long to wait for an answer.
+/// The timeout of a call.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
-/// About how many bytes one answer has at most.
+/// The approximate maximum size of a response.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
-/// A reading on behalf of a subscription, as another node is told of it.
+/// The description of a subscription that is sent to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct What {
-    /// Unique among all that the asking node ever has.
+    /// An id that the calling node never reuses.
     pub(super) subscriber: u64,
     pub(super) map: MapId,
     pub(super) condition: Option<String>,
@@ -41,7 +40,7 @@ pub(super) struct Opening {
     pub(super) credits: u32,
 }
 
-/// Opens parts, gives credits, or ends it all.
+/// Opens parts, grants credits, or closes the subscriber.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Change {
     pub(super) what: What,
@@ -55,7 +54,7 @@ impl Call for Change {
     type Answer = ();
 }
 
-/// Asks for what has come.
+/// A long poll for queued items.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Poll {
     pub(super) subscriber: u64,
@@ -66,7 +65,7 @@ impl Call for Poll {
     type Answer = Vec<(PartitionId, Item)>;
 }
 
-/// Lets other nodes read this one's feeds from now on.
+/// Registers the handlers that let other nodes read this node's feeds.
 pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     let node = grid.downgrade();
     net.answer(move |from, change: Change| {

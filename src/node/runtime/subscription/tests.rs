@@ -1,4 +1,4 @@
-//! What must not get between a subscriber and the changes.
+//! Tests that subscribers get every change once and in order, within bounded memory.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn open(grid: &Grid, what: &What, partition: PartitionId, start: Start) {
     lent::change(grid, READER, change).unwrap();
 }
 
-/// The next changes of some interest: what they follow, and the values that they bring.
+/// Polls for the next non-empty changes. Returns the position that they follow, and their values.
 async fn changes(grid: &Grid, what: &What) -> (Position, Vec<Vec<u8>>) {
     loop {
         for (_, item) in lent::poll(grid.clone(), READER, what.subscriber).await.unwrap() {
@@ -50,7 +50,7 @@ async fn what_an_earlier_reading_left_unread_does_not_come_before_what_its_succe
     let first = subscription.reading();
     open(&grid, &first, partition, Start::Now);
     grid.call(put(map, 1, "one")).await.unwrap();
-    // This answer is lost on its way, and another change comes before the reader has noticed.
+    // This response is lost, and another change occurs before the reader notices.
     let (start, lost) = changes(&grid, &first).await;
     assert_eq!(lost, [b"one"]);
     grid.call(put(map, 1, "two")).await.unwrap();
@@ -93,7 +93,7 @@ async fn changes_that_do_not_follow_what_was_told_end_a_subscription_with_an_err
 async fn long_rows_wait_in_the_log_and_not_for_a_subscriber_that_does_not_read() {
     const ROWS: i64 = 500;
     const VALUE: usize = 50_000;
-    /// What the credits of all partitions pay for, and what is lent.
+    /// The windows of all partitions, plus the loans.
     const MOST: usize = 271 * 64 * 256 + 16_384 * 256 + 2 * VALUE;
     let (node, grid, map) = plain_map().await;
     let value = Bytes::from(vec![7; VALUE]);

@@ -1,4 +1,4 @@
-//! The disk as a crash may leave it, at every write and every sync.
+//! Simulates a crash at every write and every sync.
 
 use openraft::StorageHelper;
 
@@ -10,20 +10,20 @@ use super::{
 };
 use crate::control::raft::Vote;
 
-/// How many operations each seed is good for.
+/// The number of operations per seed.
 const OPERATIONS: usize = 40;
-/// One of so many crashes is followed by others while the node recovers.
+/// One in this many crashes is followed by further crashes during recovery.
 const CRASHES_AGAIN: usize = 100;
 
-/// What was looked at.
+/// Coverage counters.
 #[derive(Default)]
 struct Seen {
     operations: usize,
-    /// Points at which a disk was cut off.
+    /// Crash points.
     points: usize,
-    /// Disks that were opened after a crash.
+    /// Disk images opened after a crash.
     crashes: usize,
-    /// Those of them that had crashed twice.
+    /// Disk images opened after a second crash.
     again: usize,
 }
 
@@ -62,7 +62,8 @@ async fn crash_everywhere(seed: u64, seen: &mut Seen) {
     }
 }
 
-/// Opens what a crash left: it is what may be there, and openraft can go on with it.
+/// Opens a disk image after a crash, and checks that its state is one of `possible` and that openraft accepts
+/// it.
 async fn recover(left: Vec<u8>, possible: &[&Kept], point: &str) -> Kept {
     let platter = Platter::holding(left);
     let mut storage = match Storage::open(&platter).await {
@@ -77,7 +78,7 @@ async fn recover(left: Vec<u8>, possible: &[&Kept], point: &str) -> Kept {
     found
 }
 
-/// Crashes while the node recovers from a crash, and votes.
+/// Crashes again while the node recovers and then votes.
 async fn crash_again(
     left: Vec<u8>,
     possible: &[&Kept],
@@ -100,7 +101,7 @@ async fn crash_again(
         let left = crashes.left(survives, dice);
         let point = format!("{point}; then step {}, {survives:?} survives", crashes.after);
         match crashes.after {
-            // It has said nothing yet.
+            // The node has acknowledged nothing since the first crash.
             after if after < opened => recover(left, possible, &point).await,
             after if after < voted => recover(left, &[recovered, &with_vote], &point).await,
             _ => recover(left, &[&with_vote], &point).await,

@@ -1,4 +1,4 @@
-//! The only source of chance: one seed, one history.
+//! A seeded random number generator: the only source of randomness, so that a seed determines a history.
 
 /// SplitMix64.
 pub(super) struct Dice(u64);
@@ -20,12 +20,12 @@ impl Dice {
         (self.roll() % bound as u64) as usize
     }
 
-    /// From `first` to `last`, both of them included.
+    /// A number in `first..=last`.
     pub(super) fn between(&mut self, first: u64, last: u64) -> u64 {
         first + self.roll() % (last - first + 1)
     }
 
-    /// True in so many of a hundred cases.
+    /// True with the given probability in percent.
     pub(super) fn chance(&mut self, of_a_hundred: usize) -> bool {
         self.below(100) < of_a_hundred
     }

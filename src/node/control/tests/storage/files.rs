@@ -1,4 +1,4 @@
-//! Flipped bits in a real data folder: what is damaged is named, and what to do.
+//! Corruption in a real data directory: errors name the file and give a hint.
 
 use std::{fs, path::Path};
 
@@ -15,7 +15,7 @@ use crate::control::{
 };
 use embergrid_base::types::{Digest, Error};
 
-/// A file with one bit after the other flipped, and at last as it was.
+/// Flips each bit of a file in turn and calls `look`, then restores the file.
 fn flip_each(file: &Path, mut look: impl FnMut(usize)) {
     let whole = fs::read(file).unwrap();
     for bit in 0..whole.len() * 8 {
@@ -107,19 +107,19 @@ fn a_file_that_is_gone_is_named() {
     }
 }
 
-/// The process may end between any two steps of the first start.
+/// The process may die between any two steps of the first start.
 #[test]
 fn a_first_start_that_was_interrupted_begins_anew() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("control.redb"), "").unwrap();
     fs::write(folder.path().join("node.toml.part"), "format = 1").unwrap();
-    // It has an id by now, and its log is not made yet.
+    // The node now has an id, but its log is not initialised.
     let node = Folder::open(folder.path()).unwrap().node();
     let again = runtime().block_on(Control::open(Some(folder.path().to_owned()))).unwrap().node();
     assert_eq!(node, again);
 }
 
-/// As by a file system that has lost the end of a file, or all of it.
+/// Simulates a file system that has lost the end of the file, or all of it.
 #[test]
 fn a_log_that_was_cut_off_is_not_taken_for_a_new_one() {
     let folder = tempfile::tempdir().unwrap();
@@ -141,7 +141,7 @@ fn a_log_that_was_cut_off_is_not_taken_for_a_new_one() {
 #[test]
 fn a_file_that_cannot_be_written_takes_up_no_space() {
     let folder = tempfile::tempdir().unwrap();
-    // No file can take the place of a folder.
+    // Renaming a file over a directory fails.
     fs::create_dir(folder.path().join("taken")).unwrap();
     write_whole(folder.path(), "taken", b"a model").unwrap_err();
     let left: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|item| item.unwrap().file_name()).collect();

@@ -1,4 +1,4 @@
-//! Bits that have flipped on the disk while the node was down.
+//! Bit flips on the disk while the node is down.
 
 use std::collections::BTreeMap;
 
@@ -11,32 +11,32 @@ use super::{
 use crate::control::raft::Vote;
 
 const OPERATIONS: usize = 40;
-/// The head of the database's file: what it is, and two places for the root of all pages.
+/// The size of redb's header: the file's identification, and two commit slots.
 const HEAD_BYTES: usize = 320;
-/// Which of the two counts, and how the last process ended.
+/// The byte that selects the primary slot and records whether the shutdown was clean.
 const STATE_BYTE: usize = 9;
 
-/// Where a bit flipped.
+/// The region of the file that contains a flipped bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Region {
     Head,
-    /// Written with the last operation: a crash might have torn it.
+    /// Written by the last operation, so a flip resembles a torn write.
     Latest,
     Older,
     Free,
 }
 
-/// What became of the flips of a region.
+/// The outcomes of the flips in one region.
 #[derive(Clone, Copy, Debug, Default)]
 struct Fate {
     noticed: usize,
-    /// All that is kept was found as it was.
+    /// The stored state was read back unchanged.
     harmless: usize,
 }
 
 type Fates = BTreeMap<Region, Fate>;
 
-/// No flipped bit changes what is found: it is noticed, or it is where nothing is kept.
+/// A flipped bit never changes the recovered state: it is either detected or in unused space.
 #[test]
 fn a_flipped_bit_is_noticed_or_harmless() {
     let mut fates = Fates::new();
@@ -74,7 +74,7 @@ async fn flip_everywhere(seed: u64, fates: &mut Fates) {
     }
 }
 
-/// The bits to flip: one of every byte of the head and of every sector, more where it matters most.
+/// Chooses the bits to flip: one in each header byte and each used sector, and more in the critical places.
 fn places(bytes: &[u8], is_latest: impl Fn(usize) -> bool, dice: &mut Dice) -> Vec<(usize, u8)> {
     let mut places: Vec<(usize, u8)> = (0..8).map(|bit| (STATE_BYTE, bit)).collect();
     places.extend((0..HEAD_BYTES).map(|byte| (byte, dice.below(8) as u8)));
@@ -107,14 +107,15 @@ fn region(bytes: &[u8], byte: usize, is_latest: impl Fn(usize) -> bool) -> Regio
     }
 }
 
-/// Whether the damage keeps the node from starting; if not, all is as it was, and stays so.
+/// Returns whether the corruption prevents startup. Otherwise checks that the state is intact, and stays so
+/// after a write.
 async fn is_noticed(flipped: Vec<u8>, kept: &Kept, place: &str) -> bool {
     let platter = Platter::holding(flipped);
     let mut storage = match Storage::open(&platter).await {
         Ok(storage) => storage,
         Err(fault) => {
             assert!(fault.to_string().starts_with("the control database"), "{place}: {fault}");
-            // A node that is started again and again does not get used to it.
+            // Repeated restarts must not turn the corruption into a wrong state.
             if let Ok(again) = Storage::open(&platter).await {
                 assert!(kept.may_be(&again.kept().unwrap()), "{place}");
             }

@@ -1,4 +1,4 @@
-//! A disk that is full, from any write on.
+//! Simulates a disk that fills up at any write.
 
 use super::{
     dice::Dice,
@@ -9,19 +9,20 @@ use super::{
 use crate::control::disk::Fault;
 
 const OPERATIONS: usize = 40;
-/// One of so many operations is tried from the start of the node to its end, the others by themselves.
+/// One in this many operations is also tested with the disk filling up during startup and shutdown.
 const WHOLE_LIVES: usize = 8;
 
-/// What was looked at.
+/// Coverage counters.
 #[derive(Default)]
 struct Seen {
     /// Points at which the disk was full.
     points: usize,
-    /// Those of them at which the node had not started yet.
+    /// Points at which the disk was full during startup.
     starting: usize,
 }
 
-/// What is not acknowledged may be there or not; the error says why; with room again all of it is whole.
+/// An unacknowledged write may or may not survive, the error names the cause, and the database is intact once
+/// there is space again.
 #[test]
 fn a_full_disk_loses_nothing_that_was_acknowledged() {
     let mut seen = Seen::default();
@@ -50,16 +51,16 @@ async fn fill_up_everywhere(seed: u64, seen: &mut Seen) {
     }
 }
 
-/// A node starts, does one thing, and ends.
+/// A node starts, performs one operation, and shuts down.
 struct Life<'a> {
     before: &'a Mark,
     operation: &'a Operation,
-    /// What is on the disk without the operation, and with it.
+    /// The stored state without the operation, and with it.
     possible: [Kept; 2],
 }
 
 impl Life<'_> {
-    /// How much it asks of the disk until it has started, has done the thing, and has ended.
+    /// The number of disk steps after startup, after the operation, and after shutdown.
     async fn steps(&self) -> [usize; 3] {
         let platter = Platter::holding(self.before.bytes.clone());
         let mut storage = self.start(&platter).await.unwrap();
@@ -76,7 +77,7 @@ impl Life<'_> {
         Ok(storage)
     }
 
-    /// It lives on a disk that takes so many writes, and is looked at once there is room again.
+    /// Runs on a disk that is full after `capacity` steps, then checks the state on a disk with free space.
     async fn fill_up(&self, room: usize, dice: &mut Dice, point: &str) {
         let platter = Platter::holding(self.before.bytes.clone());
         platter.fill_up_after(room, dice.below(8) * SECTOR);
@@ -95,7 +96,7 @@ impl Life<'_> {
     }
 }
 
-/// The error says why. Nothing is acknowledged by it.
+/// Checks that the error names the full disk. Returns false: the operation is not acknowledged.
 fn is_named(error: &str, point: &str) -> bool {
     assert!(error.contains("no space left on device"), "{point}: {error}");
     false

@@ -1,4 +1,4 @@
-//! What a seed has a node write to its log, and what must be found afterwards.
+//! Random histories of storage operations, and a model of the state that they must leave.
 
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 
@@ -25,24 +25,24 @@ use crate::control::{
 use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Command, Founding, MapFile, Node};
 
-/// The node whose disk it is.
+/// The node that owns the disk.
 const ME: NodeId = NodeId(1);
 
-/// What is found on a disk.
+/// The state stored on a disk.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Kept {
     pub(super) vote: Option<Vote>,
     pub(super) entries: BTreeMap<u64, Entry>,
     pub(super) purged: Option<LogId>,
     pub(super) snapshot: Option<(SnapshotMeta, Vec<u8>)>,
-    /// As last written.
+    /// The commit index as last written.
     pub(super) committed: Option<LogId>,
-    /// The commit point is written lazily: it may be lost back to here.
+    /// The commit index is written without fsync, so a crash may roll it back as far as this.
     pub(super) surely_committed: Option<LogId>,
 }
 
 impl Kept {
-    /// Whether that is what a disk may hold of this.
+    /// Whether `found` is a valid result of recovering this state.
     pub(super) fn may_be(&self, found: &Kept) -> bool {
         let Kept { committed, surely_committed, .. } = found.clone();
         *found == Kept { committed, surely_committed, ..self.clone() }
@@ -50,7 +50,7 @@ impl Kept {
             && committed <= self.committed
     }
 
-    /// The last entry, be it there or purged.
+    /// The id of the last entry, even if it is purged.
     fn last(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).max(self.purged)
     }
@@ -66,23 +66,23 @@ impl Kept {
     }
 }
 
-/// What openraft asks of the storage.
+/// A request of openraft to the storage.
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
     Vote(Vote),
     Append(Vec<Entry>),
     Truncate(LogId),
-    /// Saves the commit point, and applies what it commits.
+    /// Saves the commit index, and applies the committed entries.
     Commit(Vec<Entry>),
     Build(SnapshotMeta, Vec<u8>),
     Install(SnapshotMeta, Vec<u8>),
     Purge(LogId),
-    /// The process ends in good order, and starts again.
+    /// A clean shutdown and a restart.
     Restart,
 }
 
 impl Operation {
-    /// What is to be found after it.
+    /// The expected state after the operation.
     pub(super) fn after(&self, before: &Kept) -> Kept {
         let mut kept = before.clone();
         match self {
@@ -104,12 +104,12 @@ impl Operation {
             }
             Operation::Restart => {}
         }
-        // Every write that is synced takes along what was written lazily.
+        // Every synced write also makes earlier lazy writes durable.
         kept.surely_committed = kept.committed;
         kept
     }
 
-    /// How the tests count it.
+    /// The name of the variant, for coverage counts.
     fn kind(&self) -> &'static str {
         match self {
             Operation::Vote(_) => "vote",
@@ -124,21 +124,21 @@ impl Operation {
     }
 }
 
-/// What a seed has a node do, one after the other.
+/// Generates a sequence of operations from a seed.
 pub(super) struct Script {
     dice: Dice,
-    /// As after the last operation.
+    /// The expected state after the last operation.
     kept: Kept,
     term: u64,
     leader: u64,
-    /// Applies what is committed, so that it is known what snapshots are to be.
+    /// Applies the committed entries, to produce the expected snapshots.
     shadow: Machine,
     applied: Option<LogId>,
     operations: Vec<Operation>,
 }
 
 impl Script {
-    /// At least so many operations, and some of each kind.
+    /// Generates at least `count` operations, including every kind.
     pub(super) async fn of(seed: u64, count: usize) -> Vec<Operation> {
         let disk = Arc::new(Disk::open(None).unwrap());
         let mut script = Script {
@@ -191,7 +191,7 @@ impl Script {
         self.push(Operation::Vote(vote));
     }
 
-    /// The entries that a cluster begins with.
+    /// Appends the first entries of a cluster.
     fn found(&mut self) {
         let node = |id: NodeId| Node {
             id,
@@ -218,7 +218,7 @@ impl Script {
         self.push(Operation::Append(entries));
     }
 
-    /// So many entries for the end of the log.
+    /// Generates `count` entries for the end of the log.
     fn entries(&mut self, count: u64) -> Vec<Entry> {
         let next = self.kept.last().max(self.kept.covered()).map_or(0, |last| last.index + 1);
         let entries = (next..next + count).map(|index| {
@@ -227,7 +227,7 @@ impl Script {
                 1..4 => EntryPayload::Normal(
                     Command::GrantSessions { count: self.dice.between(1, 9) as u32 }.into(),
                 ),
-                // Long enough for pages of its own.
+                // Large enough to fill several pages.
                 4 if self.dice.chance(40) => {
                     let features = (0..self.dice.between(20, 90)).map(|number| format!("{number:0200}"));
                     EntryPayload::Normal(model(&format!("m{index}"), b"", features.collect()).into())
@@ -280,7 +280,7 @@ impl Script {
         self.push(Operation::Purge(to));
     }
 
-    /// A leader that is far ahead sends a snapshot, which stands in for the whole log.
+    /// Installs a snapshot from a leader that is far ahead, which replaces the whole log.
     async fn install(&mut self) {
         let Some(last) = self.kept.last() else { return };
         let rest = self.kept.between(self.applied, last);
@@ -294,7 +294,7 @@ impl Script {
     }
 }
 
-/// A node's storage, in use.
+/// A node's open storage.
 pub(super) struct Storage {
     pub(super) log: Log,
     pub(super) machine: Machine,
@@ -302,18 +302,18 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    /// Opens what a disk holds, as a node does.
+    /// Opens the storage on a disk, as a starting node does.
     pub(super) async fn open(platter: &Platter) -> Result<Self, Fault> {
         let backend = platter.clone();
         let opened = spawn_blocking(move || Opened::read(ME, Disk::on(backend)?, Blobs::in_memory()));
         let Opened { disk, machine, .. } = opened.await.unwrap_or_else(|ended| Err(Fault::of(ended)))?;
         let mut log = Log::new(Arc::clone(&disk));
-        // openraft asks for it first; what is damaged is found again by whoever looks.
+        // openraft calls this first. Later reads report any corruption again.
         let _ = log.get_log_state().await;
         Ok(Storage { log, machine, disk })
     }
 
-    /// All that is found.
+    /// Reads the whole stored state.
     pub(super) fn kept(&self) -> Result<Kept, Fault> {
         let entries: Vec<Entry> = self.disk.entries(..)?;
         let committed = self.disk.fact::<Option<LogId>>(Fact::Committed)?.flatten();
@@ -327,7 +327,7 @@ impl Storage {
         })
     }
 
-    /// Applies what is committed, as openraft does at a start.
+    /// Applies the committed entries, as openraft does at startup.
     pub(super) async fn catch_up(&mut self, kept: &Kept) {
         let (applied, _) = self.machine.applied_state().await.unwrap();
         if let Some(committed) = kept.committed.filter(|committed| Some(*committed) > applied) {
@@ -335,7 +335,7 @@ impl Storage {
         }
     }
 
-    /// All but a restart.
+    /// Performs an operation. The caller handles restarts.
     pub(super) async fn perform(&mut self, operation: &Operation) -> Result<(), StorageError> {
         match operation {
             Operation::Vote(vote) => self.log.save_vote(vote).await,
@@ -357,35 +357,35 @@ impl Storage {
     }
 }
 
-/// What became of a disk.
+/// The recorded disk activity of a sequence of operations.
 pub(super) struct History {
     pub(super) steps: Vec<Step>,
-    /// After each operation, the opening as the first one.
+    /// One mark after opening, and one after each operation.
     pub(super) marks: Vec<Mark>,
-    /// The disk when the process is killed after the last operation, and when it ends in good order.
+    /// The disk image if the process is killed after the last operation, and after a clean shutdown.
     pub(super) killed: Vec<u8>,
     pub(super) closed: Vec<u8>,
 }
 
-/// An operation was acknowledged.
+/// The point at which an operation was acknowledged.
 pub(super) struct Mark {
-    /// The steps of the disk until then.
+    /// The number of disk steps so far.
     pub(super) steps: usize,
-    /// What is there from then on.
+    /// The expected state from this point on.
     pub(super) kept: Kept,
-    /// What the system reads then.
+    /// The content of the file, including unsynced writes.
     pub(super) bytes: Vec<u8>,
 }
 
 impl Mark {
-    /// What is there if the process is killed, and was so at that mark before as well.
+    /// The expected state if the process is killed here, and was also killed at the mark `before`.
     pub(super) fn at_worst(&self, before: &Mark) -> Kept {
         Kept { surely_committed: before.kept.surely_committed, ..self.kept.clone() }
     }
 }
 
 impl History {
-    /// Has a node do all that on a new disk.
+    /// Performs the operations on a new disk.
     pub(super) async fn of(operations: &[Operation]) -> Self {
         let platter = Platter::default();
         let mut storage = Storage::open(&platter).await.unwrap();
@@ -407,7 +407,8 @@ impl History {
         History { steps: platter.steps(), marks, killed, closed: platter.bytes() }
     }
 
-    /// What may be found after a crash: as after the last acknowledged operation, or with the next one as well.
+    /// The valid states after a crash at `steps`: that of the last acknowledged operation, or of the next
+    /// one.
     pub(super) fn possible(&self, steps: usize) -> Vec<&Kept> {
         let acknowledged = self.marks.partition_point(|mark| mark.steps <= steps);
         let marks = &self.marks[acknowledged.saturating_sub(1)..self.marks.len().min(acknowledged + 1)];

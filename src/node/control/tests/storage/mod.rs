@@ -1,4 +1,4 @@
-//! What is kept on disk: after a crash, with flipped bits, and with no room left.
+//! Durability of the control database under crashes, bit flips and full disks.
 
 mod crash;
 mod dice;

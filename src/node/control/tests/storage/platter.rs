@@ -1,4 +1,4 @@
-//! A disk that remembers all that was asked of it, can be full, and can be looked at as a crash would leave it.
+//! A simulated disk that records all operations, can fill up, and can produce the image left by a crash.
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -7,25 +7,25 @@ use redb::StorageBackend;
 
 use super::dice::Dice;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 pub(super) const SECTOR: usize = 512;
 
-/// A disk. Clones are the same one.
+/// A simulated disk. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Platter(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// What is read: a write counts at once, as it does for as long as the system lives.
+    /// The content that reads see. It includes unsynced writes, like the page cache.
     bytes: Vec<u8>,
     steps: Vec<Step>,
-    /// So many more steps are taken; then the disk is full.
+    /// The number of steps until the disk is full.
     room: Option<usize>,
-    /// How much of the write that finds the disk full goes there all the same.
+    /// The number of bytes that the first failing write still stores.
     last_gasp: usize,
 }
 
-/// One thing that was asked of a disk.
+/// One disk operation.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Write(usize, Vec<u8>),
@@ -34,17 +34,17 @@ pub(super) enum Step {
 }
 
 impl Platter {
-    /// A disk that holds these bytes.
+    /// Creates a disk with this content.
     pub(super) fn holding(bytes: Vec<u8>) -> Self {
         Platter(Arc::new(Mutex::new(State { bytes, ..State::default() })))
     }
 
-    /// What the system reads.
+    /// The content, including unsynced writes.
     pub(super) fn bytes(&self) -> Vec<u8> {
         self.0.lock().bytes.clone()
     }
 
-    /// How much was asked of it.
+    /// The number of steps so far.
     pub(super) fn step_count(&self) -> usize {
         self.0.lock().steps.len()
     }
@@ -53,13 +53,14 @@ impl Platter {
         self.0.lock().steps.clone()
     }
 
-    /// Takes so many more steps, then none; of the first write that is refused so many bytes go to the disk.
+    /// Makes the disk full after `steps` more steps. The first failing write still stores `partial_bytes`
+    /// bytes.
     pub(super) fn fill_up_after(&self, steps: usize, last_gasp: usize) {
         let mut state = self.0.lock();
         (state.room, state.last_gasp) = (Some(steps), last_gasp);
     }
 
-    /// Whether anything was refused.
+    /// Whether the disk has become full.
     pub(super) fn was_full(&self) -> bool {
         self.0.lock().room == Some(0)
     }
@@ -118,7 +119,7 @@ impl Step {
         }
     }
 
-    /// Where it wrote.
+    /// The byte range of a write.
     pub(super) fn written(&self) -> Option<Range<usize>> {
         match self {
             Step::Write(at, bytes) => Some(*at..at + bytes.len()),
@@ -127,7 +128,7 @@ impl Step {
     }
 }
 
-/// Writes what lies within the file.
+/// Writes the part of `written` that lies within the file.
 fn write(bytes: &mut [u8], at: usize, written: &[u8]) {
     let end = bytes.len().min(at + written.len());
     if at < end {
@@ -135,33 +136,34 @@ fn write(bytes: &mut [u8], at: usize, written: &[u8]) {
     }
 }
 
-/// How much of what was not synced outlives a crash.
+/// The unsynced writes that survive a crash.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Survives {
     Nothing,
-    /// As if only the process had ended.
+    /// All of them, as when only the process dies.
     All,
-    /// Any subset of the writes, torn between sectors, and the length as it was at some moment.
+    /// Any subset of the writes, torn at sector boundaries, and any of the file's lengths since the last
+    /// sync.
     Some,
 }
 
-/// A crash after each step of a disk in turn.
+/// Iterates over the crash points: one after each disk step.
 pub(super) struct Crashes {
     /// The disk as of the last sync.
     synced: Vec<u8>,
     unsynced: Vec<Step>,
     coming: std::vec::IntoIter<Step>,
-    /// How many steps there were before the crash.
+    /// The number of steps before the crash.
     pub(super) after: usize,
 }
 
 impl Crashes {
-    /// Of a disk that held `synced` before the first of the steps.
+    /// Starts from a disk that held `synced` before the first step.
     pub(super) fn of(synced: Vec<u8>, steps: Vec<Step>) -> Self {
         Crashes { synced, unsynced: Vec::new(), coming: steps.into_iter(), after: 0 }
     }
 
-    /// One step later; false if there is none.
+    /// Advances to the next crash point. Returns false after the last.
     pub(super) fn step(&mut self) -> bool {
         match self.coming.next() {
             Some(Step::Sync) => self.unsynced.drain(..).for_each(|step| step.perform(&mut self.synced)),
@@ -172,7 +174,7 @@ impl Crashes {
         true
     }
 
-    /// The crashes that differ at this point.
+    /// The distinct kinds of crash at this point.
     pub(super) fn kinds(&self) -> &'static [Survives] {
         match self.unsynced.is_empty() {
             true => &[Survives::Nothing],
@@ -180,7 +182,7 @@ impl Crashes {
         }
     }
 
-    /// What the crash leaves.
+    /// The disk image after the crash.
     pub(super) fn left(&self, survives: Survives, dice: &mut Dice) -> Vec<u8> {
         let mut left = self.synced.clone();
         match survives {
@@ -201,7 +203,7 @@ impl Crashes {
                     1 => write(left, *at, bytes),
                     _ => tear(left, *at, bytes, dice),
                 },
-                // The lengths of a file follow each other: what is lost of them is the end.
+                // Length changes become durable in order, so only the last ones can be lost.
                 Step::Length(_) if resizes == 0 => {}
                 Step::Length(_) => {
                     resizes -= 1;
@@ -213,7 +215,7 @@ impl Crashes {
     }
 }
 
-/// Writes some sectors of it.
+/// Writes a random subset of the sectors.
 fn tear(left: &mut [u8], at: usize, bytes: &[u8], dice: &mut Dice) {
     let mut done = 0;
     while done < bytes.len() {
