@@ -136,7 +136,7 @@ async fn a_clone_of_a_running_node_is_refused() {
     let clone =
         Options { data_dir: Some(cluster.folder(9)), durability: Durability::Sync, seeds, ..options() };
     let refusal = soon(Node::start(clone)).await.err().unwrap();
-    assert!(refusal.message.contains("runs already"), "{refusal}");
+    assert!(refusal.message.contains("is already running"), "{refusal}");
     assert!(cluster.grid(0).catalog().members().all(|member| member.incarnation.0 == 1));
     write(&cluster, 1).await;
     assert_eq!(rounds_stored(&cluster).await, 2.0);

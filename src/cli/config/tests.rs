@@ -229,7 +229,8 @@ fn a_memory_limit_is_bytes_or_a_share() {
     assert_eq!(limit(None, &environment("536870912")), Bytes(512 << 20));
     let error = refusal(None, &environment("200%"), Flags::default());
     assert!(
-        error.contains("EMBERGRID_NODE__MEMORY_LIMIT") && error.contains("`200%` is no memory limit"),
+        error.contains("EMBERGRID_NODE__MEMORY_LIMIT")
+            && error.contains("`200%` is not a valid memory limit"),
         "{error}"
     );
 }

@@ -36,7 +36,9 @@ impl Group {
                     let folder = disk.folder().ok_or_else(no_folder)?;
                     token_in(folder).map(|token| Some(token.digest()))
                 });
-                generated.await.map_err(|ended| Error::internal(format!("writing {FILE}: {ended}")))?
+                generated
+                    .await
+                    .map_err(|ended| Error::internal(format!("failed to write {FILE}: {ended}")))?
             }
         }
     }
@@ -44,16 +46,18 @@ impl Group {
 
 fn no_folder() -> Error {
     Error::invalid(
-        "this node cannot found a cluster: it has no data folder for the first administrator's token",
+        "cannot bootstrap a cluster: this node has no data directory for the first administrator's token",
     )
-    .hint("set EMBERGRID_ADMIN_TOKEN_FILE, or give the node a folder: `--data-dir DIR`")
+    .hint("set EMBERGRID_ADMIN_TOKEN_FILE, or give the node a data directory: `--data-dir DIR`")
 }
 
 /// Reads the token file, or creates it. An existing file comes from an interrupted bootstrap, and its token
 /// is the only one that the operator can have seen.
 fn token_in(folder: &Path) -> Result<AccessToken> {
     let path = folder.join(FILE);
-    let refuse = |error: io::Error| Error::internal(format!("the file `{}`: {error}", path.display()));
+    let refuse = |error: io::Error| {
+        Error::internal(format!("failed to access the file `{}`: {error}", path.display()))
+    };
     match fs::read_to_string(&path) {
         Ok(text) => text.trim().parse().map_err(|error: Error| error.within(path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -107,7 +107,7 @@ impl Blobs {
     ) -> Result<T> {
         let place = Arc::clone(&self.0);
         let done = tokio::task::spawn_blocking(move || work(&place)).await;
-        done.unwrap_or_else(|_| Err(Error::unavailable("the node is ending")))
+        done.unwrap_or_else(|_| Err(Error::unavailable("the node is shutting down")))
     }
 }
 
@@ -142,5 +142,5 @@ fn failed(path: &Path, error: &io::Error) -> Error {
         return Error::unavailable(format!("the model does not fit on the disk of `{}`", path.display()))
             .hint("free some space there, then deploy it again");
     }
-    Error::internal(format!("the model folder `{}`: {error}", path.display()))
+    Error::internal(format!("failed to access the model storage `{}`: {error}", path.display()))
 }

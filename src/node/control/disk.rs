@@ -35,13 +35,13 @@ const CACHE_BYTES: usize = 4 << 20;
 pub(super) enum Fault {
     #[error("the control database: {0}")]
     Database(#[from] redb::Error),
-    #[error("the control database holds what is not understood: {0}")]
+    #[error("the control database has a value that cannot be decoded: {0}")]
     Content(#[from] serde_json::Error),
     #[error("the control database is damaged at {0}")]
     Damaged(String),
     #[error("the control database is damaged: {0}")]
     Unreadable(String),
-    #[error("the process is ending")]
+    #[error("the node is shutting down")]
     Ending,
 }
 
@@ -52,7 +52,7 @@ impl Fault {
             Ok(panic) => {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-                Fault::Unreadable(text.unwrap_or("reading it has failed").to_owned())
+                Fault::Unreadable(text.unwrap_or("reading it caused a panic").to_owned())
             }
             Err(_) => Fault::Ending,
         }
@@ -116,7 +116,7 @@ impl Disk {
         let Some(folder) = folder else { return Disk::of(InMemoryBackend::new(), DiskSpace::of(None), None) };
         let (backend, space) = file_in(&folder).map_err(Fault::Database)?;
         if !folder.is_new() && is_blank(&backend).map_err(redb::Error::from)? {
-            return Err(Fault::Unreadable("it is empty, though the node was started before".to_owned()));
+            return Err(Fault::Unreadable("it is empty, although this node has run before".to_owned()));
         }
         let disk = Disk::of(backend, space, Some(Arc::clone(&folder)))?;
         // A full disk blocks metadata changes, but need not prevent startup.

@@ -81,8 +81,8 @@ impl DiskSpace {
             self.is_full.send_if_modified(|is_full| !mem::replace(is_full, true));
             if retries.is_multiple_of(RETRIES_A_MESSAGE) {
                 tracing::error!(
-                    "the disk of the data folder is full: rows are served, but no metadata can be changed; free some \
-                     space, and the node goes on by itself"
+                    "the disk of the data directory is full: rows are served, but no metadata can be \
+                     changed; free some space, and the node resumes automatically"
                 );
             }
             thread::sleep(RETRY_EVERY);
@@ -104,7 +104,7 @@ pub(super) fn is_out_of_space(error: &io::Error) -> bool {
 
 /// The error for a metadata change on a full disk.
 pub(super) fn full() -> Error {
-    Error::unavailable("the disk of the data folder is full: no metadata can be changed")
+    Error::unavailable("the disk of the data directory is full: no metadata can be changed")
         .hint("free some space there, then try again; rows are served meanwhile")
 }
 

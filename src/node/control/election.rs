@@ -143,7 +143,7 @@ impl Group {
         let would_win = votes && self.may_stand(&voters, nodes, &self.canvass(&voters).await);
         let stands = self.election_timer.lock().asked(would_win, random());
         if stands && let Err(fatal) = self.raft.trigger().elect().await {
-            tracing::warn!("this node cannot stand for election: {fatal}");
+            tracing::warn!("failed to start an election: {fatal}");
         }
     }
 
@@ -173,9 +173,10 @@ impl Group {
         let catalog = self.catalog();
         let name = catalog.member(ahead).map_or_else(|| ahead.to_string(), |member| member.node.name.clone());
         tracing::error!(
-            "this node does not lead, because the node `{name}` has committed changes of the metadata that it lacks: a data \
-             folder was put back from a copy. If no other node is elected, stop all, and put the current folder back or run \
-             `embergrid cluster force-new` on the folder of `{name}`"
+            "this node cannot become the leader: it lacks metadata changes that the node `{name}` has \
+             committed, so a data directory was restored from a copy. If no other node is elected, stop all \
+             nodes, then restore the current directory or run `embergrid cluster force-new` on the directory \
+             of `{name}`"
         );
     }
 

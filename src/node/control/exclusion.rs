@@ -11,7 +11,8 @@ use super::{
 };
 use embergrid_base::types::{Error, Incarnation, Result};
 
-const ONE_FOLDER: &str = "a data folder belongs to one process. To add a node, start it with an empty folder. If this process is the original and was paused, keep its folder and stop the clone";
+const ONE_FOLDER: &str = "a data directory belongs to one process. To add a node, start it with an empty \
+    directory. If this process is the original and was paused, keep its directory and stop the clone";
 
 impl Group {
     /// Waits until this process is fenced, and returns the reason. `incarnation` is its own, once that is
@@ -28,8 +29,11 @@ impl Group {
         tokio::select! {
             why = refused => Error::conflict(why).hint(ONE_FOLDER),
             Ok(_) = catalog.wait_for(|catalog| is_replaced(catalog.member(self.me.id).map(|me| me.incarnation))) => {
-                Error::conflict(format!("another process has started as the node {}, with a copy of its data folder", self.me.id))
-                    .hint(ONE_FOLDER)
+                Error::conflict(format!(
+                    "another process has started as the node {}, with a copy of its data directory",
+                    self.me.id
+                ))
+                .hint(ONE_FOLDER)
             }
             Ok(_) = diverged.wait_for(|has_diverged| *has_diverged) => diverged_error(),
         }
@@ -54,8 +58,14 @@ fn replaces(entry: &LogId, committed: &LogId) -> bool {
 }
 
 fn diverged_error() -> Error {
-    Error::conflict("this node has committed changes of the metadata that the cluster lacks: a data folder was put back from a copy")
-        .hint("the files are kept, and may have the only current rows: do not delete them. Stop the node that was started from the copy, and start the others without it; the runbook tells what to do if they elect no leader")
+    Error::conflict(
+        "this node has committed metadata changes that the cluster lacks: a data directory was restored from \
+         a copy",
+    )
+    .hint(
+        "do not delete this node's files: they may have the only current rows. Stop the node that was \
+         started from the copy, and start the others without it; if they elect no leader, see the runbook",
+    )
 }
 
 #[cfg(test)]

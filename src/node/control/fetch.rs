@@ -52,7 +52,7 @@ impl Group {
         let catalog = self.catalog();
         let version = catalog.model_versions().find(|version| version.digest == digest);
         let bytes = version.map(|version| version.bytes).ok_or_else(|| {
-            Error::not_found(format!("the cluster has no model whose bytes have the digest {digest}"))
+            Error::not_found(format!("the cluster has no model file with the digest {digest}"))
         })?;
         self.fetch_sized(digest, bytes).await
     }
@@ -94,13 +94,15 @@ impl Group {
                 answer.ok_or_else(|| Error::not_found(format!("node {node} does not have it either")))?;
             if total != bytes || part.is_empty() || (found.len() + part.len()) as u64 > bytes {
                 return Err(Error::internal(format!(
-                    "node {node} has {total} bytes of it, where {bytes} were expected"
+                    "expected {bytes} bytes, but the copy on node {node} has {total}"
                 )));
             }
             found.extend_from_slice(&part);
         }
         if Digest::of(&found) != digest {
-            return Err(Error::internal(format!("what node {node} sent is damaged")));
+            return Err(Error::internal(format!(
+                "the copy from node {node} is damaged: its digest does not match"
+            )));
         }
         Ok(found.freeze())
     }

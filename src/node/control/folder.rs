@@ -23,9 +23,9 @@ const DATABASE: &str = "control.redb";
 const FORMAT: u32 = 2;
 
 /// The hint for an unusable data directory.
-pub(super) const RESTORE: &str = "free some room if the disk is full; if the folder is damaged, \
-     empty it: the node joins the others as a new one, or is filled by `embergrid restore` if it is alone. In a cluster, \
-     never put back a copy of a data folder";
+pub(super) const RESTORE: &str = "if the disk is full, free some space. If the data directory is damaged, \
+    empty it: the node then joins its cluster as a new node; refill a single node with `embergrid restore`. \
+    In a cluster, never restore a data directory from a copy";
 
 /// A data directory, locked by this process.
 #[derive(Debug)]
@@ -55,8 +55,8 @@ impl Folder {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let refuse = |error: io::Error| {
-            Error::invalid(format!("the data folder `{}` cannot be used: {error}", path.display()))
-                .hint("give a folder that this user may write to: `--data-dir DIR`")
+            Error::invalid(format!("the data directory `{}` cannot be used: {error}", path.display()))
+                .hint("choose a directory that this user can write to: `--data-dir DIR`")
         };
         create(path).map_err(refuse)?;
         let lock =
@@ -65,10 +65,10 @@ impl Folder {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(Error::conflict(format!(
-                    "the data folder `{}` is in use by another node",
+                    "the data directory `{}` is in use by another node",
                     path.display()
                 ))
-                .hint("stop that node, or give this one a folder of its own: `--data-dir DIR`"));
+                .hint("stop that node, or give this one its own directory: `--data-dir DIR`"));
             }
             Err(TryLockError::Error(error)) => return Err(refuse(error)),
         }
@@ -126,17 +126,22 @@ fn known(folder: &Path, bytes: &[u8]) -> Result<Known> {
 
 fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
     let damaged = |what: &str| Error::invalid(format!("{place}: {what}")).hint(RESTORE);
-    let text = str::from_utf8(bytes).map_err(|_| damaged("this is no text"))?;
+    let text = str::from_utf8(bytes).map_err(|_| damaged("the file is not valid UTF-8"))?;
     let NodeFile { format, node, new, sum } = read_toml(place, text).map_err(|error| error.hint(RESTORE))?;
     if sum != sum_of(format, &node, new) {
-        return Err(damaged("the sum is not that of the node"));
+        return Err(damaged("the checksum does not match"));
     }
     if format != FORMAT {
-        return Err(Error::invalid(format!("{place}: the folder has format {format}, and this release reads {FORMAT}"))
-            .hint("start the release that has written it; `map export` and `map load` move its rows to a new folder"));
+        return Err(Error::invalid(format!(
+            "{place}: the data directory has format {format}, but this release reads format {FORMAT}"
+        ))
+        .hint(
+            "start the release that wrote it; `map export` and `map load` can move its rows to a new \
+             directory",
+        ));
     }
     let id = u64::from_str_radix(&node, 16).ok().filter(|id| *id != 0);
-    let id = id.ok_or_else(|| damaged(&format!("`{}` is not a node's id", node.escape_debug())))?;
+    let id = id.ok_or_else(|| damaged(&format!("`{}` is not a valid node id", node.escape_debug())))?;
     Ok(Known { node: NodeId(id), is_new: new })
 }
 
@@ -224,8 +229,8 @@ pub(super) const TEMPORARY: &str = ".part";
 
 /// Cryptographically random bytes, for keys and tokens.
 pub(super) fn random_bytes() -> Result<[u8; 32]> {
-    let random =
-        generate(&SystemRandom::new()).map_err(|_| Error::internal("the system gives no random numbers"))?;
+    let random = generate(&SystemRandom::new())
+        .map_err(|_| Error::internal("failed to get random numbers from the system"))?;
     Ok(random.expose())
 }
 

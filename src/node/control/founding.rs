@@ -79,7 +79,7 @@ impl Group {
             Some(1) => return self.found_alone(options, search).await,
             None if !options.has_seeds => return self.found_alone(options, search).await,
             None => {
-                search.waits_for = "a node of a cluster: none is found at the seeds".to_owned();
+                search.waits_for = "a cluster to join: none was found at the seeds".to_owned();
                 return self.check_whom_it_counts_on(search).await;
             }
             Some(expected) => usize::try_from(expected).unwrap_or(usize::MAX),
@@ -92,11 +92,11 @@ impl Group {
             Plan::Ask(others) => others,
             Plan::Wait(missing) => {
                 let nodes = if missing == 1 { "node" } else { "nodes" };
-                search.waits_for = format!("{missing} more {nodes} to found a cluster of {expected}");
+                search.waits_for = format!("{missing} more {nodes} to form a cluster of {expected}");
                 return Ok(None);
             }
             Plan::Follow(first) => {
-                search.waits_for = format!("node {first} to found a cluster of {expected}");
+                search.waits_for = format!("node {first} to bootstrap a cluster of {expected}");
                 search.followed += u32::from(search.is_timed);
                 if search.followed < FOLLOWS {
                     return Ok(None);
@@ -108,7 +108,7 @@ impl Group {
         let counted = self.ask_to_count(&others).await;
         if counted.len() + 1 < expected || !self.birth.lock().found() {
             self.birth.lock().give_up();
-            search.waits_for = format!("{} nodes that found a cluster with this one", expected - 1);
+            search.waits_for = format!("{} nodes to agree to form a cluster with this one", expected - 1);
             return Ok(None);
         }
         self.found(options, counted).await.map(Some)
@@ -140,7 +140,7 @@ impl Group {
         let (Some((on, round)), Some(net)) = (self.birth.lock().counts_on(), &self.net) else {
             return Ok(None);
         };
-        search.waits_for = format!("node {on}, which founds the cluster");
+        search.waits_for = format!("node {on} to bootstrap the cluster");
         if self.seen().contains_key(&on) {
             search.unseen = 0;
             if net.call(on, &Reckon { round }, ANSWERING).await == Ok(false) {
@@ -185,9 +185,11 @@ impl Group {
             | Outcome::Refused(error)
             | Outcome::Elsewhere(_, error)
             | Outcome::Unknown(error) => return Err(error),
-            Outcome::Applied { .. } => return Err(Error::internal("the cluster was not founded")),
+            Outcome::Applied { .. } => {
+                return Err(Error::internal("failed to bootstrap the cluster: unexpected response"));
+            }
         };
-        tracing::info!("the cluster {cluster:016x} is founded");
+        tracing::info!("bootstrapped the cluster {cluster:016x}");
         if let Some(net) = &self.net {
             net.introduce(started.incarnation, cluster);
         }

@@ -145,8 +145,8 @@ impl Control {
         tending::warn_of_two(&catalog);
         if self.started.new_generation {
             tracing::warn!(
-                "the only node has restarted: its rows were in memory, so every partition begins a new generation; \
-                 maps, models and bindings are kept"
+                "the only node has restarted: its rows were in memory and are lost, so every partition \
+                 begins a new generation; maps, models and bindings are kept"
             );
         }
         Ok(())
@@ -264,7 +264,7 @@ impl Control {
                 }
             }
         });
-        Error::internal(format!("a part of the control group has failed: {}", panicked.await))
+        Error::internal(format!("a task of the control group has failed: {}", panicked.await))
     }
 
     async fn consensus_failed(&self) -> Error {
@@ -355,6 +355,6 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
 
 async fn stop(raft: &Raft) {
     if let Err(error) = raft.shutdown().await {
-        tracing::warn!("the control group did not end cleanly: {error}");
+        tracing::warn!("failed to shut down the control group cleanly: {error}");
     }
 }

@@ -58,7 +58,10 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
             group.belongs(from)?;
         }
         if join.node.id != from.node {
-            return Err(Error::invalid(format!("node {} cannot start node {}", from.node, join.node.id)));
+            return Err(Error::invalid(format!(
+                "node {} cannot join on behalf of node {}",
+                from.node, join.node.id
+            )));
         }
         group.record(join).await
     });
@@ -74,7 +77,7 @@ impl Group {
         let _one_at_a_time = self.membership.lock().await;
         let catalog = self.confirmed().await?;
         if !catalog.is_founded() {
-            return Err(Error::unavailable("the cluster is being founded"));
+            return Err(Error::unavailable("the cluster is still being bootstrapped"));
         }
         catalog.check_release(&join.node.name, join.node.format)?;
         if join.found.as_ref().is_some_and(|found| found.is_later_than(&catalog)) {
@@ -113,7 +116,7 @@ impl Group {
             | Outcome::Refused(error)
             | Outcome::Elsewhere(_, error)
             | Outcome::Unknown(error) => Err(error),
-            Outcome::Applied { .. } => Err(Error::internal("the start of the node was not recorded")),
+            Outcome::Applied { .. } => Err(Error::internal("failed to record the start of the node")),
         }
     }
 
@@ -129,13 +132,21 @@ impl Group {
         let added = self.raft.add_learner(node.id.0, BasicNode::new(&node.peer_address), false);
         match tokio::time::timeout(JOINING, added).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(Error::unavailable(format!("the node could not be added: {error}"))),
+            Ok(Err(error)) => Err(Error::unavailable(format!("failed to add the node: {error}"))),
             Err(_) => Err(Error::deadline("a quorum of the control group has not answered in time")),
         }
     }
 }
 
 fn metadata_behind(node: &Node) -> Error {
-    Error::conflict(format!("the rows of the node `{}` are newer than the cluster's metadata: its `control.redb`, or the data folder of the node that leads, was put back from an earlier copy", node.name))
-        .hint("nothing was changed. If another node was started from a copy, stop that one. Otherwise put back the `control.redb` that belongs to these rows, or go on with this one by `embergrid cluster force-new`, which gives up the maps that it does not know")
+    Error::conflict(format!(
+        "the rows of the node `{}` are newer than the cluster's metadata: its `control.redb`, or the \
+         leader's data directory, was restored from an earlier copy",
+        node.name
+    ))
+    .hint(
+        "nothing was changed. If another node was started from a copy, stop that one. Otherwise restore the \
+         `control.redb` that belongs to these rows, or continue with the current one by running `embergrid \
+         cluster force-new`, which drops the maps that it does not know",
+    )
 }

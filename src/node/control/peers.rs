@@ -131,7 +131,7 @@ impl Peers {
     fn net_of_leader(&self) -> Result<Net> {
         match self.speaks.load(Ordering::Relaxed) {
             true => self.net(),
-            false => Err(Error::unavailable("this node leads, but no majority answers")),
+            false => Err(Error::unavailable("this leader has no quorum")),
         }
     }
 }

@@ -148,7 +148,7 @@ impl Group {
         let answer = tokio::select! {
             answer = net.call(to, &proposal, DECIDING + APPLYING) => answer,
             () = supplanted(self.leadership.clone(), to, term) => {
-                Err(Error::unavailable(format!("node {to} led the control group, and leads it no more")))
+                Err(Error::unavailable(format!("node {to} is no longer the leader of the control group")))
             }
         };
         match answer {
@@ -167,7 +167,7 @@ impl Group {
         response: Result<Response>,
     ) -> std::result::Result<Result<Response>, CallError> {
         self.wait_applied(index, APPLYING).await.map(|()| response).map_err(|error| {
-            let why = "the command was decided, but this node has not heard of it yet";
+            let why = "the change is committed, but not applied on this node yet";
             CallError::Unknown(Error { message: format!("{why}: {}", error.message).into(), ..error })
         })
     }
@@ -186,7 +186,8 @@ impl Group {
     pub(super) async fn decide(&self, submission: impl Into<Submission>) -> Outcome {
         let submission = submission.into();
         if !self.leads() {
-            let error = Error::unavailable(format!("node {} does not lead the control group", self.me.id));
+            let error =
+                Error::unavailable(format!("node {} is not the leader of the control group", self.me.id));
             return Outcome::Elsewhere(self.leader(), error);
         }
         if let Err(error) = check_size(&submission) {
@@ -273,7 +274,7 @@ impl Group {
         let written = tokio::select! {
             written = timeout(DECIDING, self.raft.client_write(submission)) => written,
             () = self.disk.space.filled() => {
-                let hint = "free some space there: then the change is made, unless the node ends before";
+                let hint = "free some space there: the change is then applied, unless the node stops first";
                 return Outcome::Unknown(disk_space::full().hint(hint));
             }
         };
@@ -283,11 +284,11 @@ impl Group {
                 index: written.log_id.index,
                 response: written
                     .data
-                    .unwrap_or_else(|| Err(Error::internal("the control group has no answer"))),
+                    .unwrap_or_else(|| Err(Error::internal("the control group returned no response"))),
             },
-            Ok(Err(RaftError::APIError(error))) => {
-                Outcome::Unknown(Error::unavailable(format!("the control group could not decide: {error}")))
-            }
+            Ok(Err(RaftError::APIError(error))) => Outcome::Unknown(Error::unavailable(format!(
+                "the control group failed to commit the change: {error}"
+            ))),
             Ok(Err(RaftError::Fatal(fatal))) => Outcome::Unknown(failed(fatal)),
             Err(_) => {
                 Outcome::Unknown(Error::deadline("a quorum of the control group has not answered in time"))
@@ -300,7 +301,7 @@ impl Group {
 fn in_doubt(error: Error) -> Error {
     match error.hint {
         Some(_) => error,
-        None => error.hint("the change may still be made: look whether it was before you repeat it"),
+        None => error.hint("the change may still be applied: check whether it was before you retry"),
     }
 }
 
@@ -352,11 +353,11 @@ fn is_metadata(command: &Command) -> bool {
 
 fn check_size(submission: &Submission) -> Result<()> {
     let bytes = serde_json::to_vec(submission)
-        .map_err(|error| Error::internal(format!("a command cannot be written: {error}")))?
+        .map_err(|error| Error::internal(format!("failed to encode a command: {error}")))?
         .len();
     if bytes > MOST_BYTES {
-        return Err(Error::invalid(format!("the definition takes {bytes} bytes"))
-            .hint(format!("the cluster keeps up to {MOST_BYTES} for one")));
+        return Err(Error::invalid(format!("the definition is too large: {bytes} bytes"))
+            .hint(format!("the limit is {MOST_BYTES} bytes")));
     }
     Ok(())
 }

@@ -52,6 +52,7 @@ pub(super) fn config(has_peers: bool) -> Result<Arc<Config>> {
         install_snapshot_timeout: SNAPSHOT_PART_MS,
         ..Config::default()
     };
-    let config = config.validate().map_err(|error| Error::internal(format!("the control group: {error}")))?;
+    let config =
+        config.validate().map_err(|error| Error::internal(format!("invalid Raft configuration: {error}")))?;
     Ok(Arc::new(config))
 }

@@ -26,7 +26,7 @@ const CATCHING_UP: Duration = Duration::from_secs(10);
 /// The delay before the first log message about a wait, and the interval of later ones.
 const SAY_AFTER: Duration = Duration::from_secs(3);
 const SAY_EVERY: Duration = Duration::from_secs(60);
-const OUTDATED: &str = "Its replicas count as damaged, and are brought up to date from the others. Where there is none, \
+const OUTDATED: &str = "Its replicas count as damaged, and are updated from other replicas. If there are none, \
     `embergrid cluster status` shows the partitions as lost";
 
 /// The state of a node's attempts to join.
@@ -113,7 +113,7 @@ impl Group {
             Ok(Joined::Recorded { incarnation, new_generation, index, is_outdated }) => {
                 if is_outdated {
                     tracing::error!(
-                        "the data folder is a copy from before this node's last start. {OUTDATED}"
+                        "the data directory is a copy from before this node's last start. {OUTDATED}"
                     );
                 }
                 self.catch_up(index).await?;
@@ -178,7 +178,7 @@ impl Group {
             return self.found(options, Vec::new()).await;
         }
         if !self.is_sole_voter().await {
-            return Err(Error::invalid("the data folder is that of a node in a cluster of several").hint(
+            return Err(Error::invalid("the data directory belongs to a cluster of several nodes").hint(
                 "give it the cluster's secret: EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE",
             ));
         }
@@ -189,7 +189,7 @@ impl Group {
             }
             Joined::Refused(error) => Err(error),
             Joined::At(_) | Joined::Elsewhere { .. } => {
-                Err(Error::internal("the start of the node was not recorded"))
+                Err(Error::internal("failed to record the start of the node"))
             }
         }
     }
@@ -213,7 +213,10 @@ impl Group {
     pub(super) async fn lead(&self) -> Result<()> {
         let mut leadership = self.leadership.clone();
         let leads = timeout(LEADING, leadership.wait_for(|leadership| leadership.is_me)).await;
-        leads.map_err(|_| failed("a sole voter does not lead"))?.map(drop).map_err(failed)?;
+        leads
+            .map_err(|_| failed("the only voter did not become the leader in time"))?
+            .map(drop)
+            .map_err(failed)?;
         // A restarted leader may not have applied all the entries that it has acknowledged.
         self.confirmed().await.map(drop)
     }

@@ -37,7 +37,10 @@ impl Survivor {
     /// Reads a data directory without changing it.
     pub async fn open(data_dir: &Path) -> Result<Self> {
         let no_cluster = || {
-            Error::invalid(format!("`{}` is not the data folder of a node in a cluster", data_dir.display()))
+            Error::invalid(format!(
+                "`{}` is not the data directory of a node in a cluster",
+                data_dir.display()
+            ))
         };
         // Opening would initialise a new node in any directory.
         if !folder::database(data_dir).exists() {

@@ -91,8 +91,8 @@ impl Group {
         };
         match changed {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!("the voters could not be changed: {error}"),
-            Err(_) => tracing::warn!("the voters could not be changed: a quorum has not answered in time"),
+            Ok(Err(error)) => tracing::warn!("failed to change the voters: {error}"),
+            Err(_) => tracing::warn!("failed to change the voters: no quorum answered in time"),
         }
     }
 
@@ -131,6 +131,6 @@ impl Group {
 /// Warns that a cluster of two nodes cannot fail over.
 pub(super) fn warn_of_two(catalog: &Arc<Catalog>) {
     if catalog.members().count() == 2 {
-        tracing::warn!("the cluster has two nodes: it cannot fail over, a third one would let it");
+        tracing::warn!("the cluster has two nodes: it cannot fail over; add a third node");
     }
 }

@@ -25,8 +25,7 @@ use embergrid_base::types::{Error, NodeId};
 /// (QUIC Retry).
 const MAX_HANDSHAKES: usize = 64;
 /// The close reason when the same node opens a newer connection.
-const SUPERSEDED: &str =
-    "the node has connected again: if this process did not, another one runs with a copy of its data folder";
+const SUPERSEDED: &str = "the node has connected again: if this process did not, another one runs with a copy of its data directory";
 /// A reader yields to other tasks after this many bytes. Reading buffered data from quinn never yields by
 /// itself, and the copy of a partition is a long stream.
 const YIELD_BYTES: usize = 64 << 10;

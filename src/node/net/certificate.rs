@@ -56,7 +56,7 @@ fn description(key: &KeyPair) -> CertificateParams {
 }
 
 fn failed(fault: rcgen::Error) -> Error {
-    Error::internal(format!("a certificate for clients' connections could not be made: {fault}"))
+    Error::internal(format!("failed to create a certificate for client connections: {fault}"))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ impl From<Fault> for Error {
 pub fn encode_into<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<(), Fault> {
     bincode::serde::encode_into_std_write(value, out, standard())
         .map(drop)
-        .map_err(|error| Fault(format!("a message cannot be encoded: {error}")))
+        .map_err(|error| Fault(format!("failed to encode a message: {error}")))
 }
 
 /// Encodes a value.
@@ -44,7 +44,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
         0x1001..=0x1_0000 => within::<{ 8 << 16 }, T>(bytes),
         0x1_0001..=0x10_0000 => within::<{ 8 << 20 }, T>(bytes),
         0x10_0001..=0x400_0000 => within::<{ 8 << 26 }, T>(bytes),
-        more => Err(Fault(format!("a message of {more} bytes"))),
+        more => Err(Fault(format!("a message of {more} bytes is too long to decode"))),
     }
 }
 
@@ -52,8 +52,8 @@ fn within<const LIMIT: usize, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fa
     let limited: Configuration<LittleEndian, Varint, Limit<LIMIT>> = standard().with_limit::<LIMIT>();
     match bincode::serde::borrow_decode_from_slice(bytes, limited) {
         Ok((value, read)) if read == bytes.len() => Ok(value),
-        Ok((_, read)) => Err(Fault(format!("a message ends {} bytes early", bytes.len() - read))),
-        Err(error) => Err(Fault(format!("a message cannot be decoded: {error}"))),
+        Ok((_, read)) => Err(Fault(format!("a message has {} trailing bytes", bytes.len() - read))),
+        Err(error) => Err(Fault(format!("failed to decode a message: {error}"))),
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
             assert!(decode::<Sample>(&bytes[..end]).is_err(), "{end}");
         }
         let longer = [&bytes[..], &[0]].concat();
-        assert_eq!(decode::<Sample>(&longer).unwrap_err().to_string(), "a message ends 1 bytes early");
+        assert_eq!(decode::<Sample>(&longer).unwrap_err().to_string(), "a message has 1 trailing bytes");
     }
 
     #[test]

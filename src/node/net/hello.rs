@@ -83,7 +83,7 @@ impl Hello {
         }
         if mine.node == others.node {
             let text = format!(
-                "both nodes have the id {}: the data folder was copied, or the node dialled itself",
+                "both nodes have the id {}: the data directory was copied, or the node dialled itself",
                 mine.node
             );
             return Err(Refusal::new(Reason::Itself, text));

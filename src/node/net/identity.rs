@@ -187,7 +187,7 @@ fn configs(
 }
 
 fn failed(fault: impl std::fmt::Display) -> Error {
-    Error::internal(format!("the node's certificate could not be made: {fault}"))
+    Error::internal(format!("failed to create the node's certificate: {fault}"))
 }
 
 #[cfg(test)]

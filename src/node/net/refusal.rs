@@ -125,7 +125,7 @@ impl Refusal {
     pub(super) fn duplicate(node: NodeId, address: &str) -> Self {
         Refusal::new(
             Reason::Duplicate,
-            format!("the node {node} runs already at {address}: its data folder was copied"),
+            format!("the node {node} is already running at {address}: its data directory was copied"),
         )
     }
 

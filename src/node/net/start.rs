@@ -189,7 +189,7 @@ fn with_framed<M: Serialize, T>(lane: Lane, message: &M, push: impl FnOnce(&[u8]
         let pushed = match framed {
             Ok(()) => Some(push(scratch)),
             Err(error) => {
-                tracing::error!("a message for the {} lane is dropped: {error}", lane.name());
+                tracing::error!("dropped a message for the {} lane: {error}", lane.name());
                 None
             }
         };
@@ -205,6 +205,6 @@ fn random() -> Result<u64> {
     let mut bytes = [0; 8];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| Error::unavailable("the system provides no random numbers"))?;
+        .map_err(|_| Error::unavailable("failed to get random numbers from the system"))?;
     Ok(u64::from_le_bytes(bytes))
 }

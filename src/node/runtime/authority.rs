@@ -15,7 +15,7 @@ impl Grid {
             return Ok(authority);
         }
         self.add_authority(true).await?;
-        in_force().ok_or_else(|| Error::internal("an authority was added, and is not there"))
+        in_force().ok_or_else(|| Error::internal("the new CA is missing from the catalog"))
     }
 
     /// Announces a new CA. Nodes keep using the active one until they are [switched](Self::switch_authority).

@@ -122,7 +122,7 @@ impl Grid {
             return Ok(page);
         }
         if backups.0.lock().len() >= MAX_OPEN {
-            return Err(Error::overloaded("too many backups are under way").hint("wait for one to end"));
+            return Err(Error::overloaded("too many backups are in progress").hint("wait for one to finish"));
         }
         let reader = shared.read(partition, |reader| reader.begun().map(|()| reader.clone()))?;
         let (sender, snapshot) = oneshot::channel();

@@ -22,7 +22,7 @@ impl Grid {
     /// Waits until no forwarded operation is in progress here, or until the timeout.
     pub(super) async fn finish_forwarded(&self) {
         if tokio::time::timeout(FORWARDED_WITHIN, self.inner.forwarded.closed()).await.is_err() {
-            tracing::debug!("operations that other nodes have forwarded are left unanswered");
+            tracing::debug!("timed out waiting for forwarded operations to finish");
         }
     }
 

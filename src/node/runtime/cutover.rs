@@ -26,7 +26,7 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
         if latest.version > view.borrow().version
             && let Err(error) = cut_over(&grid, &latest, &view).await
         {
-            tracing::error!(%error, version = %latest.version, "this node cannot follow the catalog");
+            tracing::error!(%error, version = %latest.version, "failed to switch to a new catalog version");
             is_behind = true;
         } else {
             // No partition scores with a removed version any more. Free it in a task: freeing waits for trial
@@ -96,7 +96,7 @@ pub(super) async fn others_reached(grid: &Grid, version: CatalogVersion) {
         let net = net.clone();
         async move {
             if let Err(error) = net.call(node, &AwaitView { version }, OTHERS_PATIENCE).await {
-                tracing::debug!(%node, %error, "a node is late to cut over");
+                tracing::debug!(%node, %error, "failed to wait for another node's cutover");
             }
         }
     });

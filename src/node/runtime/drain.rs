@@ -61,12 +61,12 @@ impl Grid {
     /// then announces the shutdown. `progress` is called periodically with the replicas that remain.
     pub async fn leave(&self, within: Duration, mut told: impl FnMut(Burden)) {
         if timeout(within, self.hand_over(&mut told)).await.is_err() {
-            tracing::warn!("not all that this node holds was taken over within {} s", within.as_secs());
+            tracing::warn!("failed to hand over all replicas within {} s", within.as_secs());
             self.resign().await;
         }
         self.finish_forwarded().await;
         if self.has_heirs() && !matches!(timeout(GOODBYE, self.say_goodbye()).await, Ok(Ok(()))) {
-            tracing::warn!("the others could not be told that this node ends: they find out by its silence");
+            tracing::warn!("failed to announce shutdown: the other nodes will detect it by timeout");
         }
     }
 
@@ -78,7 +78,7 @@ impl Grid {
                 tokio::select! {
                     given_away = self.give_away(told) => match given_away {
                         Ok(()) => return,
-                        Err(error) => tracing::warn!("what this node holds could not be given away: {error}"),
+                        Err(error) => tracing::warn!("failed to hand over this node's replicas: {error}"),
                     },
                     () = self.alone() => {}
                 }
@@ -87,8 +87,8 @@ impl Grid {
                 return;
             }
             tracing::warn!(
-                "rows are in the memory of this node alone: it waits for another node to take them over; a second \
-                 signal ends it at once"
+                "some rows exist only in this node's memory: waiting for another node to take them over; a \
+                 second signal stops this node at once"
             );
             sleep(TELL_EVERY).await;
         }
@@ -161,7 +161,7 @@ impl Grid {
             }
         };
         if timeout(RESIGNING, resigned).await.is_err() {
-            tracing::warn!("the others may have no majority in the control group without this node");
+            tracing::warn!("failed to hand over this node's vote: the control group may lose its quorum");
         }
     }
 

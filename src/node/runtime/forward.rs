@@ -153,11 +153,11 @@ impl Outgoing {
         }
         let why = match grid.call_node(self.to, &self.forwarded, WITHIN).await {
             Ok(answers) if answers.len() == self.origins.len() => return answers,
-            Ok(_) => "it answered something else than it was asked".into(),
+            Ok(_) => "its response does not match the request".into(),
             Err(error) => error.message,
         };
         let lost = Error::unavailable(format!("forwarded to node {}: {why}", self.to))
-            .hint("whether it took effect is not known: read the row");
+            .hint("the write may have taken effect: read the row to check");
         vec![Err(lost); self.origins.len()]
     }
 }

@@ -387,7 +387,8 @@ impl Grid {
     fn resume(&self, text: &str, map: &Map, filter: u64) -> Result<Vec<Start>> {
         let token = Token::decode(text, &self.inner.shared.token_key)?;
         let refuse = |what: &str| {
-            Err(Error::invalid(format!("the token is of another {what}")).hint("subscribe without a token"))
+            Err(Error::invalid(format!("the token belongs to another {what}"))
+                .hint("subscribe without a token"))
         };
         if token.map != map.id {
             return refuse("map");

@@ -68,14 +68,14 @@ impl InferenceQueue {
     ) -> Result<T> {
         let room = self.bytes.clone().try_acquire_many_owned(bytes.clamp(REQUEST_BYTES, QUEUE_BYTES) as u32);
         let room = room.map_err(|_| {
-            Error::overloaded("too many requests wait for models on this node").hint("retry in a moment")
+            Error::overloaded("too many inference requests are queued on this node").hint("retry in a moment")
         })?;
         let turn = self.runs.clone().acquire_owned().await;
         let running = runtime.spawn_blocking(move || {
             let _permits = (room, turn);
             work()
         });
-        running.await.map_err(|error| Error::internal(format!("running the model failed: {error}")))?
+        running.await.map_err(|error| Error::internal(format!("failed to run the model: {error}")))?
     }
 }
 

@@ -28,7 +28,9 @@ impl Lanes {
     /// Starts `count` threads, at least one.
     pub fn start(count: usize) -> Result<Self> {
         let lanes = (0..count.max(1)).map(Lane::start).collect::<std::io::Result<Vec<_>>>();
-        lanes.map(Lanes).map_err(|error| Error::internal(format!("cannot start the threads: {error}")))
+        lanes
+            .map(Lanes)
+            .map_err(|error| Error::internal(format!("failed to start the connection threads: {error}")))
     }
 
     /// The runtime handle of each thread.

@@ -54,30 +54,33 @@ impl fmt::Display for News<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             News::Joined(node) => write!(f, "{} ({}) has joined the cluster", node.name, node.id),
-            News::Down(node) => write!(f, "{} ({}) is down: it was not heard in time", node.name, node.id),
+            News::Down(node) => {
+                write!(f, "{} ({}) is down: its heartbeats have timed out", node.name, node.id)
+            }
             News::Left(node) => write!(f, "{} ({}) has left: it was drained", node.name, node.id),
             News::Restarts(node) => {
-                write!(f, "{} ({}) restarts: the cluster waits for it", node.name, node.id)
+                write!(f, "{} ({}) is restarting: the cluster waits for it", node.name, node.id)
             }
             News::Overdue(node) => write!(
                 f,
-                "{} ({}) is down: its time to restart is up, or another node has failed or stops",
+                "{} ({}) is down: it did not restart in time, or another node has failed or is stopping",
                 node.name, node.id
             ),
             News::DiskFault(node) => write!(
                 f,
-                "the disk of {} ({}) is full or hangs: the other nodes take over until it is well",
+                "the disk of {} ({}) is full or hangs: the other nodes take over until it recovers",
                 node.name, node.id
             ),
             News::Up(node) => write!(f, "{} ({}) is up again", node.name, node.id),
             News::Took(partitions) => write!(f, "this node is the primary of {partitions} more partitions"),
             News::Recovered(partitions) => write!(
                 f,
-                "{partitions} partitions go on from the newest copy on disk: their last writes may be missing"
+                "{partitions} partitions resume from the newest copy on disk: their last writes may be missing"
             ),
             News::Waived(partitions) => write!(
                 f,
-                "{partitions} restarted partitions go on without a comparison with their other copies, whose nodes are silent"
+                "{partitions} restarted partitions resume without comparing their other copies, whose nodes \
+                 are unreachable"
             ),
             News::Diverged(partitions) => write!(
                 f,
@@ -85,7 +88,8 @@ impl fmt::Display for News<'_> {
             ),
             News::Lost(partitions) => write!(
                 f,
-                "{partitions} partitions are lost: nobody has all their rows; `embergrid cluster reset-lost` goes on with what is left"
+                "{partitions} partitions are lost: no node has all their rows; run `embergrid cluster \
+                 reset-lost` to continue with the remaining rows"
             ),
         }
     }

@@ -7,7 +7,7 @@ pub fn raise_open_files() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     if let Err(error) = raised {
-        tracing::warn!("the limit of open files is not raised: {error}");
+        tracing::warn!("failed to raise the limit on open files: {error}");
     }
     // None: there is no limit.
     let limit = if raised.is_ok() { maximum } else { current };

@@ -53,12 +53,12 @@ async fn propose(
             Outcome::Applied(response)
         }
         Err(CallError::NotDone(error)) => {
-            tracing::debug!(%error, "changes of configurations were not taken");
+            tracing::debug!(%error, "configuration changes were rejected");
             Outcome::NotTaken
         }
         // The primaries learn the outcome from the epoch, or ask again.
         Err(CallError::Unknown(error)) => {
-            tracing::debug!(%error, "changes of configurations have an unknown outcome");
+            tracing::debug!(%error, "the outcome of configuration changes is unknown");
             Outcome::Unknown
         }
     };
@@ -70,11 +70,12 @@ async fn propose(
 fn settle(shared: &Weak<Shared>, Settled { refused, removed, stale }: Settled) {
     if stale > 0 {
         tracing::warn!(
-            "{stale} replicas on other nodes have restarted without writes that they had acknowledged: their disks are behind, and they are sent what they lack"
+            "{stale} replicas on other nodes have restarted without writes that they had acknowledged: their \
+             disks are behind, and the missing writes are sent again"
         );
     }
     if removed > 0 {
-        tracing::warn!("{removed} replicas on other nodes did not answer in time, and are copied anew");
+        tracing::warn!("{removed} replicas on other nodes did not answer in time, and will be copied again");
     }
     let Some(shared) = shared.upgrade() else { return };
     for refused in refused {

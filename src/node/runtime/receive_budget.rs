@@ -55,7 +55,7 @@ impl ReceiveShare {
         let ReceiveBudget { free, most } = &self.budget;
         let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));
         taken.map_err(|_| {
-            Error::overloaded(format!("uploads and bodies of requests take up the {most} bytes allowed"))
+            Error::overloaded(format!("uploads and request bodies have reached their limit of {most} bytes"))
                 .hint("try again in a moment; the limit is `server.receive_bytes`")
         })?;
         self.bytes.fetch_add(bytes, Relaxed);

@@ -38,8 +38,9 @@ impl RetryBudget {
 fn final_error(mut error: Error) -> Error {
     if error.class == Class::NotPrimary {
         error.class = Class::Unavailable;
-        error =
-            error.hint("nothing was done: retry in a moment; if it lasts, see `embergrid cluster status`");
+        error = error.hint(
+            "nothing was done: retry in a moment; if the error persists, see `embergrid cluster status`",
+        );
     }
     error
 }

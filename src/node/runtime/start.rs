@@ -128,8 +128,8 @@ impl Node {
             error = task_failed(&mut self.tasks) => error,
             error = disk_failed(&self.grid) => error,
             Ok(_) = is_broken.wait_for(|is_broken| *is_broken) => {
-                Error::internal("there is a fault in the node, which makes its rows unreliable")
-                    .hint("its log has more; please report it")
+                Error::internal("an internal error has made this node's rows unreliable")
+                    .hint("see the node's log for details, and please report this bug")
             }
         }
     }
@@ -152,7 +152,7 @@ async fn task_failed(tasks: &mut JoinSet<()>) -> Error {
     loop {
         match tasks.join_next().await {
             Some(Ok(())) => {}
-            Some(Err(panic)) => return Error::internal(format!("a part of the node has failed: {panic}")),
+            Some(Err(panic)) => return Error::internal(format!("a task of the node has failed: {panic}")),
             None => return pending().await,
         }
     }
@@ -177,7 +177,7 @@ fn holds_alone(grid: &Grid) -> bool {
 /// Runs disk I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Error::internal(format!("the start has failed: {error}")))?
+    done.map_err(|error| Error::internal(format!("failed to start the node: {error}")))?
 }
 
 /// Starts the peer network, if a cluster secret is configured.
@@ -188,7 +188,8 @@ async fn start_net(options: &Options, opened: &Opened, metrics: &Arc<Metrics>) -
     let listen = &options.peer_listen;
     let found = tokio::net::lookup_host(listen).await.map(|mut found| found.next());
     let listen = found.ok().flatten().ok_or_else(|| {
-        Error::invalid(format!("cannot listen for peers at {listen}")).hint("addresses are written host:port")
+        Error::invalid(format!("cannot listen for peers at {listen}"))
+            .hint("expected an address of the form host:port")
     })?;
     let net = Net::start(
         net::Options {
@@ -263,7 +264,7 @@ async fn start_workers(
         meters: Meters::new(&metrics),
         metrics,
         pool: Pool::start(score_threads)
-            .map_err(|error| Error::internal(format!("the score pool did not start: {error}")))?,
+            .map_err(|error| Error::internal(format!("failed to start the score pool: {error}")))?,
         storage,
         inline_us: options.inline_us,
         token_key: TokenKey::derive(first.cluster, &first.derive_key(TOKENS)?),
@@ -336,9 +337,7 @@ async fn wait_until_settled(grid: &Grid) {
         }
     };
     if tokio::time::timeout(SERVE_WITHIN, waiting).await.is_err() {
-        tracing::warn!(
-            "this node does not serve all that it holds yet: `embergrid cluster status` tells more"
-        );
+        tracing::warn!("this node does not serve all its partitions yet: see `embergrid cluster status`");
     }
 }
 

@@ -227,9 +227,7 @@ impl Supervision {
         let since_us = self.last_beacon_us.replace(now_us).unwrap_or(now_us);
         let silent = Duration::from_micros(now_us.saturating_sub(since_us));
         if silent >= self.failure_timeout {
-            tracing::warn!(
-                "this node stood still for {silent:.1?}: it was stopped, or has too little of a processor"
-            );
+            tracing::warn!("this node stalled for {silent:.1?}: it was paused, or is starved of CPU time");
         }
     }
 

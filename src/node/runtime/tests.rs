@@ -134,7 +134,7 @@ async fn a_subscription_gives_rows_then_changes_and_resumes_from_its_token() {
     let changes = events(&mut resumed, 2).await;
     assert_eq!(changes, [(EventKind::Updated, 398), (EventKind::Updated, 399)]);
     let other = grid.subscribe("m", None, EventKinds::ALL, Some(&token), true).err().unwrap();
-    assert_eq!((other.class, &*other.message), (Class::Invalid, "the token is of another condition"));
+    assert_eq!((other.class, &*other.message), (Class::Invalid, "the token belongs to another condition"));
     node.shutdown().await;
 }
 

@@ -20,7 +20,7 @@ pub fn runtime() -> Result<Runtime> {
         .worker_threads(processors().div_ceil(2))
         .enable_all()
         .build()
-        .map_err(|error| Error::internal(format!("cannot start the threads: {error}")))
+        .map_err(|error| Error::internal(format!("failed to start the runtime's threads: {error}")))
 }
 
 /// Returns the result of a task; `None` if it was cancelled by shutdown. A panic propagates to the caller and

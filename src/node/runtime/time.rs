@@ -127,16 +127,17 @@ pub(super) async fn watch(grid: Grid) {
 fn tell(before: ClockStatus, status: ClockStatus) {
     match (before.skew_ms, status.skew_ms) {
         (Some(_), None) => tracing::warn!(
-            "this node does not know the time, because no other clock confirms its own: no row expires, and writes with a \
-             time to live and events are refused; start the other nodes, or set the clocks right. If this clock is right \
-             and the others are gone, run `embergrid cluster reset-time` at this node"
+            "this node does not know the time, because no other clock confirms its own: no row expires, and \
+             writes with a time to live and events are refused; start the other nodes, or correct the \
+             clocks. If this clock is correct and the others are gone, run `embergrid cluster reset-time` at \
+             this node"
         ),
         (None, Some(_)) => tracing::info!("this node knows the time now"),
         _ => {}
     }
     match (before.wrong_by_ms(), status.wrong_by_ms()) {
         (None, Some(ms)) => tracing::warn!(
-            "the clock of this machine is {} {} cluster time, and is not used: set it right",
+            "the clock of this machine is {} {} cluster time, and is not used: correct it",
             rough_duration(ms.unsigned_abs()),
             if ms > 0 { "ahead of" } else { "behind" }
         ),
@@ -145,8 +146,8 @@ fn tell(before: ClockStatus, status: ClockStatus) {
     }
     if let (None, Some(ms)) = (before.partitions_ahead_ms, status.partitions_ahead_ms) {
         tracing::warn!(
-            "partition time is {} ahead of the clock: rows expire late, and windows read empty; if the clock is right now, \
-             run `embergrid cluster reset-time`",
+            "partition time is {} ahead of the clock: rows expire late, and windows read empty; if the clock \
+             is correct now, run `embergrid cluster reset-time`",
             rough_duration(ms)
         );
     }

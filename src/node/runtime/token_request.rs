@@ -44,7 +44,7 @@ impl TokenRequest {
         let request =
             TokenRequest { user: user.to_owned(), expires_at: Timestamp(clock.now().wall.0 + VALID_MS) };
         let refuse = |error| {
-            Error::invalid(format!("the data folder `{}` cannot be used: {error}", data_dir.display()))
+            Error::invalid(format!("the data directory `{}` cannot be used: {error}", data_dir.display()))
                 .hint("run this on the node's machine, as the user that runs the node")
         };
         request.write(data_dir).map_err(refuse)?;
@@ -60,8 +60,11 @@ impl TokenRequest {
                 break;
             }
         }
-        Err(Error::unavailable(format!("no node with the data folder `{}` has answered", data_dir.display()))
-            .hint("start the node, and wait until it has joined its cluster"))
+        Err(Error::unavailable(format!(
+            "no node with the data directory `{}` has answered",
+            data_dir.display()
+        ))
+        .hint("start the node, and wait until it has joined its cluster"))
     }
 
     fn write(&self, data_dir: &Path) -> io::Result<()> {
@@ -96,7 +99,7 @@ impl Grid {
             let data_dir = data_dir.clone();
             let write = move || write_whole(&data_dir, ANSWER, &serde_json::to_vec(&answer)?);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
-                tracing::error!(%error, "`{ANSWER}` cannot be written to the data folder");
+                tracing::error!(%error, "failed to write `{ANSWER}` to the data directory");
             }
         }
     }
@@ -113,8 +116,8 @@ impl Grid {
         match user {
             None => self.add_user(name, [Grant::All].into()).await,
             Some(user) if user.is_administrator() => self.rotate_token(name, Duration::ZERO).await,
-            Some(_) => Err(Error::conflict(format!("the user `{name}` is no administrator"))
-                .hint("name an administrator, or a user that is to be added as one")),
+            Some(_) => Err(Error::conflict(format!("the user `{name}` is not an administrator"))
+                .hint("name an administrator, or a new user to add as one")),
         }
     }
 }

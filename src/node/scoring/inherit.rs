@@ -33,7 +33,7 @@ fn input(port: &Port, named: &[String], old: &InputSignature, version: u32) -> R
     let width = declared_width(port)?.unwrap_or(old.width);
     if named.is_empty() && width != old.width {
         return Err(Error::invalid(format!(
-            "input `{}` takes {width} elements a row, and took {} in version {version}",
+            "input `{}` takes {width} elements per row, but took {} in version {version}",
             port.name, old.width
         ))
         .hint("add a manifest that lists its features; `embergrid init` writes one"));

@@ -31,9 +31,9 @@ pub(super) fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
             places.get(&letters(name).collect::<String>()).filter(|_| letters(name).ne(letters(own)))
         {
             return Err(Error::invalid(format!(
-                "`{name}` is feature {at} in the manifest, and {place} in the model's file"
+                "`{name}` is feature {at} in the manifest, but feature {place} in the model file"
             ))
-            .hint("list the features in the order of the training; `embergrid init` does"));
+            .hint("list the features in training order, as `embergrid init` does"));
         }
     }
     Ok(())

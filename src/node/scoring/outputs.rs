@@ -72,7 +72,7 @@ fn output(port: &Port, trial: &Tensor, named: &[String], of_numbers: OutputRole)
         (named, known) if fits(named.len()) => renamed(port, known.unwrap_or_default(), named)?,
         (named, _) => {
             return Err(Error::invalid(format!(
-                "output `{}` has {width} elements a row, the manifest gives {} labels",
+                "output `{}` has {width} elements per row, but the manifest gives {} labels",
                 port.name,
                 named.len()
             )));
@@ -112,7 +112,7 @@ fn kind(port: &Port, trial: &Tensor) -> Result<ElementKind> {
         Data::I32(_) | Data::I16(_) | Data::U16(_) | Data::I8(_) | Data::U8(_) => ElementKind::I32,
         Data::U64(_) => {
             return Err(Error::invalid(format!("output `{}` has elements of type u64", port.name))
-                .hint("no score column holds them: let the model cast them to int64"));
+                .hint("score columns cannot hold u64: cast the output to int64 in the model"));
         }
         Data::Bool(_) => ElementKind::Bool,
         Data::Str(_) => ElementKind::Str,

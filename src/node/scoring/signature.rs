@@ -42,7 +42,7 @@ impl Signature {
         let trial = try_row(model, &inputs)?;
         let width = trial.iter().fold(0, |sum: usize, tensor| sum.saturating_add(tensor.data.len()));
         if width > MAX_WIDTH {
-            let reason = format!("it gives {width} elements a row, over the limit of {MAX_WIDTH}");
+            let reason = format!("the model outputs {width} elements per row, over the limit of {MAX_WIDTH}");
             return Err(Error::invalid(reason));
         }
         Ok(Signature { outputs: super::outputs::describe(model, &trial, outputs)?, inputs })
@@ -103,7 +103,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
     let width = declared.unwrap_or(named.features.len());
     if named.features.is_empty() || named.features.len() > width {
         return Err(Error::invalid(format!(
-            "input `{}` of shape {} takes {width} features, the manifest lists {}",
+            "input `{}` of shape {} takes {width} features, but the manifest lists {}",
             port.name,
             port.shape_text(),
             named.features.len()
@@ -118,8 +118,11 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
     }
     check_order(&named.features, columns)?;
     if named.missing.is_some() && kind != ElementKind::Str {
-        return Err(Error::invalid(format!("input `{}`: missing = \"..\" is for inputs of text", port.name))
-            .hint("null = \"nan\" passes missing numbers on"));
+        return Err(Error::invalid(format!(
+            "input `{}`: missing = \"..\" applies only to text inputs",
+            port.name
+        ))
+        .hint("null = \"nan\" passes missing numbers on"));
     }
     Ok(InputSignature {
         name: port.name.clone(),
@@ -136,7 +139,7 @@ fn input(port: &Port, summary: &Summary, described: &[InputFile]) -> Result<Inpu
 fn bare_input(port: &Port, kind: ElementKind, declared: Option<usize>) -> Result<InputSignature> {
     if declared != Some(1) {
         return Err(Error::invalid(format!(
-            "nothing says which features fill the input `{}` of shape {}",
+            "no features are named for the input `{}` of shape {}",
             port.name,
             port.shape_text()
         ))
@@ -164,7 +167,7 @@ pub(super) fn declared_width(port: &Port) -> Result<Option<usize>> {
         [] | [_] => Ok(Some(1)),
         [_, Dim::Fixed(width)] if *width <= MAX_WIDTH => Ok(Some(*width)),
         [_, Dim::Fixed(width)] => Err(Error::invalid(format!(
-            "input `{}` takes {width} elements a row, over the limit of {MAX_WIDTH}",
+            "input `{}` takes {width} elements per row, over the limit of {MAX_WIDTH}",
             port.name
         ))),
         [_, _] => Ok(None),

@@ -64,19 +64,21 @@ impl Cluster {
             ),
             clock_skew: Family::new(
                 "embergrid_clock_skew_seconds",
-                "How far the clock of this machine is ahead of cluster time or behind it. Beyond 2 it is not used.",
+                "How far the clock of this machine is ahead of cluster time or behind it. Beyond 2 seconds \
+                 the clock is not used.",
                 &[],
                 Gauge::default,
             ),
             partitions_ahead: Family::new(
                 "embergrid_partition_time_ahead_seconds",
-                "How far partition time is ahead of cluster time in the partitions that this node leads; 0 up to 10.",
+                "How far partition time is ahead of cluster time in the partitions that this node leads. Up \
+                 to 10 seconds are reported as 0.",
                 &[],
                 Gauge::default,
             ),
             leader: Family::new(
                 "embergrid_control_leader",
-                "1 while the control group has a leader that can decide, as far as this node can tell, else 0.",
+                "1 while the control group has a leader with a quorum, as far as this node knows, else 0.",
                 &[],
                 Gauge::default,
             ),

@@ -193,7 +193,7 @@ impl Metrics {
             operation_durations,
             scores: Family::new(
                 "embergrid_scores_total",
-                "Rows scored by a binding, or not, and why.",
+                "Rows that a binding has tried to score, by outcome.",
                 &["binding", "model", "version", "outcome"],
                 counter,
             ),
@@ -213,13 +213,13 @@ impl Metrics {
             exec_count: Family::new("embergrid_inference_exec_count", "Batches executed.", MODEL, counter),
             queue_us: Family::new(
                 "embergrid_inference_queue_duration_us",
-                "Time that batches waited, in all.",
+                "Total time that batches waited.",
                 MODEL,
                 counter,
             ),
             infer_us: Family::new(
                 "embergrid_inference_compute_infer_duration_us",
-                "Time spent executing the model, in all.",
+                "Total time spent executing the model.",
                 MODEL,
                 counter,
             ),
@@ -241,7 +241,7 @@ impl Metrics {
             events: Family::new("embergrid_events_total", "Events sent to subscribers.", &["map"], counter),
             overruns: Family::new(
                 "embergrid_overruns_total",
-                "Subscribers too slow for their map, told so.",
+                "Overrun notices sent to subscribers that were too slow.",
                 &["map"],
                 counter,
             ),
@@ -266,7 +266,8 @@ impl Metrics {
             ),
             differences: Family::new(
                 "embergrid_replica_differences_total",
-                "Times that replicas of a partition were found to hold different rows, with too few to tell which are right.",
+                "Times that replicas of a partition were found to hold different rows, with too few replicas \
+                 to determine which are correct.",
                 &[],
                 counter,
             ),
@@ -299,7 +300,7 @@ impl Metrics {
             ),
             memory_used: Family::new(
                 "embergrid_memory_used_bytes",
-                "Memory in use. What the allocator keeps of removed rows for the next ones is not.",
+                "Memory in use, excluding freed memory that the allocator keeps for reuse.",
                 &[],
                 gauge,
             ),
@@ -312,7 +313,7 @@ impl Metrics {
             ),
             logged_bytes: Family::new(
                 "embergrid_storage_logged_bytes_total",
-                "Written to the log.",
+                "Bytes written to the log.",
                 &[],
                 counter,
             ),

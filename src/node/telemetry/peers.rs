@@ -55,7 +55,8 @@ impl Peers {
             ),
             dropped: family(
                 "embergrid_peer_messages_dropped_total",
-                "One-way messages that found no room or no connection; whoever sends them repeats them.",
+                "One-way messages dropped because the outbox was full or there was no connection. Senders \
+                 retransmit them.",
             ),
             connections: Family::new(
                 "embergrid_peer_connections",
@@ -65,7 +66,7 @@ impl Peers {
             ),
             refused: Family::new(
                 "embergrid_peers_refused_total",
-                "Connections that one of the two sides refused, and why.",
+                "Connections that either side refused, by reason.",
                 &["reason"],
                 counter,
             ),

@@ -143,7 +143,7 @@ async fn a_node_of_several_does_not_start_without_the_secret() {
     second.stop().await;
     let opened = Control::open(Some(folder.path().to_owned())).await.unwrap();
     let error = soon(Control::start(opened, options(), None)).await.err().unwrap();
-    assert_eq!(error.message, "the data folder is that of a node in a cluster of several");
+    assert_eq!(error.message, "the data directory belongs to a cluster of several nodes");
     first.stop().await;
 }
 

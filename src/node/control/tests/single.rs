@@ -116,7 +116,7 @@ fn two_nodes_cannot_share_a_data_folder() {
     assert_eq!(error.class, Class::Conflict);
     assert_eq!(
         error.message,
-        format!("the data folder `{}` is in use by another node", folder.path().display())
+        format!("the data directory `{}` is in use by another node", folder.path().display())
     );
 }
 
@@ -127,12 +127,12 @@ fn a_data_folder_that_cannot_be_used_is_named() {
     std::fs::write(&file, "x").unwrap();
     let error = life(&file, async |_| ()).unwrap_err();
     assert!(
-        error.message.starts_with(&format!("the data folder `{}` cannot be used", file.display())),
+        error.message.starts_with(&format!("the data directory `{}` cannot be used", file.display())),
         "{error}"
     );
     std::fs::write(folder.path().join("node.toml"), "format = 1\nnode = \"zz\"\nsum = \"0\"\n").unwrap();
     let error = life(folder.path(), async |_| ()).unwrap_err();
-    assert!(error.message.ends_with("node.toml: the sum is not that of the node"), "{error}");
+    assert!(error.message.ends_with("node.toml: the checksum does not match"), "{error}");
 }
 
 #[tokio::test]

@@ -205,8 +205,9 @@ impl Driver {
                 tracing::error!(
                     partition = difference.partition.0,
                     position = %difference.at,
-                    "the replicas of a partition hold different rows, and too few are left to tell which are right: \
-                     `embergrid cluster status --partitions` names them; what the primary holds is served"
+                    "the replicas of a partition hold different rows, and too few remain to determine which \
+                     are correct. The primary's rows are served; `embergrid cluster status --partitions` \
+                     lists the replicas"
                 );
             }
         }

@@ -16,7 +16,7 @@ use embergrid_core::{
 
 /// Makes all rolling features of the map ready, and computes `features` for the rows that lack them.
 pub(super) async fn backfill(target: Target, features: &[String]) -> Result<JobPart> {
-    let behind = || Error::unavailable("this node is yet to learn of the features");
+    let behind = || Error::unavailable("this node does not know the features yet");
     let plan = target.map.rolling.clone().ok_or_else(behind)?;
     let columns: Arc<[usize]> =
         features.iter().map(|name| plan.schema.column(name)).collect::<Option<_>>().ok_or_else(behind)?;

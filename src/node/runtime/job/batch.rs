@@ -36,7 +36,8 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
     let mut batch = Batch::default();
     let turn = StepBudget::new(TURN_STEPS);
     let mut batcher = Batcher::default();
-    let schema = work.target.map.map.schema().ok_or_else(|| Error::internal("a plain map is scored"))?;
+    let schema =
+        work.target.map.map.schema().ok_or_else(|| Error::internal("cannot score a map without a schema"))?;
     let mut rows = rows.into_iter();
     while !turn.is_exhausted()
         && let Some(row) = rows.next()

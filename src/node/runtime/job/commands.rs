@@ -44,7 +44,7 @@ impl Grid {
     async fn propose_job(&self, command: Command) -> Result<JobId> {
         match self.propose(command).await? {
             Response::Job { id, .. } => Ok(id),
-            other => Err(Error::internal(format!("the control group started something else: {other:?}"))),
+            other => Err(Error::internal(format!("expected a job from the control group, got {other:?}"))),
         }
     }
 

@@ -108,11 +108,11 @@ impl Driver {
         match ended {
             Ok((_, Ok(part))) => self.reports.add(job, part),
             Ok((_, Err(error))) => {
-                tracing::debug!(%job, %partition, %error, "a partition is looked through again");
+                tracing::debug!(%job, %partition, %error, "failed to process a partition of a job; retrying");
                 self.resting.insert((job, partition));
             }
             Err(error) => {
-                tracing::error!(%job, %partition, %error, "a pass ended badly");
+                tracing::error!(%job, %partition, %error, "a job's task has panicked; retrying");
                 self.resting.insert((job, partition));
             }
         }

@@ -30,7 +30,7 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duratio
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
     if !grid.has_room(partition) {
         // Scores take memory too, so the partition would reject them.
-        return Err(Error::overloaded("a node that keeps the partition has reached its memory limit"));
+        return Err(Error::overloaded("a node with a replica of the partition has reached its memory limit"));
     }
     let target = Target::new(&grid, job.map, partition)?;
     match &job.task {

@@ -68,7 +68,7 @@ impl Reports {
                 () = self.hurry.notified() => {}
             }
             while let Err(error) = self.report(grid).await {
-                tracing::warn!(%error, "the progress of a job was not reported");
+                tracing::warn!(%error, "failed to report the progress of a job");
                 tokio::time::sleep(REPORT_EVERY).await;
             }
         }

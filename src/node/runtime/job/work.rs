@@ -26,7 +26,7 @@ pub(super) struct Target {
 impl Target {
     /// Looks up the map in the view that this node's partitions have cut over to.
     pub(super) fn new(grid: &Grid, map: MapId, partition: PartitionId) -> Result<Self> {
-        let behind = || Error::unavailable("this node is yet to learn of the map");
+        let behind = || Error::unavailable("this node does not know the map yet");
         let map = grid.view().maps.get(&map).ok_or_else(behind)?.clone();
         let shared = grid.inner.shared.clone();
         let reader = shared.read(partition, |reader| Ok::<_, Error>(reader.clone()))?;
@@ -75,7 +75,7 @@ impl Work {
         binding: BindingId,
         condition: Option<&str>,
     ) -> Result<Self> {
-        let behind = || Error::unavailable("this node is yet to learn of the binding");
+        let behind = || Error::unavailable("this node does not know the binding yet");
         let binding =
             target.map.bindings.iter().find(|bound| bound.id == binding).ok_or_else(behind)?.clone();
         let filter = RowFilter::compile_at(&target.map.map, condition, job.started_at)?;

@@ -59,8 +59,8 @@ impl FromStr for MemoryLimit {
             None => Byte::parse_str(text, true).ok().map(|bytes| MemoryLimit::Bytes(bytes.as_u64())),
         };
         limit.ok_or_else(|| {
-            Error::invalid(format!("`{text}` is no memory limit"))
-                .hint("write bytes, as in `2 GiB`, or a share, as in `80%`")
+            Error::invalid(format!("`{text}` is not a valid memory limit"))
+                .hint("expected a size such as `2 GiB`, or a percentage such as `80%`")
         })
     }
 }

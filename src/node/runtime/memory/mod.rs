@@ -62,7 +62,7 @@ impl MemoryWatch {
                 limit,
                 "the memory limit is reached: writes that add bytes evict rows of caches, or are refused until rows are removed"
             ),
-            (true, false) => tracing::info!(used, limit, "there is memory for more rows again"),
+            (true, false) => tracing::info!(used, limit, "memory use is below the limit again"),
             _ => {}
         }
     }

@@ -90,7 +90,7 @@ impl Grid {
     async fn fetch_block(&self) -> Result<()> {
         let response = self.inner.control.propose(Command::GrantSessions { count: BLOCK }).await?;
         let Response::Sessions { first, count } = response else {
-            return Err(Error::internal("the control group granted something else than sessions"));
+            return Err(Error::internal("expected session ids from the control group"));
         };
         self.inner.sessions.granted.lock().push_back(first.0..first.0 + u64::from(count));
         Ok(())

@@ -29,11 +29,11 @@ impl SecretKey {
             return Ok(());
         }
         let message = match shown.is_empty() {
-            true => format!("session {session} is taken up without its secret"),
+            true => format!("cannot resume session {session} without its secret"),
             false => format!("this is not the secret of session {session}"),
         };
         Err(Error::new(Class::Denied, message)
-            .hint("show the `secret` that came with the session, or open another session"))
+            .hint("send the `secret` that came with the session, or open another session"))
     }
 
     fn sign(&self, session: SessionId) -> blake3::Hash {

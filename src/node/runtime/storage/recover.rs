@@ -26,9 +26,9 @@ const MAX_THREADS: usize = 16;
 /// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
 const RETAINED_ENTRIES: usize = 256;
 const PROGRESS_EVERY_US: u64 = 2_000_000;
-const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from other replicas. Where there is none, \
-    `embergrid cluster status` shows them as lost: put the files back and restart, if you can; then `embergrid cluster \
-    reset-lost` goes on with what can be read";
+const AFTER_DAMAGE: &str = "Partitions that may lack rows here are copied from other replicas. If there are \
+    none, `embergrid cluster status` shows them as lost: restore the files and restart if you can, then run \
+    `embergrid cluster reset-lost` to continue with the readable rows";
 
 /// The recovered rows of a node whose start is not recorded yet.
 pub(in crate::runtime) struct Recovered {
@@ -67,8 +67,8 @@ pub(in crate::runtime) fn recover(
     }
     let folder = Folder::new(path.clone());
     let space = create_folder(&path).and_then(|()| folder.space()).map_err(|error| {
-        Error::invalid(format!("the folder `{}` cannot be used: {error}", path.display()))
-            .hint("give a folder that this user may write to: `--data-dir DIR`")
+        Error::invalid(format!("the directory `{}` cannot be used: {error}", path.display()))
+            .hint("choose a directory that this user can write to: `--data-dir DIR`")
     })?;
     let clock = Clock::start();
     let recovery =
@@ -76,12 +76,16 @@ pub(in crate::runtime) fn recover(
     let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
     let replayed = replay(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {
-        tracing::info!(bytes = recovery.bytes(), ms = clock.mono_us() / 1_000, "the rows are read from disk");
+        tracing::info!(
+            bytes = recovery.bytes(),
+            ms = clock.mono_us() / 1_000,
+            "recovered the rows from disk"
+        );
     }
     let recovered = Recovered { recovery, replayed };
     recovered.warn();
     if cluster != 0 && recovered.inventory().is_none() {
-        tracing::warn!("the folder `{}` is new or was emptied. {AFTER_DAMAGE}", path.display());
+        tracing::warn!("the directory `{}` is new or was emptied. {AFTER_DAMAGE}", path.display());
     }
     Ok(Some(recovered))
 }
@@ -89,10 +93,10 @@ pub(in crate::runtime) fn recover(
 fn check_unused(path: &Path) -> Result<()> {
     if path.exists() {
         return Err(Error::invalid(format!(
-            "storage.durability is `off`, and the folder `{}` has rows",
+            "storage.durability is `off`, but the directory `{}` has rows",
             path.display()
         ))
-        .hint("set it to `async` or `sync` to keep them, or remove that folder to give them up"));
+        .hint("set it to `async` or `sync` to keep them, or remove that directory to discard them"));
     }
     Ok(())
 }
@@ -128,7 +132,7 @@ fn replay(recovery: &Recovery, limits: &Limits, seed: u64, clock: Clock) -> Resu
         let shares: Vec<_> = (0..threads).map(|number| scope.spawn(move || share(number))).collect();
         let mut all = Replayed::default();
         for share in shares {
-            all.merge(share.join().map_err(|_| Error::internal("the replay of the log has failed"))??);
+            all.merge(share.join().map_err(|_| Error::internal("failed to replay the log"))??);
         }
         Ok(all)
     })

@@ -163,8 +163,8 @@ impl StorageHandle {
         let lost = self.storage.repair(shared.now().wall);
         if let Some(file) = lost.iter().find(|file| !known.contains(file)) {
             tracing::error!(
-                "{} files of the data folder were deleted or truncated, among them `rows/{file}`. Their rows are being saved \
-                 again; exclude the folder from scripts that clean up logs",
+                "{} files in the data directory were deleted or truncated, among them `rows/{file}`. Their \
+                 rows are being saved again; exclude the directory from scripts that clean up logs",
                 lost.len()
             );
         }
@@ -186,9 +186,10 @@ impl StorageHandle {
             match (before.is_full, disk.is_full, self.storage.failure()) {
                 (false, true, Some(error)) => tracing::error!("{error}; no more writes are acknowledged"),
                 (false, true, None) => tracing::error!(
-                    "the disk of the data folder is full: writes of rows are refused until some space is freed"
+                    "the disk of the data directory is full: writes of rows are refused until some space is \
+                     freed"
                 ),
-                (true, false, _) => tracing::info!("the disk has room for rows again"),
+                (true, false, _) => tracing::info!("the disk has space for rows again"),
                 _ => {}
             }
             thread::sleep(PAUSE);
@@ -220,8 +221,9 @@ impl DiskThreads {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             shared.guard(|| shared.storage.iter().for_each(|handle| work(handle, &shared)));
         });
-        self.threads
-            .push(thread.map_err(|error| Error::internal(format!("cannot start the threads: {error}")))?);
+        self.threads.push(
+            thread.map_err(|error| Error::internal(format!("failed to start the disk threads: {error}")))?,
+        );
         Ok(())
     }
 }

@@ -92,9 +92,9 @@ pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Ve
     let queue = {
         let shared = &node.inner.shared;
         let mut lent = shared.subscribers.lent.lock();
-        let reading = lent
-            .get_mut(&(from, subscriber))
-            .ok_or_else(|| Error::unavailable("this node does not know the subscription (any more)"))?;
+        let reading = lent.get_mut(&(from, subscriber)).ok_or_else(|| {
+            Error::unavailable("this node does not know the subscription; it may have expired")
+        })?;
         reading.asked_us = shared.clock.mono_us();
         reading.queue.clone()
     };

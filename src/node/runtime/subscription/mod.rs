@@ -243,7 +243,7 @@ impl Subscription {
                 if self.parts[at].is_filled() && after != known {
                     // Never hide a gap or a duplicate from the subscriber.
                     return Err(Error::internal(format!(
-                        "the changes of partition {partition} after {after} came where those after {known} were due"
+                        "expected the changes of partition {partition} after {known}, got those after {after}"
                     ))
                     .hint("subscribe again with the last token"));
                 }

@@ -139,7 +139,7 @@ impl Drop for Reading {
             while let Ok(asked) = self.asking.try_recv() {
                 self.note(&asked);
             }
-            self.end_all(&Error::unavailable("the rows of another node are not read any more"));
+            self.end_all(&Error::unavailable("the task that reads another node's changes has failed"));
         }
     }
 }

@@ -124,7 +124,7 @@ impl Drop for Queue {
 /// The error is transient: resuming from the last token misses nothing that is still in the log.
 fn too_slow() -> Error {
     Error::unavailable("the subscriber reads too slowly, and the node needs the memory")
-        .hint("read faster, or subscribe to fewer rows; the last token resumes")
+        .hint("read faster, or subscribe to fewer rows; resume with the last token")
 }
 
 impl Item {

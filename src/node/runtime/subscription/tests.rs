@@ -85,7 +85,7 @@ async fn changes_that_do_not_follow_what_was_told_end_a_subscription_with_an_err
         }
     };
     assert_eq!(error.class, Class::Internal);
-    assert!(error.message.contains("after 1.9.70 came"), "{}", error.message);
+    assert!(error.message.contains("got those after 1.9.70"), "{}", error.message);
     node.shutdown().await;
 }
 
