@@ -13,7 +13,7 @@ use super::{
 };
 use crate::config::{Flags, Settings};
 use embergrid_node::{
-    runtime::{self, Burden},
+    runtime::{self, ReplicaCounts},
     telemetry::start_logging,
 };
 use embergrid_server::Server;
@@ -96,7 +96,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     ended
 }
 
-fn tell(Burden { primaries, backups }: Burden) {
+fn tell(ReplicaCounts { primaries, backups }: ReplicaCounts) {
     tracing::info!(
         primaries,
         backups,

@@ -11,7 +11,7 @@ use std::{
 use embergrid_base::types::{Incarnation, NodeId};
 use embergrid_client::{Client, Map};
 use embergrid_core::catalog::{Command, NodeState};
-use embergrid_node::runtime::{Burden, Grid, Options};
+use embergrid_node::runtime::{Grid, Options, ReplicaCounts};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
@@ -92,7 +92,7 @@ async fn read_all(client: &Client, written: i64) {
 }
 
 fn primaries(grid: &Grid, node: NodeId) -> usize {
-    Burden::of(node, &grid.catalog()).primaries
+    ReplicaCounts::of(node, &grid.catalog()).primaries
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,8 +102,8 @@ async fn a_drained_node_is_stopped_and_no_write_is_refused() {
     let node = cluster.grid(2).me();
     soon(cluster.grid(0).drain(node)).await.unwrap();
     cluster.wait_until("drained", |grid| grid.catalog().is_safe_to_stop(node)).await;
-    let nothing = Burden { primaries: 0, backups: 0 };
-    cluster.wait_until("nothing is left", |grid| Burden::of(node, &grid.catalog()) == nothing).await;
+    let nothing = ReplicaCounts { primaries: 0, backups: 0 };
+    cluster.wait_until("nothing is left", |grid| ReplicaCounts::of(node, &grid.catalog()) == nothing).await;
     // A query ends with the node that answers it.
     reading.end().await;
     cluster.kill(2);
@@ -121,7 +121,7 @@ async fn a_node_that_leaves_gives_away_what_it_holds_and_says_goodbye() {
     let mut told = Vec::new();
     soon(leaving.leave(Duration::from_secs(60), |burden| told.push(burden))).await;
     assert!(told.first().is_some_and(|burden| burden.primaries > 0), "{told:?}");
-    assert_eq!(Burden::of(node, &leaving.catalog()), Burden { primaries: 0, backups: 0 });
+    assert_eq!(ReplicaCounts::of(node, &leaving.catalog()), ReplicaCounts { primaries: 0, backups: 0 });
     drop(leaving);
     reading.end().await;
     cluster.kill(1);

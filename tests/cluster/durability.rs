@@ -6,7 +6,7 @@ use embergrid_client::{EventKind, Map, Subscribe, Timestamp};
 use embergrid_core::catalog::Catalog;
 use embergrid_node::{
     control::Survivor,
-    runtime::{Burden, Durability, Options},
+    runtime::{Durability, Options, ReplicaCounts},
 };
 
 use crate::{
@@ -54,7 +54,7 @@ async fn a_token_outlives_the_replicas_that_had_its_entries() {
         soon(cluster.grid(node).drain(id)).await.unwrap();
         pay(&map, round..round + 1, now).await;
         let holds_nothing =
-            |catalog: &Catalog| Burden::of(id, catalog) == Burden { primaries: 0, backups: 0 };
+            |catalog: &Catalog| ReplicaCounts::of(id, catalog) == ReplicaCounts { primaries: 0, backups: 0 };
         cluster.wait_until("it holds nothing", |grid| holds_nothing(&grid.catalog())).await;
         cluster.kill(node);
         std::fs::remove_dir_all(cluster.folder(node).join("rows")).unwrap();

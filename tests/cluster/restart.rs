@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use embergrid_client::{Client, Map};
 use embergrid_core::catalog::{Health, NodeState};
-use embergrid_node::runtime::{Burden, Durability, Options};
+use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 use serde_json::{Value, json};
 
 use crate::{
@@ -119,7 +119,7 @@ async fn a_node_without_a_log_keeps_a_last_copy_until_another_takes_it() {
     let last = cluster.grid(1).clone();
     let leaving = async {
         last.leave(Duration::from_secs(60), |_| {}).await;
-        Burden::of(last.me(), &last.catalog()).primaries
+        ReplicaCounts::of(last.me(), &last.catalog()).primaries
     };
     let (primaries, ()) = tokio::join!(biased; soon(leaving), cluster.restart(0));
     assert_eq!(primaries, 0);
@@ -145,6 +145,8 @@ async fn a_forgotten_node_that_starts_again_joins_anew_and_gets_what_it_has_miss
         set(&map, id).await;
     }
     cluster.restart(gone).await;
-    cluster.wait_until("it has its share", |grid| Burden::of(id, &grid.catalog()).primaries >= 4).await;
+    cluster
+        .wait_until("it has its share", |grid| ReplicaCounts::of(id, &grid.catalog()).primaries >= 4)
+        .await;
     assert_all_there(&map, 100).await;
 }

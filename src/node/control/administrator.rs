@@ -3,7 +3,7 @@
 use std::{fs, io, path::Path};
 
 use super::{
-    folder::{random_bytes, write_whole},
+    data_dir::{random_bytes, write_atomically},
     group::Group,
     handle::Options,
 };
@@ -33,8 +33,8 @@ impl Group {
             FirstAdministrator::Generated => {
                 let disk = self.disk.clone();
                 let generated = tokio::task::spawn_blocking(move || {
-                    let folder = disk.folder().ok_or_else(no_folder)?;
-                    token_in(folder).map(|token| Some(token.digest()))
+                    let dir = disk.dir().ok_or_else(no_data_dir)?;
+                    token_in(dir).map(|token| Some(token.digest()))
                 });
                 generated
                     .await
@@ -44,7 +44,7 @@ impl Group {
     }
 }
 
-fn no_folder() -> Error {
+fn no_data_dir() -> Error {
     Error::invalid(
         "cannot bootstrap a cluster: this node has no data directory for the first administrator's token",
     )
@@ -53,8 +53,8 @@ fn no_folder() -> Error {
 
 /// Reads the token file, or creates it. An existing file comes from an interrupted bootstrap, and its token
 /// is the only one that the operator can have seen.
-fn token_in(folder: &Path) -> Result<AccessToken> {
-    let path = folder.join(FILE);
+fn token_in(dir: &Path) -> Result<AccessToken> {
+    let path = dir.join(FILE);
     let refuse = |error: io::Error| {
         Error::internal(format!("failed to access the file `{}`: {error}", path.display()))
     };
@@ -62,7 +62,7 @@ fn token_in(folder: &Path) -> Result<AccessToken> {
         Ok(text) => text.trim().parse().map_err(|error: Error| error.within(path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let token = random_token()?;
-            write_whole(folder, FILE, format!("{}\n", token.reveal()).as_bytes()).map_err(refuse)?;
+            write_atomically(dir, FILE, format!("{}\n", token.reveal()).as_bytes()).map_err(refuse)?;
             tracing::info!("the administrator's access token is in `{}`", path.display());
             Ok(token)
         }
@@ -81,18 +81,18 @@ mod tests {
 
     #[test]
     fn a_token_is_written_once_for_its_owner_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let token = token_in(folder.path()).unwrap();
-        let path = folder.path().join(FILE);
+        let dir = tempfile::tempdir().unwrap();
+        let token = token_in(dir.path()).unwrap();
+        let path = dir.path().join(FILE);
         assert_eq!(fs::read_to_string(&path).unwrap(), format!("{}\n", token.reveal()));
-        assert_eq!(token_in(folder.path()), Ok(token));
+        assert_eq!(token_in(dir.path()), Ok(token));
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt;
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         }
         fs::write(&path, "a slip of the pen").unwrap();
-        let error = token_in(folder.path()).unwrap_err();
+        let error = token_in(dir.path()).unwrap_err();
         assert_eq!(error.message, format!("{}: this is not an access token", path.display()));
     }
 }

@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 
 use super::{
+    data_dir::{TEMPORARY, create, write_atomically},
     disk_space::is_out_of_space,
-    folder::{TEMPORARY, create, write_whole},
 };
 use embergrid_base::types::{Digest, Error, Result};
 
@@ -19,38 +19,38 @@ const MODELS: &str = "models";
 
 /// Model files by digest, in the data directory or in memory. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Blobs(Arc<Place>);
+pub struct Blobs(Arc<Store>);
 
 #[derive(Debug)]
-enum Place {
-    Folder(PathBuf),
+enum Store {
+    Directory(PathBuf),
     Memory(Mutex<BTreeMap<Digest, Bytes>>),
 }
 
 impl Blobs {
     pub(super) fn in_memory() -> Self {
-        Blobs(Arc::new(Place::Memory(Mutex::default())))
+        Blobs(Arc::new(Store::Memory(Mutex::default())))
     }
 
-    pub(super) fn in_folder(folder: &Path) -> Result<Self> {
-        let path = folder.join(MODELS);
+    pub(super) fn in_dir(dir: &Path) -> Result<Self> {
+        let path = dir.join(MODELS);
         create(&path).map_err(|error| failed(&path, &error))?;
-        Ok(Blobs(Arc::new(Place::Folder(path))))
+        Ok(Blobs(Arc::new(Store::Directory(path))))
     }
 
     /// Stores `bytes` durably. An intact existing file is not rewritten.
     pub async fn put(&self, bytes: Bytes) -> Result<Digest> {
-        self.blocking(move |place| {
+        self.blocking(move |store| {
             let digest = Digest::of(&bytes);
-            match place {
-                Place::Memory(blobs) => {
+            match store {
+                Store::Memory(blobs) => {
                     blobs.lock().unwrap_or_else(PoisonError::into_inner).insert(digest, bytes);
                 }
-                Place::Folder(folder) => {
+                Store::Directory(dir) => {
                     let name = digest.to_string();
                     // A corrupt file counts as missing.
-                    if !matches!(read_file(&folder.join(&name), digest), Ok(Some(_))) {
-                        write_whole(folder, &name, &bytes).map_err(|error| failed(folder, &error))?;
+                    if !matches!(read_file(&dir.join(&name), digest), Ok(Some(_))) {
+                        write_atomically(dir, &name, &bytes).map_err(|error| failed(dir, &error))?;
                     }
                 }
             }
@@ -61,24 +61,24 @@ impl Blobs {
 
     /// Reads the blob with this digest; `None` if this node does not have it.
     pub async fn read(&self, digest: Digest) -> Result<Option<Bytes>> {
-        self.blocking(move |place| match place {
-            Place::Memory(blobs) => {
+        self.blocking(move |store| match store {
+            Store::Memory(blobs) => {
                 Ok(blobs.lock().unwrap_or_else(PoisonError::into_inner).get(&digest).cloned())
             }
-            Place::Folder(folder) => read_file(&folder.join(digest.to_string()), digest),
+            Store::Directory(dir) => read_file(&dir.join(digest.to_string()), digest),
         })
         .await
     }
 
     /// Removes the blob with this digest, if it exists.
     pub async fn remove(&self, digest: Digest) -> Result<()> {
-        self.blocking(move |place| match place {
-            Place::Memory(blobs) => {
+        self.blocking(move |store| match store {
+            Store::Memory(blobs) => {
                 blobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&digest);
                 Ok(())
             }
-            Place::Folder(folder) => match fs::remove_file(folder.join(digest.to_string())) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(folder, &error)),
+            Store::Directory(dir) => match fs::remove_file(dir.join(digest.to_string())) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(dir, &error)),
                 _ => Ok(()),
             },
         })
@@ -87,15 +87,15 @@ impl Blobs {
 
     /// Removes all blobs except `wanted`, and temporary files left by a crash.
     pub(super) async fn keep(&self, wanted: BTreeSet<Digest>) -> Result<()> {
-        self.blocking(move |place| match place {
-            Place::Memory(blobs) => {
+        self.blocking(move |store| match store {
+            Store::Memory(blobs) => {
                 let mut blobs = blobs.lock().unwrap_or_else(PoisonError::into_inner);
                 blobs.retain(|digest, _| wanted.contains(digest));
                 Ok(())
             }
-            Place::Folder(folder) => {
+            Store::Directory(dir) => {
                 let wanted: BTreeSet<String> = wanted.iter().map(Digest::to_string).collect();
-                sweep(folder, &wanted).map_err(|error| failed(folder, &error))
+                sweep(dir, &wanted).map_err(|error| failed(dir, &error))
             }
         })
         .await
@@ -103,10 +103,10 @@ impl Blobs {
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Place) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let place = Arc::clone(&self.0);
-        let done = tokio::task::spawn_blocking(move || work(&place)).await;
+        let store = Arc::clone(&self.0);
+        let done = tokio::task::spawn_blocking(move || work(&store)).await;
         done.unwrap_or_else(|_| Err(Error::unavailable("the node is shutting down")))
     }
 }
@@ -124,8 +124,8 @@ fn read_file(path: &Path, digest: Digest) -> Result<Option<Bytes>> {
     Ok(Some(bytes.into()))
 }
 
-fn sweep(folder: &Path, wanted: &BTreeSet<String>) -> io::Result<()> {
-    for item in fs::read_dir(folder)? {
+fn sweep(dir: &Path, wanted: &BTreeSet<String>) -> io::Result<()> {
+    for item in fs::read_dir(dir)? {
         let item = item?;
         let name = item.file_name();
         let name = name.to_string_lossy();

@@ -18,10 +18,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::task::JoinError;
 
 use super::{
+    checksum::{verified, with_checksum},
+    data_dir::{self, DataDir, private},
     disk_space::{DiskSpace, WaitingBackend},
-    folder::{self, Folder, private},
-    head::{is_blank, mend},
-    seal::{sealed, unsealed},
+    redb_header::{is_blank, repair},
 };
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
@@ -107,21 +107,21 @@ pub(super) struct Disk {
     database: Database,
     pub(super) space: Arc<DiskSpace>,
     /// Keeps the directory locked until the last user of the database is gone.
-    folder: Option<Arc<Folder>>,
+    dir: Option<Arc<DataDir>>,
 }
 
 impl Disk {
     /// Opens the database in a data directory, or creates one in memory.
-    pub(super) fn open(folder: Option<Arc<Folder>>) -> Result<Self, Fault> {
-        let Some(folder) = folder else { return Disk::of(InMemoryBackend::new(), DiskSpace::of(None), None) };
-        let (backend, space) = file_in(&folder).map_err(Fault::Database)?;
-        if !folder.is_new() && is_blank(&backend).map_err(redb::Error::from)? {
+    pub(super) fn open(dir: Option<Arc<DataDir>>) -> Result<Self, Fault> {
+        let Some(dir) = dir else { return Disk::of(InMemoryBackend::new(), DiskSpace::of(None), None) };
+        let (backend, space) = file_in(&dir).map_err(Fault::Database)?;
+        if !dir.is_new() && is_blank(&backend).map_err(redb::Error::from)? {
             return Err(Fault::Unreadable("it is empty, although this node has run before".to_owned()));
         }
-        let disk = Disk::of(backend, space, Some(Arc::clone(&folder)))?;
+        let disk = Disk::of(backend, space, Some(Arc::clone(&dir)))?;
         // A full disk blocks metadata changes, but need not prevent startup.
         let _ = disk.space.reserve();
-        folder.settle().map_err(redb::Error::from)?;
+        dir.settle().map_err(redb::Error::from)?;
         Ok(disk)
     }
 
@@ -131,26 +131,22 @@ impl Disk {
         Disk::of(backend, DiskSpace::of(None), None)
     }
 
-    fn of(
-        backend: impl StorageBackend,
-        space: DiskSpace,
-        folder: Option<Arc<Folder>>,
-    ) -> Result<Self, Fault> {
+    fn of(backend: impl StorageBackend, space: DiskSpace, dir: Option<Arc<DataDir>>) -> Result<Self, Fault> {
         let space = Arc::new(space);
         let database = database_on(backend, &space).map_err(Fault::Database)?;
-        let disk = Disk { database, space, folder };
+        let disk = Disk { database, space, dir };
         disk.create_tables().map_err(Fault::Database)?;
         Ok(disk)
     }
 
     /// The path of the database file; `None` in memory.
     pub(super) fn file(&self) -> Option<PathBuf> {
-        self.folder().map(folder::database)
+        self.dir().map(data_dir::database)
     }
 
     /// The data directory; `None` in memory.
-    pub(super) fn folder(&self) -> Option<&Path> {
-        self.folder.as_deref().map(Folder::path)
+    pub(super) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref().map(DataDir::path)
     }
 
     fn create_tables(&self) -> Result<(), redb::Error> {
@@ -199,11 +195,11 @@ impl Disk {
                 log.retain_in(..=to, |_, _| false)?;
             }
             for (index, entry) in &batch.entries {
-                log.insert(index, sealed(&index.to_le_bytes(), entry).as_slice())?;
+                log.insert(index, with_checksum(&index.to_le_bytes(), entry).as_slice())?;
             }
             let mut facts = transaction.open_table(FACTS)?;
             for (fact, value) in &batch.facts {
-                facts.insert(fact.name(), sealed(fact.name().as_bytes(), value).as_slice())?;
+                facts.insert(fact.name(), with_checksum(fact.name().as_bytes(), value).as_slice())?;
             }
         }
         Ok(transaction.commit()?)
@@ -221,7 +217,7 @@ impl Disk {
             Ok(facts.get(fact.name())?.map(|value| value.value().to_vec()))
         };
         let Some(value) = read().map_err(Fault::Database)? else { return Ok(None) };
-        let bytes = unsealed(fact.name().as_bytes(), &value);
+        let bytes = verified(fact.name().as_bytes(), &value);
         let bytes = bytes.ok_or_else(|| Fault::Damaged(format!("its {}", fact.name())))?;
         Ok(Some(bytes.to_vec()))
     }
@@ -241,7 +237,7 @@ impl Disk {
         &self,
         start: u64,
         end: u64,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<Vec<T>, Fault> {
         let read = || -> Result<Vec<Stored>, redb::Error> {
             let log = self.database.begin_read()?.open_table(LOG)?;
@@ -249,7 +245,7 @@ impl Disk {
             for item in log.range(start..end)? {
                 let stored = Stored::from(item?);
                 bytes += stored.value.len();
-                if bytes > most && !raw.is_empty() {
+                if bytes > max_bytes && !raw.is_empty() {
                     break;
                 }
                 raw.push(stored);
@@ -270,15 +266,15 @@ impl Disk {
 }
 
 /// Opens or creates the database file in a data directory.
-fn file_in(folder: &Folder) -> Result<(FileBackend, DiskSpace), redb::Error> {
-    let file = folder::database(folder.path());
+fn file_in(dir: &DataDir) -> Result<(FileBackend, DiskSpace), redb::Error> {
+    let file = data_dir::database(dir.path());
     let file = private().read(true).write(true).create(true).truncate(false).open(file)?;
     let space = DiskSpace::of(Some(file.try_clone()?));
     Ok((FileBackend::new(file)?, space))
 }
 
 fn database_on(backend: impl StorageBackend, space: &Arc<DiskSpace>) -> Result<Database, redb::Error> {
-    mend(&backend)?;
+    repair(&backend)?;
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     let mut database = builder.create_with_backend(WaitingBackend { backend, space: Arc::clone(space) })?;
@@ -301,7 +297,7 @@ impl From<(AccessGuard<'_, u64>, AccessGuard<'_, &'static [u8]>)> for Stored {
 
 impl Stored {
     fn decoded<T: DeserializeOwned>(&self) -> Result<T, Fault> {
-        let bytes = unsealed(&self.index.to_le_bytes(), &self.value)
+        let bytes = verified(&self.index.to_le_bytes(), &self.value)
             .ok_or_else(|| Fault::Damaged(format!("entry {} of its log", self.index)))?;
         Ok(serde_json::from_slice(bytes)?)
     }
@@ -324,5 +320,5 @@ pub(super) async fn blocking<T: Send + 'static>(
 /// Opens the database in the directory `path`, for tests.
 #[cfg(test)]
 pub(super) fn open_at(path: &Path) -> Disk {
-    Disk::open(Some(Arc::new(Folder::open(path).unwrap()))).unwrap()
+    Disk::open(Some(Arc::new(DataDir::open(path).unwrap()))).unwrap()
 }

@@ -15,23 +15,25 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{audience::Audience, election_timer::STEP_MS, folder::random, group::Group, raft::LogId};
+use super::{
+    check_quorum::CheckQuorum, data_dir::random, election_timer::STEP_MS, group::Group, raft::LogId,
+};
 use crate::net::{Call, Net};
 use embergrid_base::types::NodeId;
 
 /// The timeout of a pre-vote request.
-const ASKING: Duration = Duration::from_millis(150);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// A majority responds to a leader within this time, barring packet loss or CPU starvation.
-const ANSWERED_MS: u64 = 300;
+const QUORUM_ACK_MS: u64 = 300;
 
 /// A pre-vote request: would the receiver vote for a candidate whose log ends at `last`?
 #[derive(Clone, Serialize, Deserialize)]
-struct Would {
+struct PreVote {
     last: Option<LogId>,
 }
 
-impl Call for Would {
+impl Call for PreVote {
     const NAME: &'static str = "control.would";
     type Answer = Ballot;
 }
@@ -79,7 +81,7 @@ impl Ballots {
 
 /// Registers the handler of pre-vote requests.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
-    group.answer(net, async |group, from, Would { last }| {
+    group.answer(net, async |group, from, PreVote { last }| {
         group.belongs(from)?;
         let has_as_much = last >= group.log.last();
         let committed = group.raft.metrics().borrow().last_applied;
@@ -91,8 +93,8 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 
 /// Runs the election timer until the group shuts down. On the leader, it clears `may_send` if no majority
 /// responds or the leader is no longer a voter, so that another node gets elected.
-pub(super) async fn watch(group: Weak<Group>, speaks: Arc<AtomicBool>) {
-    let mut audience = Audience::default();
+pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
+    let mut check_quorum = CheckQuorum::default();
     let mut steps = interval(Duration::from_millis(STEP_MS));
     // Time for which this process was paused does not count as silence of the leader.
     steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -100,8 +102,8 @@ pub(super) async fn watch(group: Weak<Group>, speaks: Arc<AtomicBool>) {
         steps.tick().await;
         let Some(group) = group.upgrade() else { return };
         let leads = group.leads();
-        let has_audience = audience.step(!leads || group.is_answered());
-        speaks.store(has_audience && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
+        let has_quorum = check_quorum.step(!leads || group.is_answered());
+        may_send.store(has_quorum && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
         if leads {
             let mut timer = group.election_timer.lock();
             timer.heard(random());
@@ -118,7 +120,7 @@ impl Group {
     /// Whether a majority has responded to this leader recently.
     fn is_answered(&self) -> bool {
         let since_ms = self.raft.metrics().borrow().millis_since_quorum_ack;
-        since_ms.is_some_and(|since_ms| since_ms < ANSWERED_MS)
+        since_ms.is_some_and(|since_ms| since_ms < QUORUM_ACK_MS)
     }
 
     /// Whether the group has a leader with a quorum, as far as this node knows.
@@ -140,8 +142,8 @@ impl Group {
     async fn stand(&self) {
         let (voters, nodes) = self.voters_and_nodes().await;
         let votes = voters.iter().any(|config| config.contains(&self.me.id));
-        let would_win = votes && self.may_stand(&voters, nodes, &self.canvass(&voters).await);
-        let stands = self.election_timer.lock().asked(would_win, random());
+        let would_win = votes && self.may_stand(&voters, nodes, &self.pre_vote(&voters).await);
+        let stands = self.election_timer.lock().finish_pre_vote(would_win, random());
         if stands && let Err(fatal) = self.raft.trigger().elect().await {
             tracing::warn!("failed to start an election: {fatal}");
         }
@@ -164,12 +166,12 @@ impl Group {
         };
         // Raft rules out such a majority unless one of its logs has lost entries.
         if timer.is_first_refusal() {
-            self.tell_behind(ahead);
+            self.log_behind(ahead);
         }
         false
     }
 
-    fn tell_behind(&self, ahead: NodeId) {
+    fn log_behind(&self, ahead: NodeId) {
         let catalog = self.catalog();
         let name = catalog.member(ahead).map_or_else(|| ahead.to_string(), |member| member.node.name.clone());
         tracing::error!(
@@ -181,7 +183,7 @@ impl Group {
     }
 
     /// Collects pre-vote responses from all known nodes, including this one.
-    async fn canvass(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
+    async fn pre_vote(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
         let own = Ballot {
             is_promised: true,
             has_more: false,
@@ -190,15 +192,15 @@ impl Group {
         };
         let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));
         let Some(net) = &self.net else { return ballots };
-        let would = Would { last: self.log.last() };
+        let request = PreVote { last: self.log.last() };
         let known = voters.iter().flatten().copied().chain(self.addresses().into_keys());
         let others: BTreeSet<NodeId> = known.filter(|node| *node != self.me.id).collect();
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for other in others {
-            let (net, would) = (net.clone(), would.clone());
-            asked.spawn(async move { (other, net.call(other, &would, ASKING).await) });
+            let (net, request) = (net.clone(), request.clone());
+            requests.spawn(async move { (other, net.call(other, &request, PRE_VOTE_TIMEOUT).await) });
         }
-        while let Some(answered) = asked.join_next().await {
+        while let Some(answered) = requests.join_next().await {
             if let Ok((other, Ok(ballot))) = answered {
                 ballots.0.insert(other, ballot);
             }

@@ -17,11 +17,11 @@ pub(super) const STEP_MS: u64 = 20;
 /// openraft's leader lease, so that the real vote is granted too.
 pub(super) const LEASE_STEPS: u32 = 16;
 /// The maximum random delay on top of the lease.
-const DRAWN_STEPS: u32 = 10;
+const JITTER_STEPS: u32 = 10;
 /// The time allowed for an election, after this node has started one or granted a pre-vote.
 const ELECTING_STEPS: u32 = 12;
 /// The time within which a silent leader is replaced, if the others can elect one.
-pub(super) const REPLACED_STEPS: u32 = LEASE_STEPS + DRAWN_STEPS + ELECTING_STEPS;
+pub(super) const REPLACED_STEPS: u32 = LEASE_STEPS + JITTER_STEPS + ELECTING_STEPS;
 
 /// Decides when this node starts a pre-vote.
 #[derive(Debug)]
@@ -45,12 +45,12 @@ pub(super) struct ElectionTimer {
 
 impl ElectionTimer {
     /// Creates a timer as if the leader had just been heard. `random` seeds the first delay.
-    pub(super) fn new(me: NodeId, has_restarted: bool, patience: Duration, dice: u64) -> Self {
+    pub(super) fn new(me: NodeId, has_restarted: bool, patience: Duration, random: u64) -> Self {
         let patience = u32::try_from(patience.as_millis() / u128::from(STEP_MS)).unwrap_or(u32::MAX);
         ElectionTimer {
             me,
             silent: 0,
-            wait: drawn(dice),
+            wait: jitter(random),
             is_asking: false,
             is_unverified: has_restarted,
             committed: None,
@@ -73,8 +73,12 @@ impl ElectionTimer {
     /// Records the last entry that other nodes have `reported` as committed. Returns a node that has ever
     /// reported one beyond `last`, the end of this node's log. In that case this node must not lead, however
     /// long it waits.
-    pub(super) fn ahead_of(&mut self, last: Option<LogId>, told: Option<(LogId, NodeId)>) -> Option<NodeId> {
-        self.committed = self.committed.max(told);
+    pub(super) fn ahead_of(
+        &mut self,
+        last: Option<LogId>,
+        reported: Option<(LogId, NodeId)>,
+    ) -> Option<NodeId> {
+        self.committed = self.committed.max(reported);
         self.committed.filter(|(committed, _)| last < Some(*committed)).map(|(_, node)| node)
     }
 
@@ -90,9 +94,9 @@ impl ElectionTimer {
     }
 
     /// Resets the timer on contact with the leader.
-    pub(super) fn heard(&mut self, dice: u64) {
+    pub(super) fn heard(&mut self, random: u64) {
         self.silent = 0;
-        self.wait = drawn(dice);
+        self.wait = jitter(random);
         self.is_asking = false;
         self.waited = None;
     }
@@ -116,32 +120,32 @@ impl ElectionTimer {
     }
 
     /// Takes the result of the pre-vote. Returns whether to start an election.
-    pub(super) fn asked(&mut self, would_win: bool, dice: u64) -> bool {
+    pub(super) fn finish_pre_vote(&mut self, would_win: bool, random: u64) -> bool {
         let stands = self.is_asking && would_win;
         if self.is_asking {
             self.is_asking = false;
-            self.wait = drawn(dice).saturating_add(if stands { ELECTING_STEPS } else { 0 });
+            self.wait = jitter(random).saturating_add(if stands { ELECTING_STEPS } else { 0 });
         }
         stands
     }
 
     /// Handles a pre-vote request, and returns whether it is granted. Granting it postpones this node's own
     /// attempt.
-    pub(super) fn would_vote(&mut self, candidate: NodeId, has_as_much: bool, dice: u64) -> bool {
+    pub(super) fn would_vote(&mut self, candidate: NodeId, has_as_much: bool, random: u64) -> bool {
         // If two nodes ask each other, the lower id wins.
         let goes_first = self.is_asking && self.me < candidate;
         let would = self.has_lost_leader() && has_as_much && !goes_first;
         if would {
             self.is_asking = false;
-            self.wait = ELECTING_STEPS.saturating_add(drawn(dice));
+            self.wait = ELECTING_STEPS.saturating_add(jitter(random));
         }
         would
     }
 }
 
-fn drawn(dice: u64) -> u32 {
+fn jitter(random: u64) -> u32 {
     // The remainder is below JITTER_STEPS, so the cast is lossless.
-    1 + (dice % u64::from(DRAWN_STEPS)) as u32
+    1 + (random % u64::from(JITTER_STEPS)) as u32
 }
 
 #[cfg(test)]
@@ -162,8 +166,8 @@ mod tests {
         ElectionTimer::new(NodeId(me), true, Duration::from_millis(5 * STEP_MS), 2)
     }
 
-    fn steps(timer: &mut ElectionTimer, most: u32) -> Option<u32> {
-        (1..=most).find(|_| timer.step())
+    fn steps(timer: &mut ElectionTimer, max: u32) -> Option<u32> {
+        (1..=max).find(|_| timer.step())
     }
 
     #[test]
@@ -172,12 +176,12 @@ mod tests {
         assert_eq!(steps(&mut timer, 10), None);
         timer.heard(4);
         assert_eq!(steps(&mut timer, 40), Some(LEASE_STEPS + 4));
-        assert!(!timer.asked(false, 0));
+        assert!(!timer.finish_pre_vote(false, 0));
         assert_eq!(steps(&mut timer, 40), Some(1));
-        assert!(timer.asked(true, 6));
+        assert!(timer.finish_pre_vote(true, 6));
         assert_eq!(steps(&mut timer, 40), Some(ELECTING_STEPS + 7));
         timer.heard(0);
-        assert!(!timer.asked(true, 0));
+        assert!(!timer.finish_pre_vote(true, 0));
     }
 
     #[test]
@@ -212,7 +216,7 @@ mod tests {
         assert!(steps(&mut one, 40).is_some() && steps(&mut two, 40).is_some());
         assert!(!one.would_vote(NodeId(2), true, 0));
         assert!(two.would_vote(NodeId(1), true, 0));
-        assert!(one.asked(true, 0));
-        assert!(!two.asked(true, 0));
+        assert!(one.finish_pre_vote(true, 0));
+        assert!(!two.finish_pre_vote(true, 0));
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use embergrid_base::types::{Error, Incarnation, Result};
 
-const ONE_FOLDER: &str = "a data directory belongs to one process. To add a node, start it with an empty \
+const ONE_PROCESS_HINT: &str = "a data directory belongs to one process. To add a node, start it with an empty \
     directory. If this process is the original and was paused, keep its directory and stop the clone";
 
 impl Group {
@@ -27,13 +27,13 @@ impl Group {
             }
         };
         tokio::select! {
-            why = refused => Error::conflict(why).hint(ONE_FOLDER),
+            why = refused => Error::conflict(why).hint(ONE_PROCESS_HINT),
             Ok(_) = catalog.wait_for(|catalog| is_replaced(catalog.member(self.me.id).map(|me| me.incarnation))) => {
                 Error::conflict(format!(
                     "another process has started as the node {}, with a copy of its data directory",
                     self.me.id
                 ))
-                .hint(ONE_FOLDER)
+                .hint(ONE_PROCESS_HINT)
             }
             Ok(_) = diverged.wait_for(|has_diverged| *has_diverged) => diverged_error(),
         }

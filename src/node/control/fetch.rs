@@ -12,7 +12,7 @@ use embergrid_base::types::{Digest, Error, NodeId, Result};
 /// The size of one requested part.
 const PART_BYTES: u64 = 8 << 20;
 /// The timeout for one part.
-const PART: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Requests a part of a model file.
 #[derive(Serialize, Deserialize)]
@@ -67,7 +67,7 @@ impl Group {
             Err(error) => tracing::warn!("{error}"),
         }
         let mut why = Error::unavailable("no other node is connected");
-        for node in self.fellows() {
+        for node in self.cluster_peers() {
             match self.fetch_from(node, digest, bytes).await {
                 Ok(found) => {
                     self.blobs.put(found.clone()).await?;
@@ -79,7 +79,7 @@ impl Group {
         Err(why.within(format_args!("the model file {digest} is missing or damaged on this node")))
     }
 
-    fn fellows(&self) -> Vec<NodeId> {
+    fn cluster_peers(&self) -> Vec<NodeId> {
         let cluster = self.cluster();
         self.seen().into_iter().filter(|(_, of)| *of == cluster).map(|(node, _)| node).collect()
     }
@@ -89,7 +89,7 @@ impl Group {
         let mut found = BytesMut::new();
         while (found.len() as u64) < bytes || found.is_empty() {
             let fetch = Fetch { digest, offset: found.len() as u64 };
-            let answer = net.call(node, &fetch, PART).await?;
+            let answer = net.call(node, &fetch, PART_TIMEOUT).await?;
             let Part { bytes: total, part: Raw(part) } =
                 answer.ok_or_else(|| Error::not_found(format!("node {node} does not have it either")))?;
             if total != bytes || part.is_empty() || (found.len() + part.len()) as u64 > bytes {

@@ -6,9 +6,9 @@ use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    birth::{Plan, plan},
+    bootstrap::{Plan, plan},
+    data_dir::{random, random_bytes},
     disk::{Batch, Fact, blocking},
-    folder::{random, random_bytes},
     group::{Group, failed},
     handle::{Options, Started},
     opened::broken,
@@ -20,57 +20,59 @@ use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::{ClusterKey, Command, Founding, Node, Response};
 
 /// The timeout of the calls in this module.
-const ANSWERING: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of consecutive polls for which a node defers to one with a lower id.
-const FOLLOWS: u32 = 15;
+const MAX_DEFERRALS: u32 = 15;
 /// A promise is released after its recipient has been unreachable for this many polls. Either that node is
 /// gone, together with any cluster that it has bootstrapped, or the cluster id will keep the two clusters
 /// apart.
-const LOST_LOOKS: u32 = 150;
+const PROMISE_EXPIRY_POLLS: u32 = 150;
 
 /// Requests a promise to join the cluster that the caller wants to bootstrap.
 #[derive(Serialize, Deserialize)]
-struct Count {
+struct RequestPromise {
     round: u64,
 }
 
 /// A granted promise: the description of the promising node, and the id of its start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Counted {
+pub(super) struct Promise {
     node: Node,
     start: u64,
 }
 
-impl Call for Count {
+impl Call for RequestPromise {
     const NAME: &'static str = "control.count";
-    type Answer = Option<Counted>;
+    type Answer = Option<Promise>;
 }
 
 /// Asks whether a bootstrap round of the receiver is still active.
 #[derive(Serialize, Deserialize)]
-struct Reckon {
+struct IsRoundActive {
     round: u64,
 }
 
-impl Call for Reckon {
+impl Call for IsRoundActive {
     const NAME: &'static str = "control.reckon";
     type Answer = bool;
 }
 
 /// Registers the handlers of the bootstrap calls.
 pub(super) fn answer(group: &Arc<Group>, net: &Net) {
-    group.answer(net, async |group, from, Count { round }| {
-        if group.cluster() != 0 || !group.birth.lock().count_on(from.node, round) {
+    group.answer(net, async |group, from, RequestPromise { round }| {
+        if group.cluster() != 0 || !group.bootstrap.lock().promise(from.node, round) {
             return Ok(None);
         }
-        Ok(Some(Counted { node: group.me.clone(), start: group.start }))
+        Ok(Some(Promise { node: group.me.clone(), start: group.start }))
     });
-    group.answer(net, async |group, _, Reckon { round }| Ok(group.birth.lock().reckons(round)));
+    group.answer(net, async |group, _, IsRoundActive { round }| {
+        Ok(group.bootstrap.lock().is_round_active(round))
+    });
 }
 
 impl Group {
     /// Takes one bootstrap step. Returns this node's start if it has bootstrapped the cluster.
-    pub(super) async fn look_for_birth(
+    pub(super) async fn try_bootstrap(
         &self,
         options: &Options,
         search: &mut Search,
@@ -80,12 +82,12 @@ impl Group {
             None if !options.has_seeds => return self.found_alone(options, search).await,
             None => {
                 search.waits_for = "a cluster to join: none was found at the seeds".to_owned();
-                return self.check_whom_it_counts_on(search).await;
+                return self.check_promise(search).await;
             }
             Some(expected) => usize::try_from(expected).unwrap_or(usize::MAX),
         };
-        if self.birth.lock().counts_on().is_some() {
-            return self.check_whom_it_counts_on(search).await;
+        if self.bootstrap.lock().promised_to().is_some() {
+            return self.check_promise(search).await;
         }
         let seen = self.seen();
         let others = match plan(self.me.id, expected, seen.keys().copied()) {
@@ -98,59 +100,59 @@ impl Group {
             Plan::Follow(first) => {
                 search.waits_for = format!("node {first} to bootstrap a cluster of {expected}");
                 search.followed += u32::from(search.is_timed);
-                if search.followed < FOLLOWS {
+                if search.followed < MAX_DEFERRALS {
                     return Ok(None);
                 }
                 search.followed = 0;
                 seen.into_keys().collect()
             }
         };
-        let counted = self.ask_to_count(&others).await;
-        if counted.len() + 1 < expected || !self.birth.lock().found() {
-            self.birth.lock().give_up();
+        let promises = self.request_promises(&others).await;
+        if promises.len() + 1 < expected || !self.bootstrap.lock().found() {
+            self.bootstrap.lock().give_up();
             search.waits_for = format!("{} nodes to agree to form a cluster with this one", expected - 1);
             return Ok(None);
         }
-        self.found(options, counted).await.map(Some)
+        self.found(options, promises).await.map(Some)
     }
 
     async fn found_alone(&self, options: &Options, search: &mut Search) -> Result<Option<Started>> {
-        let is_free = self.birth.lock().found_alone();
+        let is_free = self.bootstrap.lock().found_alone();
         match is_free {
             true => self.found(options, Vec::new()).await.map(Some),
-            false => self.check_whom_it_counts_on(search).await,
+            false => self.check_promise(search).await,
         }
     }
 
     /// Requests promises from `others`, and returns those that are granted.
-    async fn ask_to_count(&self, others: &[NodeId]) -> Vec<Counted> {
-        let (Some(round), Some(net)) = (self.birth.lock().ask(), &self.net) else { return Vec::new() };
-        let mut counted = Vec::new();
+    async fn request_promises(&self, others: &[NodeId]) -> Vec<Promise> {
+        let (Some(round), Some(net)) = (self.bootstrap.lock().ask(), &self.net) else { return Vec::new() };
+        let mut promises = Vec::new();
         for other in others {
-            match net.call(*other, &Count { round }, ANSWERING).await {
-                Ok(Some(answer)) if answer.node.id == *other => counted.push(answer),
+            match net.call(*other, &RequestPromise { round }, CALL_TIMEOUT).await {
+                Ok(Some(answer)) if answer.node.id == *other => promises.push(answer),
                 _ => {}
             }
         }
-        counted
+        promises
     }
 
     /// Releases this node's promise if its recipient has abandoned the round or is gone.
-    async fn check_whom_it_counts_on(&self, search: &mut Search) -> Result<Option<Started>> {
-        let (Some((on, round)), Some(net)) = (self.birth.lock().counts_on(), &self.net) else {
+    async fn check_promise(&self, search: &mut Search) -> Result<Option<Started>> {
+        let (Some((on, round)), Some(net)) = (self.bootstrap.lock().promised_to(), &self.net) else {
             return Ok(None);
         };
         search.waits_for = format!("node {on} to bootstrap the cluster");
         if self.seen().contains_key(&on) {
             search.unseen = 0;
-            if net.call(on, &Reckon { round }, ANSWERING).await == Ok(false) {
-                self.birth.lock().release(on, round);
+            if net.call(on, &IsRoundActive { round }, CALL_TIMEOUT).await == Ok(false) {
+                self.bootstrap.lock().release(on, round);
             }
         } else {
             search.unseen += u32::from(search.is_timed);
-            if search.unseen > LOST_LOOKS {
+            if search.unseen > PROMISE_EXPIRY_POLLS {
                 search.unseen = 0;
-                self.birth.lock().release(on, round);
+                self.bootstrap.lock().release(on, round);
             }
         }
         Ok(None)
@@ -158,7 +160,7 @@ impl Group {
 
     /// Bootstraps a cluster. No other node learns of it before that is complete, so an interruption is
     /// harmless.
-    pub(super) async fn found(&self, options: &Options, others: Vec<Counted>) -> Result<Started> {
+    pub(super) async fn found(&self, options: &Options, others: Vec<Promise>) -> Result<Started> {
         let administrator = self.first_administrator(options).await?;
         let cluster = random();
         self.settle(cluster);

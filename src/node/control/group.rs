@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    birth::Birth, blobs::Blobs, disk::Disk, election_timer::ElectionTimer, leadership::Leadership, log::Log,
-    raft::Raft, starts::Starts,
+    blobs::Blobs, bootstrap::Bootstrap, disk::Disk, election_timer::ElectionTimer, leadership::Leadership,
+    log::Log, raft::Raft, starts::Starts,
 };
 use crate::net::{Call, Net, Peer};
 use embergrid_base::types::{Error, NodeId, Result};
@@ -70,7 +70,7 @@ pub(super) struct Group {
     pub(super) admission: Admission,
     /// The id of this process's cluster, set once; zero for none yet.
     pub(super) cluster: Mutex<u64>,
-    pub(super) birth: Mutex<Birth>,
+    pub(super) bootstrap: Mutex<Bootstrap>,
     /// The starts of other nodes that were recorded when this node bootstrapped the cluster.
     pub(super) named: Mutex<BTreeMap<NodeId, u64>>,
     /// Serialises commands that need an admission check.
@@ -141,8 +141,8 @@ impl Group {
             membership.nodes().map(|(node, place)| (NodeId(*node), place.addr.clone())).collect();
         if let Some(net) = &self.net {
             let seen = Arc::clone(&net.seen().borrow());
-            let fellows = seen.iter().filter(|(_, seen)| cluster != 0 && seen.peer.cluster == cluster);
-            known.extend(fellows.map(|(node, seen)| (*node, seen.address.clone())));
+            let cluster_peers = seen.iter().filter(|(_, seen)| cluster != 0 && seen.peer.cluster == cluster);
+            known.extend(cluster_peers.map(|(node, seen)| (*node, seen.address.clone())));
         }
         let members = self.catalog();
         known.extend(members.members().map(|member| (member.node.id, member.node.peer_address.clone())));

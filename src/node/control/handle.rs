@@ -19,15 +19,14 @@ use tokio::{sync::watch, task::JoinSet};
 
 use super::{
     administrator::FirstAdministrator,
-    birth::Birth,
     blobs::Blobs,
+    bootstrap::Bootstrap,
+    data_dir::random,
     disk::blocking,
     disk_space::wait_while_alone,
     election,
     election_timer::ElectionTimer,
-    fetch,
-    folder::random,
-    founding,
+    fetch, founding,
     group::{Admission, Group, failed},
     join,
     leadership::{self, Leadership},
@@ -37,7 +36,7 @@ use super::{
     proposal,
     raft::{self, Raft},
     starts::Starts,
-    tending, voters,
+    voter_reconciler, voters,
 };
 use crate::net::Net;
 use embergrid_base::types::{CallError, Digest, Error, Incarnation, NodeId, Result};
@@ -112,7 +111,7 @@ impl Control {
     pub async fn start(opened: Opened, options: Options, net: Option<Net>) -> Result<Self> {
         let is_founded = opened.cluster != 0;
         let (group, mut tasks) = assemble(opened, &options, net).await?;
-        tasks.spawn(tending::tend(Arc::downgrade(&group), options.dead_after));
+        tasks.spawn(voter_reconciler::reconcile(Arc::downgrade(&group), options.dead_after));
         let entered = tokio::select! {
             entered = group.enter(&options, is_founded) => entered,
             error = group.excluded(None) => Err(error),
@@ -142,7 +141,7 @@ impl Control {
         let space = Arc::clone(&self.group.disk.space);
         self.tasks.lock().spawn(wait_while_alone(space, self.started.node, self.watch()));
         self.group.blobs.keep(catalog.model_versions().map(|version| version.digest).collect()).await?;
-        tending::warn_of_two(&catalog);
+        voter_reconciler::warn_if_two_nodes(&catalog);
         if self.started.new_generation {
             tracing::warn!(
                 "the only node has restarted: its rows were in memory and are lost, so every partition \
@@ -302,7 +301,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let catalog = machine.watch();
     let log = Log::new(Arc::clone(&disk));
     let peers = Peers::new(net.clone());
-    let speaks = peers.speaks();
+    let may_send = peers.may_send();
     let raft = Raft::new(node.0, raft::config(net.is_some())?, peers, log.clone(), machine);
     let raft = raft.await.map_err(failed)?;
     let (shown, leadership) = watch::channel(Leadership::default());
@@ -332,7 +331,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
         net,
         admission: options.admission.clone(),
         cluster: Mutex::new(cluster),
-        birth: Mutex::new(Birth::new(node, start)),
+        bootstrap: Mutex::new(Bootstrap::new(node, start)),
         named: Mutex::new(named),
         admitting: tokio::sync::Mutex::default(),
         membership: tokio::sync::Mutex::default(),
@@ -342,7 +341,7 @@ async fn assemble(opened: Opened, options: &Options, net: Option<Net>) -> Result
     let mut tasks = JoinSet::new();
     tasks.spawn(leadership::follow(group.raft.metrics(), shown));
     if let Some(net) = &group.net {
-        tasks.spawn(election::watch(Arc::downgrade(&group), speaks));
+        tasks.spawn(election::watch(Arc::downgrade(&group), may_send));
         election::answer(&group, net);
         peers::answer(&group, net);
         join::answer(&group, net);

@@ -16,7 +16,7 @@ use embergrid_core::catalog::Inventory;
 use embergrid_core::catalog::{Command, Node, Response};
 
 /// The timeout of a join. The leader commits two entries: one adds the learner, and one records the start.
-pub(super) const JOINING: Duration = Duration::from_secs(12);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Asks the leader to record a start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ impl Group {
             return Ok(());
         }
         let added = self.raft.add_learner(node.id.0, BasicNode::new(&node.peer_address), false);
-        match tokio::time::timeout(JOINING, added).await {
+        match tokio::time::timeout(JOIN_TIMEOUT, added).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Error::unavailable(format!("failed to add the node: {error}"))),
             Err(_) => Err(Error::deadline("a quorum of the control group has not answered in time")),

@@ -26,7 +26,7 @@ impl Leadership {
 }
 
 /// Waits until a node other than `node` leads in a term after `term`.
-pub(super) async fn supplanted(mut leadership: watch::Receiver<Leadership>, node: NodeId, term: u64) {
+pub(super) async fn leader_replaced(mut leadership: watch::Receiver<Leadership>, node: NodeId, term: u64) {
     let is_other = |now: &Leadership| now.term > term && now.leader.is_some_and(|leader| leader != node);
     if leadership.wait_for(is_other).await.is_err() {
         // The group has shut down, so no change will come.
@@ -53,9 +53,9 @@ mod tests {
     async fn a_leader_is_supplanted_by_another_in_a_later_term() {
         let led = |leader: Option<u64>, term| Leadership { leader: leader.map(NodeId), is_me: false, term };
         let (shown, watching) = watch::channel(led(Some(1), 4));
-        let waiting = tokio::spawn(supplanted(watching.clone(), NodeId(1), 4));
+        let waiting = tokio::spawn(leader_replaced(watching.clone(), NodeId(1), 4));
         // The callee may learn of its election before this node does.
-        let waiting_for_next = tokio::spawn(supplanted(watching, NodeId(2), 4));
+        let waiting_for_next = tokio::spawn(leader_replaced(watching, NodeId(2), 4));
         for (leader, term) in [(None, 5), (None, 6)] {
             shown.send_replace(led(leader, term));
             tokio::task::yield_now().await;

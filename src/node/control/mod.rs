@@ -17,20 +17,20 @@
 //! of that cluster. The network refuses connections from members of other clusters.
 
 mod administrator;
-mod audience;
-mod birth;
 mod blobs;
+mod bootstrap;
+mod check_quorum;
+mod checksum;
+mod data_dir;
 mod disk;
 mod disk_space;
 mod election;
 mod election_timer;
 mod exclusion;
 mod fetch;
-mod folder;
 mod founding;
 mod group;
 mod handle;
-mod head;
 mod join;
 mod json;
 mod leadership;
@@ -40,24 +40,24 @@ mod opened;
 mod peers;
 mod proposal;
 mod raft;
-mod seal;
+mod redb_header;
 mod start;
 mod starts;
 mod survivor;
-mod tending;
 #[cfg(test)]
 mod tests;
+mod voter_reconciler;
 mod voters;
 
 pub use administrator::FirstAdministrator;
 pub(crate) use administrator::random_token;
 pub use blobs::Blobs;
-pub(crate) use folder::{create as create_folder, private, write_whole};
+pub(crate) use data_dir::{create as create_private_dir, private, write_atomically};
 pub use group::Admission;
 pub use handle::{Control, Options, Started};
 pub use leadership::Leadership;
 pub use opened::Opened;
 pub use survivor::Survivor;
-pub use tending::DEAD_AFTER;
 #[cfg(test)]
 pub(crate) use tests::opened_on_small_disk;
+pub use voter_reconciler::DEAD_AFTER;

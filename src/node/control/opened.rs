@@ -11,8 +11,8 @@ use openraft::EntryPayload;
 
 use super::{
     blobs::Blobs,
+    data_dir::{self, DataDir, RESTORE_HINT, random},
     disk::{Disk, Fact, Fault},
-    folder::{self, Folder, RESTORE, random},
     machine::Machine,
     raft::Entry,
 };
@@ -50,14 +50,14 @@ impl Opened {
 
     /// Opens the data directory on a blocking thread.
     pub(super) async fn open(data_dir: Option<PathBuf>) -> Result<Self> {
-        let file = data_dir.as_deref().map(folder::database);
+        let file = data_dir.as_deref().map(data_dir::database);
         let opened = tokio::task::spawn_blocking(move || {
-            let (folder, blobs) = match data_dir {
-                Some(path) => (Some(Arc::new(Folder::open(&path)?)), Blobs::in_folder(&path)?),
+            let (dir, blobs) = match data_dir {
+                Some(path) => (Some(Arc::new(DataDir::open(&path)?)), Blobs::in_dir(&path)?),
                 None => (None, Blobs::in_memory()),
             };
-            let node = folder.as_deref().map_or_else(|| NodeId(random()), Folder::node);
-            Ok(Disk::open(folder).and_then(|disk| Opened::read(node, disk, blobs)))
+            let node = dir.as_deref().map_or_else(|| NodeId(random()), DataDir::node);
+            Ok(Disk::open(dir).and_then(|disk| Opened::read(node, disk, blobs)))
         });
         let opened: Result<_> = opened.await.unwrap_or_else(|ended| Ok(Err(Fault::of(ended))));
         opened?.map_err(|fault| broken(fault, file.as_deref()))
@@ -108,7 +108,7 @@ fn alone(entries: &[Entry]) -> Option<NodeId> {
 
 /// The error for an unusable database file, with a hint for recovery.
 pub(super) fn broken(fault: impl fmt::Display, file: Option<&Path>) -> Error {
-    let error = Error::internal(fault.to_string()).hint(RESTORE);
+    let error = Error::internal(fault.to_string()).hint(RESTORE_HINT);
     match file {
         Some(file) => error.within(format_args!("the file `{}`", file.display())),
         None => error,

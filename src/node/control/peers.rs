@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use super::{
-    folder::random,
+    data_dir::random,
     group::Group,
     json::Json,
     raft::{LogId, SnapshotMeta, Types, Vote},
@@ -31,9 +31,9 @@ use embergrid_base::types::{Class, Error, NodeId, Result};
 
 /// The delay before an unreachable node is retried: one heartbeat interval. With a longer delay, a node that
 /// has come back could time out and start an election.
-const TRY_AGAIN: Duration = Duration::from_millis(60);
+const RETRY_DELAY: Duration = Duration::from_millis(60);
 /// The timeout of an AppendEntries request that carries entries.
-const SENDING: Duration = Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Raft's AppendEntries: log entries, or a heartbeat.
 #[derive(Serialize, Deserialize)]
@@ -41,7 +41,7 @@ struct Append(Json<AppendEntriesRequest<Types>>);
 
 /// Raft's RequestVote.
 #[derive(Serialize, Deserialize)]
-struct Ask(Json<VoteRequest<u64>>);
+struct RequestVote(Json<VoteRequest<u64>>);
 
 /// Raft's InstallSnapshot: one chunk of a snapshot.
 #[derive(Serialize, Deserialize)]
@@ -60,7 +60,7 @@ impl Call for Append {
     type Answer = Answer<AppendEntriesResponse<u64>>;
 }
 
-impl Call for Ask {
+impl Call for RequestVote {
     const NAME: &'static str = "control.vote";
     type Answer = Answer<VoteResponse<u64>>;
 }
@@ -85,7 +85,7 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
         }
         Ok(Json(answer))
     });
-    group.answer(net, async |group, from, Ask(Json(request))| {
+    group.answer(net, async |group, from, RequestVote(Json(request))| {
         group.belongs(from)?;
         Ok(Json(group.raft.vote(request).await))
     });
@@ -111,17 +111,17 @@ pub(super) fn answer(group: &Arc<Group>, net: &Net) {
 #[derive(Clone)]
 pub(super) struct Peers {
     net: Option<Net>,
-    speaks: Arc<AtomicBool>,
+    may_send: Arc<AtomicBool>,
 }
 
 impl Peers {
     pub(super) fn new(net: Option<Net>) -> Peers {
-        Peers { net, speaks: Arc::new(AtomicBool::new(true)) }
+        Peers { net, may_send: Arc::new(AtomicBool::new(true)) }
     }
 
     /// The flag that allows this node to send AppendEntries and InstallSnapshot requests.
-    pub(super) fn speaks(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.speaks)
+    pub(super) fn may_send(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.may_send)
     }
 
     fn net(&self) -> Result<Net> {
@@ -129,7 +129,7 @@ impl Peers {
     }
 
     fn net_of_leader(&self) -> Result<Net> {
-        match self.speaks.load(Ordering::Relaxed) {
+        match self.may_send.load(Ordering::Relaxed) {
             true => self.net(),
             false => Err(Error::unavailable("this leader has no quorum")),
         }
@@ -137,22 +137,22 @@ impl Peers {
 }
 
 /// The RPC client for one node. The network authenticates that node by its certificate.
-pub(super) struct Way {
+pub(super) struct PeerClient {
     peers: Peers,
     to: NodeId,
-    sending: Option<Sending>,
+    in_flight: Option<InFlight>,
 }
 
 /// An AppendEntries request in flight. openraft cancels a request after one heartbeat interval and sends it
 /// again, so a large entry would never arrive. The request therefore runs in its own task, and an identical
 /// retry waits for that task.
-struct Sending {
+struct InFlight {
     /// Identifies the request: the leader's vote, the preceding entry and the last entry.
     extent: (Vote, Option<LogId>, LogId),
     answer: JoinHandle<Outcome<AppendEntriesResponse<u64>>>,
 }
 
-impl Drop for Sending {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.answer.abort();
     }
@@ -161,10 +161,10 @@ impl Drop for Sending {
 type Outcome<T, E = RaftError<u64>> = std::result::Result<T, RPCError<u64, BasicNode, E>>;
 
 impl RaftNetworkFactory<Types> for Peers {
-    type Network = Way;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Way {
-        Way { peers: self.clone(), to: NodeId(target), sending: None }
+    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> PeerClient {
+        PeerClient { peers: self.clone(), to: NodeId(target), in_flight: None }
     }
 }
 
@@ -180,19 +180,19 @@ where
     match answer {
         Ok(Json(answer)) => answer.map_err(|error| RPCError::RemoteError(RemoteError::new(to.0, error))),
         Err(error) if error.class == Class::Deadline => {
-            Err(RPCError::Network(NetworkError::new(&Told(error))))
+            Err(RPCError::Network(NetworkError::new(&TransportError(error))))
         }
         // Other errors are unlikely to clear at once. `Unreachable` makes openraft back off.
-        Err(error) => Err(RPCError::Unreachable(Unreachable::new(&Told(error)))),
+        Err(error) => Err(RPCError::Unreachable(Unreachable::new(&TransportError(error)))),
     }
 }
 
 /// Wraps a network error for openraft.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Told(Error);
+struct TransportError(Error);
 
-impl RaftNetwork<Types> for Way {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -203,18 +203,18 @@ impl RaftNetwork<Types> for Way {
                 .await;
         };
         let extent = (request.vote, request.prev_log_id, last);
-        let sending = match self.sending.take() {
-            Some(sending) if sending.extent == extent => self.sending.insert(sending),
+        let in_flight = match self.in_flight.take() {
+            Some(in_flight) if in_flight.extent == extent => self.in_flight.insert(in_flight),
             _ => {
                 let (net, to) = (self.peers.net_of_leader(), self.to);
                 let answer =
-                    tokio::spawn(async move { call(net, to, &Append(Json(request)), SENDING).await });
-                self.sending.insert(Sending { extent, answer })
+                    tokio::spawn(async move { call(net, to, &Append(Json(request)), APPEND_TIMEOUT).await });
+                self.in_flight.insert(InFlight { extent, answer })
             }
         };
         // If openraft cancels this future, the task stays in `self` for the retry.
-        let answer = (&mut sending.answer).await;
-        self.sending = None;
+        let answer = (&mut in_flight.answer).await;
+        self.in_flight = None;
         match answer {
             Ok(answer) => answer,
             Err(ended) => Err(RPCError::Unreachable(Unreachable::new(&ended))),
@@ -237,10 +237,10 @@ impl RaftNetwork<Types> for Way {
     }
 
     async fn vote(&mut self, request: VoteRequest<u64>, option: RPCOption) -> Outcome<VoteResponse<u64>> {
-        call(self.peers.net(), self.to, &Ask(Json(request)), option.hard_ttl()).await
+        call(self.peers.net(), self.to, &RequestVote(Json(request)), option.hard_ttl()).await
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(TRY_AGAIN))
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
     }
 }

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::{
+    data_dir::random,
     disk_space,
-    folder::random,
     group::{Group, failed},
     json::Json,
-    leadership::supplanted,
+    leadership::leader_replaced,
 };
 use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
@@ -23,16 +23,16 @@ use embergrid_core::catalog::{Catalog, Command, Response, Restart, Submission, S
 /// The time for which a proposal is retried.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for committing a command. A leader without a quorum would wait forever.
-const DECIDING: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for applying a committed command on this node.
-const APPLYING: Duration = Duration::from_secs(10);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of attempts to confirm leadership. openraft ignores responses that take longer than a heartbeat
 /// interval, which happens on a busy machine.
 const CONFIRMATIONS: u32 = 3;
 /// The delays between attempts. A change of leader ends a delay early.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
 /// The maximum size of a command: a log entry must fit into one message.
-const MOST_BYTES: usize = 8 << 20;
+const MAX_COMMAND_BYTES: usize = 8 << 20;
 
 /// The outcome of one attempt to propose a command.
 #[derive(Debug, Serialize, Deserialize)]
@@ -146,8 +146,8 @@ impl Group {
         let proposal = Propose(Json(submission));
         // The connection to a paused or partitioned leader times out long after a new leader is elected.
         let answer = tokio::select! {
-            answer = net.call(to, &proposal, DECIDING + APPLYING) => answer,
-            () = supplanted(self.leadership.clone(), to, term) => {
+            answer = net.call(to, &proposal, COMMIT_TIMEOUT + APPLY_TIMEOUT) => answer,
+            () = leader_replaced(self.leadership.clone(), to, term) => {
                 Err(Error::unavailable(format!("node {to} is no longer the leader of the control group")))
             }
         };
@@ -166,7 +166,7 @@ impl Group {
         index: u64,
         response: Result<Response>,
     ) -> std::result::Result<Result<Response>, CallError> {
-        self.wait_applied(index, APPLYING).await.map(|()| response).map_err(|error| {
+        self.wait_applied(index, APPLY_TIMEOUT).await.map(|()| response).map_err(|error| {
             let why = "the change is committed, but not applied on this node yet";
             CallError::Unknown(Error { message: format!("{why}: {}", error.message).into(), ..error })
         })
@@ -254,7 +254,7 @@ impl Group {
     async fn confirmed_by_quorum(&self) -> Result<Arc<Catalog>> {
         let mut attempts = 1..CONFIRMATIONS;
         loop {
-            match timeout(DECIDING, self.raft.ensure_linearizable()).await {
+            match timeout(COMMIT_TIMEOUT, self.raft.ensure_linearizable()).await {
                 Ok(Ok(_)) => return Ok(self.catalog()),
                 Ok(Err(RaftError::Fatal(fatal))) => return Err(failed(fatal)),
                 Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))))
@@ -272,7 +272,7 @@ impl Group {
 
     async fn write(&self, submission: Submission) -> Outcome {
         let written = tokio::select! {
-            written = timeout(DECIDING, self.raft.client_write(submission)) => written,
+            written = timeout(COMMIT_TIMEOUT, self.raft.client_write(submission)) => written,
             () = self.disk.space.filled() => {
                 let hint = "free some space there: the change is then applied, unless the node stops first";
                 return Outcome::Unknown(disk_space::full().hint(hint));
@@ -355,9 +355,9 @@ fn check_size(submission: &Submission) -> Result<()> {
     let bytes = serde_json::to_vec(submission)
         .map_err(|error| Error::internal(format!("failed to encode a command: {error}")))?
         .len();
-    if bytes > MOST_BYTES {
+    if bytes > MAX_COMMAND_BYTES {
         return Err(Error::invalid(format!("the definition is too large: {bytes} bytes"))
-            .hint(format!("the limit is {MOST_BYTES} bytes")));
+            .hint(format!("the limit is {MAX_COMMAND_BYTES} bytes")));
     }
     Ok(())
 }

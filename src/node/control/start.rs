@@ -11,21 +11,21 @@ use tokio::time::{Sleep, sleep, timeout};
 use super::{
     group::{Group, failed},
     handle::{Options, Started},
-    join::{JOINING, Join, Joined},
+    join::{JOIN_TIMEOUT, Join, Joined},
 };
 use crate::net::Net;
 use embergrid_base::types::{Error, Incarnation, NodeId, Result};
 
 /// The polling interval while neither peers nor leadership change.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout for a sole voter to become leader. It needs only its own vote, so a timeout means that the
 /// disk hangs.
-pub(super) const LEADING: Duration = Duration::from_secs(30);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval of log messages while this node waits to catch up with the Raft log.
-const CATCHING_UP: Duration = Duration::from_secs(10);
+const CATCH_UP_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before the first log message about a wait, and the interval of later ones.
-const SAY_AFTER: Duration = Duration::from_secs(3);
-const SAY_EVERY: Duration = Duration::from_secs(60);
+const FIRST_LOG_DELAY: Duration = Duration::from_secs(3);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const OUTDATED: &str = "Its replicas count as damaged, and are updated from other replicas. If there are none, \
     `embergrid cluster status` shows the partitions as lost";
 
@@ -61,7 +61,7 @@ impl Group {
         let mut leadership = self.leadership.clone();
         let mut seen = self.net.as_ref().map(Net::seen);
         loop {
-            if let Some(started) = self.look(options, &mut search).await? {
+            if let Some(started) = self.try_enter(options, &mut search).await? {
                 return Ok(started);
             }
             let met = async {
@@ -72,8 +72,8 @@ impl Group {
             };
             search.is_timed = false;
             tokio::select! {
-                () = sleep(LOOK_EVERY) => search.is_timed = true,
-                () = met => sleep(LOOK_EVERY / 10).await,
+                () = sleep(POLL_INTERVAL) => search.is_timed = true,
+                () = met => sleep(POLL_INTERVAL / 10).await,
                 Ok(()) = leadership.changed() => {}
                 () = reminder.due() => tracing::info!("waiting for {}", search.waits_for),
             }
@@ -84,29 +84,30 @@ impl Group {
     }
 
     /// Makes one attempt to join or bootstrap. Returns the start once it is recorded.
-    async fn look(&self, options: &Options, search: &mut Search) -> Result<Option<Started>> {
+    async fn try_enter(&self, options: &Options, search: &mut Search) -> Result<Option<Started>> {
         let seen = self.seen();
         if self.cluster() == 0 {
             match seen.values().find(|cluster| **cluster != 0) {
                 Some(cluster) => self.choose(*cluster),
-                None => return self.look_for_birth(options, search).await,
+                None => return self.try_bootstrap(options, search).await,
             }
         }
         self.dial(BTreeMap::new());
         let cluster = self.cluster();
-        let fellows: Vec<NodeId> =
+        let cluster_peers: Vec<NodeId> =
             seen.iter().filter(|(_, of)| **of == cluster).map(|(node, _)| *node).collect();
         let asked = if self.leads() {
             self.record(self.join(search.after)).await
         } else {
-            let known = search.leader.take().or_else(|| self.leader()).filter(|node| fellows.contains(node));
+            let known =
+                search.leader.take().or_else(|| self.leader()).filter(|node| cluster_peers.contains(node));
             search.turn = search.turn.wrapping_add(1);
-            let next = fellows.get(search.turn % fellows.len().max(1)).copied();
+            let next = cluster_peers.get(search.turn % cluster_peers.len().max(1)).copied();
             let (Some(to), Some(net)) = (known.or(next), &self.net) else {
                 search.waits_for = format!("a node of the cluster {cluster:016x}");
                 return Ok(None);
             };
-            net.call(to, &self.join(search.after), JOINING).await
+            net.call(to, &self.join(search.after), JOIN_TIMEOUT).await
         };
         match asked {
             Ok(Joined::Refused(error)) => Err(error),
@@ -121,7 +122,7 @@ impl Group {
             }
             Ok(Joined::At(incarnation)) => {
                 search.after = incarnation;
-                Box::pin(self.look(options, search)).await
+                Box::pin(self.try_enter(options, search)).await
             }
             Ok(Joined::Elsewhere { leader, known }) => {
                 search.waits_for = "a leader of the control group".to_owned();
@@ -163,7 +164,7 @@ impl Group {
 
     /// Waits until the entry that recorded this start is applied.
     async fn catch_up(&self, index: u64) -> Result<()> {
-        while self.wait_applied(index, CATCHING_UP).await.is_err() {
+        while self.wait_applied(index, CATCH_UP_LOG_INTERVAL).await.is_err() {
             if let Err(fatal) = &self.raft.metrics().borrow().running_state {
                 return Err(failed(fatal));
             }
@@ -212,7 +213,7 @@ impl Group {
     /// Waits until this node, the sole voter, is the leader.
     pub(super) async fn lead(&self) -> Result<()> {
         let mut leadership = self.leadership.clone();
-        let leads = timeout(LEADING, leadership.wait_for(|leadership| leadership.is_me)).await;
+        let leads = timeout(LEADER_TIMEOUT, leadership.wait_for(|leadership| leadership.is_me)).await;
         leads
             .map_err(|_| failed("the only voter did not become the leader in time"))?
             .map(drop)
@@ -227,12 +228,12 @@ struct Reminder(Pin<Box<Sleep>>);
 
 impl Reminder {
     fn new() -> Self {
-        Reminder(Box::pin(sleep(SAY_AFTER)))
+        Reminder(Box::pin(sleep(FIRST_LOG_DELAY)))
     }
 
     async fn due(&mut self) {
         self.0.as_mut().await;
-        let next = self.0.deadline() + SAY_EVERY;
+        let next = self.0.deadline() + LOG_INTERVAL;
         self.0.as_mut().reset(next);
     }
 }

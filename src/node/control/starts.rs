@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
+    data_dir::random,
     disk::{Batch, Disk, Fact, Fault},
-    folder::random,
 };
 
 /// The start ids stored in a data directory. The catalog has the id of the node's last start. It matches one

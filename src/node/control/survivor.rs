@@ -14,8 +14,8 @@ use std::{
 use openraft::{BasicNode, CommittedLeaderId, Membership};
 
 use super::{
+    data_dir::{self, random},
     disk::{Batch, Disk, Fact, Fault, blocking},
-    folder::{self, random},
     machine::State,
     opened::{Opened, broken},
     raft::{LogId, SnapshotMeta, StoredMembership, Vote},
@@ -43,7 +43,7 @@ impl Survivor {
             ))
         };
         // Opening would initialise a new node in any directory.
-        if !folder::database(data_dir).exists() {
+        if !data_dir::database(data_dir).exists() {
             return Err(no_cluster());
         }
         let Opened { node, disk, machine, .. } = Opened::open(Some(data_dir.to_owned())).await?;

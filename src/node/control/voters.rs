@@ -14,7 +14,7 @@ use super::election::is_majority;
 use embergrid_base::types::NodeId;
 
 /// The maximum number of voters.
-pub(super) const MOST_VOTERS: usize = 5;
+pub(super) const MAX_VOTERS: usize = 5;
 
 /// The state of a member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(super) fn next(
     }
     // Two of five are dead and cannot be replaced. Without them, the other three tolerate one more failure.
     if let [one, two, ..] = unreplaced[..]
-        && after.len() == MOST_VOTERS
+        && after.len() == MAX_VOTERS
         && after.iter().all(|node| *node == one || *node == two || is(node, Standing::Ready))
     {
         after.remove(&one);
@@ -118,7 +118,7 @@ fn size(nodes: usize) -> usize {
     match nodes {
         0..=3 => nodes,
         4 => 3,
-        _ => MOST_VOTERS,
+        _ => MAX_VOTERS,
     }
 }
 

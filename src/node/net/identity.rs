@@ -78,33 +78,33 @@ impl Identity {
 
     /// Whether the peer is this process: it has this node's certificate.
     pub(super) fn is_own(&self, connection: &quinn::Connection) -> bool {
-        shown(connection).is_some_and(|certificate| certificate == self.certificate)
+        peer_certificate(connection).is_some_and(|certificate| certificate == self.certificate)
     }
 }
 
 /// Whether a peer's certificate names `node`.
 pub(super) fn names(connection: &quinn::Connection, node: NodeId) -> bool {
-    let Some(certificate) = shown(connection) else { return false };
+    let Some(certificate) = peer_certificate(connection) else { return false };
     let Ok(name) = ServerName::try_from(name_of(node)) else { return false };
     ParsedCertificate::try_from(&certificate).is_ok_and(|parsed| verify_server_name(&parsed, &name).is_ok())
 }
 
 /// The peer's certificate, verified by TLS.
-fn shown(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
+fn peer_certificate(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     chain.into_iter().next()
 }
 
-struct Authority {
+struct Ca {
     root: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
     /// The parameters of its certificate.
     description: CertificateParams,
 }
 
-impl Authority {
+impl Ca {
     /// Returns a certificate for this CA, cross-signed by `other`.
-    fn issued_by(&self, other: &Authority) -> std::result::Result<CertificateDer<'static>, rcgen::Error> {
+    fn issued_by(&self, other: &Ca) -> std::result::Result<CertificateDer<'static>, rcgen::Error> {
         Ok(self.description.signed_by(self.issuer.key(), &other.issuer)?.der().clone())
     }
 }
@@ -128,7 +128,7 @@ fn of_node(context: &str, seed: &[u8; 32], node: NodeId) -> [u8; 32] {
 
 /// Derives the CA, which is the same on every node with the same seed. Its name depends on the key, so that a
 /// certificate from another CA fails as "unknown issuer" and not as "bad signature".
-fn authority(seed: &[u8; 32]) -> std::result::Result<Authority, rcgen::Error> {
+fn authority(seed: &[u8; 32]) -> std::result::Result<Ca, rcgen::Error> {
     let pkcs8 = PrivatePkcs8KeyDer::from([&PKCS8_HEAD[..], seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
     let mut params = CertificateParams::default();
@@ -136,7 +136,7 @@ fn authority(seed: &[u8; 32]) -> std::result::Result<Authority, rcgen::Error> {
     params.distinguished_name.push(DnType::CommonName, format!("embergrid {}", &digest[..16]));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let root = params.self_signed(&key)?.der().clone();
-    Ok(Authority { root, issuer: Issuer::new(params.clone(), key), description: params })
+    Ok(Ca { root, issuer: Issuer::new(params.clone(), key), description: params })
 }
 
 fn certificate(

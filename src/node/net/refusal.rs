@@ -7,7 +7,7 @@ use quinn::{ConnectionError, TransportErrorCode, VarInt};
 use embergrid_base::types::NodeId;
 
 /// The TLS alert `unknown_ca`. It means that the peer's CA was derived from another secret.
-const UNKNOWN_AUTHORITY: u8 = 48;
+const UNKNOWN_CA: u8 = 48;
 /// A peer's text is truncated to this many characters.
 const MAX_PEER_CHARS: usize = 200;
 
@@ -143,7 +143,7 @@ impl Refusal {
 
 impl From<ConnectionError> for Refusal {
     fn from(error: ConnectionError) -> Self {
-        let unknown = TransportErrorCode::crypto(UNKNOWN_AUTHORITY);
+        let unknown = TransportErrorCode::crypto(UNKNOWN_CA);
         match &error {
             ConnectionError::TransportError(fault) if fault.code == unknown => wrong_secret(),
             ConnectionError::ConnectionClosed(close) if close.error_code == unknown => wrong_secret(),

@@ -35,7 +35,7 @@ pub(super) struct Combiner<O: Owner> {
     clock: Clock,
     mailbox: Mutex<Vec<O::Message>>,
     /// Signals that messages were deferred.
-    left: Notify,
+    deferred: Notify,
     owner: Mutex<Owned<O>>,
 }
 
@@ -57,7 +57,7 @@ impl<O: Owner> Drop for DrainOnDrop<'_, O> {
 impl<O: Owner> Combiner<O> {
     pub(super) fn new(owner: O, clock: Clock) -> Self {
         let owner = Mutex::new(Owned { owner, batch: Vec::new() });
-        Combiner { clock, mailbox: Mutex::default(), left: Notify::new(), owner }
+        Combiner { clock, mailbox: Mutex::default(), deferred: Notify::new(), owner }
     }
 
     /// Posts one message, and drains the mailbox unless another thread is doing so.
@@ -68,16 +68,16 @@ impl<O: Owner> Combiner<O> {
 
     /// Posts one message without draining. [`Combiner::run_deferred`] handles it, unless another sender
     /// drains first.
-    pub(super) fn leave(&self, message: O::Message) {
+    pub(super) fn defer(&self, message: O::Message) {
         self.mailbox.lock().push(message);
-        self.left.notify_one();
+        self.deferred.notify_one();
     }
 
     /// Handles deferred messages forever. It first yields to all ready tasks, so that messages that arrive
     /// together form one batch.
-    pub(super) async fn attend(&self) {
+    pub(super) async fn run_deferred(&self) {
         loop {
-            self.left.notified().await;
+            self.deferred.notified().await;
             yield_now().await;
             self.drain();
         }
@@ -120,7 +120,7 @@ impl<O: Owner> Combiner<O> {
                     // Unlock first, or the woken task would find the owner locked and sleep until the next
                     // message.
                     drop(owned);
-                    self.left.notify_one();
+                    self.deferred.notify_one();
                     return;
                 }
             }
@@ -162,8 +162,8 @@ mod tests {
         let sum = Sum::default();
         let done = sum.done.clone();
         let combiner = Arc::new(Combiner::new(sum, Clock::start()));
-        let attending = combiner.clone();
-        let attending = tokio::spawn(async move { attending.attend().await });
+        let background = combiner.clone();
+        let background = tokio::spawn(async move { background.run_deferred().await });
         let senders = (0..4).map(|sender| {
             let combiner = combiner.clone();
             std::thread::spawn(move || (0..10_000).for_each(|n| combiner.post(sender * 10_000 + n)))
@@ -174,7 +174,7 @@ mod tests {
         while done.load(std::sync::atomic::Ordering::SeqCst) < 40_000 {
             yield_now().await;
         }
-        attending.abort();
+        background.abort();
         let seen = &combiner.owner.lock().owner.seen;
         for sender in 0..4 {
             let own: Vec<u32> = seen.iter().copied().filter(|n| n / 10_000 == sender).collect();
@@ -195,9 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn who_brings_nothing_handles_nothing() {
+    fn posting_no_messages_drains_nothing() {
         let combiner = Combiner::new(Sum::default(), Clock::start());
-        combiner.leave(1);
+        combiner.defer(1);
         combiner.post_all(&mut Vec::new());
         assert_eq!(combiner.owner.lock().owner.batches, 0);
     }
@@ -205,13 +205,13 @@ mod tests {
     #[tokio::test]
     async fn what_several_tasks_leave_is_handled_at_once() {
         let combiner = Arc::new(Combiner::new(Sum::default(), Clock::start()));
-        let attending = combiner.clone();
-        let attending = tokio::spawn(async move { attending.attend().await });
+        let background = combiner.clone();
+        let background = tokio::spawn(async move { background.run_deferred().await });
         for round in 1..=3 {
             let mut senders = tokio::task::JoinSet::new();
             for n in 0..4 {
                 let combiner = combiner.clone();
-                senders.spawn(async move { combiner.leave(n) });
+                senders.spawn(async move { combiner.defer(n) });
             }
             senders.join_all().await;
             while combiner.owner.lock().owner.seen.len() < 4 * round {
@@ -219,6 +219,6 @@ mod tests {
             }
             assert_eq!(combiner.owner.lock().owner.batches, round);
         }
-        attending.abort();
+        background.abort();
     }
 }

@@ -13,7 +13,7 @@ use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
 /// The delays before a failed cutover is retried.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 /// The timeout for another node to cut over.
-const OTHERS_PATIENCE: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compiles each version of the catalog and lets every partition cut over to it.
 pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
@@ -95,7 +95,7 @@ pub(super) async fn others_reached(grid: &Grid, version: CatalogVersion) {
     let asked = grid.peers(false).into_iter().map(|node| {
         let net = net.clone();
         async move {
-            if let Err(error) = net.call(node, &AwaitView { version }, OTHERS_PATIENCE).await {
+            if let Err(error) = net.call(node, &AwaitView { version }, PEER_TIMEOUT).await {
                 tracing::debug!(%node, %error, "failed to wait for another node's cutover");
             }
         }

@@ -12,32 +12,32 @@ use embergrid_core::catalog::{
 };
 
 /// The interval of progress reports.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for all waits in this module.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A node stops waiting for a takeover after this long without hearing from any other node: they may all be
 /// stopping.
 const ALONE_US: u64 = 3_000_000;
 /// The time for which a command is retried.
-const DECIDING_US: u64 = 10_000_000;
+const RETRY_US: u64 = 10_000_000;
 /// The timeout for giving up the vote, after the drain itself has timed out.
-const RESIGNING: Duration = Duration::from_secs(3);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for announcing the shutdown to the control group.
-const GOODBYE: Duration = Duration::from_secs(1);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A control leader stays for this long after announcing its shutdown. The replicas that it leaves as sole
 /// holders need a lease that outlasts the election.
 const LAST_LEASES: Duration = Duration::from_millis(150);
 
 /// The numbers of replicas on a node, by role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Burden {
+pub struct ReplicaCounts {
     /// Partitions of which it is the primary.
     pub primaries: usize,
     /// Partitions of which it is a backup.
     pub backups: usize,
 }
 
-impl Burden {
+impl ReplicaCounts {
     /// Counts a node's replicas in the catalog.
     pub fn of(node: NodeId, catalog: &Catalog) -> Self {
         let count = |holds: &dyn Fn(&Configuration) -> bool| {
@@ -45,7 +45,7 @@ impl Burden {
         };
         let is_led = |held: &Configuration| held.primary_node() == Some(node);
         let is_in_sync = |held: &Configuration| held.in_sync.iter().any(|replica| replica.node == node);
-        Burden { primaries: count(&is_led), backups: count(&|held| !is_led(held) && is_in_sync(held)) }
+        ReplicaCounts { primaries: count(&is_led), backups: count(&|held| !is_led(held) && is_in_sync(held)) }
     }
 }
 
@@ -59,24 +59,26 @@ impl Grid {
 
     /// Leaves the cluster: hands over the replicas and the vote that the others need, for at most `within`,
     /// then announces the shutdown. `progress` is called periodically with the replicas that remain.
-    pub async fn leave(&self, within: Duration, mut told: impl FnMut(Burden)) {
-        if timeout(within, self.hand_over(&mut told)).await.is_err() {
+    pub async fn leave(&self, within: Duration, mut progress: impl FnMut(ReplicaCounts)) {
+        if timeout(within, self.hand_over(&mut progress)).await.is_err() {
             tracing::warn!("failed to hand over all replicas within {} s", within.as_secs());
             self.resign().await;
         }
         self.finish_forwarded().await;
-        if self.has_heirs() && !matches!(timeout(GOODBYE, self.say_goodbye()).await, Ok(Ok(()))) {
+        if self.has_successors()
+            && !matches!(timeout(ANNOUNCE_TIMEOUT, self.announce_shutdown()).await, Ok(Ok(())))
+        {
             tracing::warn!("failed to announce shutdown: the other nodes will detect it by timeout");
         }
     }
 
     /// Waits until this node is no longer needed, or until no node can take over and exiting would lose no
     /// rows.
-    async fn hand_over(&self, told: &mut impl FnMut(Burden)) {
+    async fn hand_over(&self, progress: &mut impl FnMut(ReplicaCounts)) {
         loop {
-            if self.has_heirs() {
+            if self.has_successors() {
                 tokio::select! {
-                    given_away = self.give_away(told) => match given_away {
+                    given_away = self.give_away(progress) => match given_away {
                         Ok(()) => return,
                         Err(error) => tracing::warn!("failed to hand over this node's replicas: {error}"),
                     },
@@ -90,12 +92,12 @@ impl Grid {
                 "some rows exist only in this node's memory: waiting for another node to take them over; a \
                  second signal stops this node at once"
             );
-            sleep(TELL_EVERY).await;
+            sleep(PROGRESS_INTERVAL).await;
         }
     }
 
     /// Whether another node could take over.
-    fn has_heirs(&self) -> bool {
+    fn has_successors(&self) -> bool {
         self.catalog().staying().iter().any(|node| *node != self.me())
     }
 
@@ -124,14 +126,14 @@ impl Grid {
     }
 
     /// Announces the stop, and waits until neither a partition nor the control group needs this node.
-    async fn give_away(&self, told: &mut impl FnMut(Burden)) -> Result<()> {
+    async fn give_away(&self, progress: &mut impl FnMut(ReplicaCounts)) -> Result<()> {
         self.decide(self.announcement()?).await?;
-        let (mut looks, mut telling) = (interval(LOOK_EVERY), interval(TELL_EVERY));
+        let (mut polls, mut reports) = (interval(POLL_INTERVAL), interval(PROGRESS_INTERVAL));
         while self.health().node(self.me()) != NodeState::Drained {
             tokio::select! {
                 biased;
-                _ = telling.tick() => told(Burden::of(self.me(), &self.catalog())),
-                _ = looks.tick() => {}
+                _ = reports.tick() => progress(ReplicaCounts::of(self.me(), &self.catalog())),
+                _ = polls.tick() => {}
             }
         }
         Ok(())
@@ -140,11 +142,11 @@ impl Grid {
     /// Waits until no other node can take over.
     async fn alone(&self) {
         let mut heard_us = self.mono_us();
-        while self.has_heirs() && self.mono_us() < heard_us + ALONE_US {
+        while self.has_successors() && self.mono_us() < heard_us + ALONE_US {
             if self.hears_others(&self.health()) {
                 heard_us = self.mono_us();
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -156,11 +158,11 @@ impl Grid {
     async fn resign(&self) {
         self.inner.control.resign();
         let resigned = async {
-            while self.has_heirs() && self.is_needed_voter() {
-                sleep(LOOK_EVERY).await;
+            while self.has_successors() && self.is_needed_voter() {
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(RESIGNING, resigned).await.is_err() {
+        if timeout(RESIGN_TIMEOUT, resigned).await.is_err() {
             tracing::warn!("failed to hand over this node's vote: the control group may lose its quorum");
         }
     }
@@ -171,7 +173,7 @@ impl Grid {
     }
 
     /// Marks this node as down at once, without waiting for the failure timeout.
-    async fn say_goodbye(&self) -> Result<()> {
+    async fn announce_shutdown(&self) -> Result<()> {
         let node = self.me();
         let incarnation = self.incarnation(node)?;
         self.decide(Command::FailNode { node, incarnation }).await?;
@@ -183,10 +185,10 @@ impl Grid {
 
     /// Proposes an idempotent command, and retries it after transient errors such as the exit of the leader.
     async fn decide(&self, command: Command) -> Result<()> {
-        let until_us = self.mono_us() + DECIDING_US;
+        let until_us = self.mono_us() + RETRY_US;
         loop {
             match self.inner.control.propose(command.clone()).await {
-                Err(error) if error.is_transient() && self.mono_us() < until_us => sleep(LOOK_EVERY).await,
+                Err(error) if error.is_transient() && self.mono_us() < until_us => sleep(POLL_INTERVAL).await,
                 decided => return decided.map(drop),
             }
         }

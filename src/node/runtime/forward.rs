@@ -26,7 +26,7 @@ use embergrid_core::{
 };
 
 /// The time for which the receiver waits to catch up with the placement.
-const BEHIND_MOST: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of the call.
 const WITHIN: Duration = Duration::from_secs(10);
 /// The maximum size of the requests in one call. A larger request is sent alone.
@@ -176,7 +176,7 @@ async fn carry_out(grid: Grid, forwarded: Forwarded) -> Result<Vec<Result<Outcom
     grid.adopt(catalog).await?;
     let mut placed = grid.inner.shared.placed.subscribe();
     // After a timeout, the worker rejects the requests.
-    let _ = timeout(BEHIND_MOST, placed.wait_for(|told| *told >= placement)).await;
+    let _ = timeout(CATCH_UP_TIMEOUT, placed.wait_for(|told| *told >= placement)).await;
     let (view, now) = (grid.view(), grid.inner.shared.now());
     let requests = requests.into_iter().map(|packed| packed.unpack(&view, now)).collect();
     Ok(grid.call_all(requests).await)

@@ -302,10 +302,10 @@ impl Grid {
 
     /// Whether all in-sync replicas of a partition are on nodes below their memory limit, by their last
     /// heartbeats.
-    pub(super) fn has_room(&self, partition: PartitionId) -> bool {
+    pub(super) fn has_capacity(&self, partition: PartitionId) -> bool {
         let (memory, catalog) = (self.memory(), self.catalog());
-        let has_room = |replica: &Replica| !memory.get(&replica.node).is_some_and(MemoryUse::is_full);
-        catalog.configuration(partition).is_none_or(|held| held.in_sync.iter().all(has_room))
+        let has_capacity = |replica: &Replica| !memory.get(&replica.node).is_some_and(MemoryUse::is_full);
+        catalog.configuration(partition).is_none_or(|held| held.in_sync.iter().all(has_capacity))
     }
 
     /// The number of rows of a map in the partitions that this node leads.

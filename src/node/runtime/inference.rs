@@ -66,13 +66,14 @@ impl InferenceQueue {
         bytes: usize,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let room = self.bytes.clone().try_acquire_many_owned(bytes.clamp(REQUEST_BYTES, QUEUE_BYTES) as u32);
-        let room = room.map_err(|_| {
+        let capacity =
+            self.bytes.clone().try_acquire_many_owned(bytes.clamp(REQUEST_BYTES, QUEUE_BYTES) as u32);
+        let capacity = capacity.map_err(|_| {
             Error::overloaded("too many inference requests are queued on this node").hint("retry in a moment")
         })?;
         let turn = self.runs.clone().acquire_owned().await;
         let running = runtime.spawn_blocking(move || {
-            let _permits = (room, turn);
+            let _permits = (capacity, turn);
             work()
         });
         running.await.map_err(|error| Error::internal(format!("failed to run the model: {error}")))?
@@ -98,13 +99,13 @@ impl Grid {
     pub async fn infer(&self, version: &ModelVersion, inputs: Vec<Tensor>) -> Result<Vec<Tensor>> {
         let loaded = self.loaded_model(version)?;
         let rows = inputs.iter().filter_map(|tensor| tensor.shape.first().copied()).max().unwrap_or(1);
-        let most = TENSORS.rows(version, &loaded);
-        if rows > most {
+        let max = TENSORS.rows(version, &loaded);
+        if rows > max {
             return Err(Error::invalid(format!(
                 "{rows} rows are too many for one run of the model `{}`",
                 version.name
             ))
-            .hint(format!("send at most {most} at a time")));
+            .hint(format!("send at most {max} at a time")));
         }
         let bytes = inputs.iter().map(tensor_bytes).sum();
         let run = move || Ok(loaded.model.run(&inputs.iter().map(Tensor::view).collect::<Vec<_>>())?);
@@ -184,7 +185,7 @@ mod tests {
     use embergrid_base::types::Class;
 
     #[tokio::test]
-    async fn a_full_queue_refuses_and_a_cancelled_request_gives_its_room_back() {
+    async fn a_full_queue_refuses_and_a_cancelled_request_releases_its_capacity() {
         let (queue, runtime) = (InferenceQueue::new(0), Handle::current());
         tokio::select! {
             biased;

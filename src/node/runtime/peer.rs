@@ -34,7 +34,7 @@ fn deliver(shared: &Weak<Shared>, frames: Vec<Frame>) {
     }
     for (worker, frames) in by_worker.into_iter().enumerate() {
         if !frames.is_empty() {
-            shared.leave_to(worker, Message::Frames(frames));
+            shared.defer_to(worker, Message::Frames(frames));
         }
     }
 }

@@ -12,13 +12,13 @@ use embergrid_base::types::{Error, Result};
 pub struct ReceiveBudget {
     /// The bytes that are left.
     free: Arc<AtomicUsize>,
-    most: usize,
+    max: usize,
 }
 
 impl ReceiveBudget {
     /// Creates a budget of `max` bytes.
-    pub fn new(most: usize) -> Self {
-        ReceiveBudget { free: Arc::new(AtomicUsize::new(most)), most }
+    pub fn new(max: usize) -> Self {
+        ReceiveBudget { free: Arc::new(AtomicUsize::new(max)), max }
     }
 
     /// Creates an empty share for one request.
@@ -52,10 +52,10 @@ impl ReceiveShare {
     pub fn take(&self, bytes: usize) -> Result<()> {
         let allowed = self.allowance.update(Relaxed, Relaxed, |left| left.saturating_sub(bytes));
         let bytes = bytes.saturating_sub(allowed);
-        let ReceiveBudget { free, most } = &self.budget;
+        let ReceiveBudget { free, max } = &self.budget;
         let taken = free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(bytes));
         taken.map_err(|_| {
-            Error::overloaded(format!("uploads and request bodies have reached their limit of {most} bytes"))
+            Error::overloaded(format!("uploads and request bodies have reached their limit of {max} bytes"))
                 .hint("try again in a moment; the limit is `server.receive_bytes`")
         })?;
         self.bytes.fetch_add(bytes, Relaxed);

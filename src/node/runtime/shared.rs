@@ -122,16 +122,16 @@ impl Shared {
     }
 
     /// Defers a message to a worker, which handles it in one batch with others that arrive at the same time.
-    pub(super) fn leave_to(&self, number: usize, message: Message) {
+    pub(super) fn defer_to(&self, number: usize, message: Message) {
         if let Some(worker) = self.worker(number) {
-            worker.leave(message);
+            worker.defer(message);
         }
     }
 
     /// Handles a worker's deferred messages forever.
-    pub(super) async fn attend(self: Arc<Self>, number: usize) {
+    pub(super) async fn run_deferred(self: Arc<Self>, number: usize) {
         if let Some(worker) = self.worker(number) {
-            worker.attend().await;
+            worker.run_deferred().await;
         }
     }
 

@@ -63,7 +63,7 @@ use embergrid_core::{
 /// other nodes.
 const SERVE_WITHIN: Duration = Duration::from_secs(10);
 /// The polling interval of that wait.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // The fractions of the memory limit (1/n) for subscriber queues and incoming data.
 const SUBSCRIBER_PART: u64 = 16;
@@ -280,7 +280,7 @@ async fn start_workers(
         is_broken: watch::Sender::new(false),
         workers: OnceLock::new(),
     });
-    share_out(&shared, setup, replayed);
+    create_workers(&shared, setup, replayed);
     let disk_threads = DiskThreads::start(&shared)?;
     let settings = options.supervision();
     let (view_sender, view) = watch::channel(Arc::new(View::default()));
@@ -308,7 +308,7 @@ async fn start_workers(
         forward::answer(&grid, net);
     }
     for number in 0..workers {
-        tasks.spawn(shared.clone().attend(number));
+        tasks.spawn(shared.clone().run_deferred(number));
     }
     tasks.spawn(supervision.run());
     tasks.spawn(proposals::run(Arc::downgrade(&shared), control, asked));
@@ -333,7 +333,7 @@ async fn wait_until_settled(grid: &Grid) {
         let is_first = || grid.others().is_empty() && grid.catalog().members().len() > 2;
         let awaits_time = || grid.cluster_time() == Timestamp::UNKNOWN && !is_first();
         while !grid.is_settled() || awaits_time() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(SERVE_WITHIN, waiting).await.is_err() {
@@ -346,7 +346,7 @@ pub(super) fn processors() -> usize {
 }
 
 /// Creates the workers, and distributes the recovered partitions among them.
-fn share_out(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
+fn create_workers(shared: &Arc<Shared>, setup: worker::Setup, replayed: Replayed) {
     let mut found: Vec<_> = replayed.into_states().collect();
     let worker = |number| {
         let setup = worker::Setup { number, ..setup };

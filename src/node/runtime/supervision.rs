@@ -13,7 +13,9 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use super::{definitions, memory::MemoryWatch, news::news, shared::Shared, threads::outcome, time};
+use super::{
+    cluster_events::cluster_events, definitions, memory::MemoryWatch, shared::Shared, threads::outcome, time,
+};
 use crate::{
     control::{Control, Leadership},
     net::{Lane, Peer},
@@ -46,9 +48,9 @@ pub(super) struct Supervision {
     /// The effects in progress.
     under_way: JoinSet<()>,
     /// The catalog up to which changes have been logged.
-    told: Arc<Catalog>,
+    logged: Arc<Catalog>,
     /// The last leader that was logged.
-    told_leader: Option<NodeId>,
+    logged_leader: Option<NodeId>,
     last_beacon_us: Option<u64>,
     effects: Vec<Effect>,
 }
@@ -88,8 +90,8 @@ impl Supervision {
             back,
             inputs,
             under_way: JoinSet::new(),
-            told: Arc::default(),
-            told_leader: None,
+            logged: Arc::default(),
+            logged_leader: None,
             last_beacon_us: None,
             effects: Vec::new(),
         }
@@ -115,7 +117,7 @@ impl Supervision {
                     if latest.member(self.shared.me).is_some_and(|me| me.incarnation > self.control.started().incarnation) {
                         return;
                     }
-                    self.tell(&latest);
+                    self.log_changes(&latest);
                     self.handle(Input::Catalog(latest));
                 }
                 changed = leadership.changed() => {
@@ -139,24 +141,24 @@ impl Supervision {
     }
 
     /// Logs the changes since the previous catalog.
-    fn tell(&mut self, catalog: &Arc<Catalog>) {
-        let before = std::mem::replace(&mut self.told, catalog.clone());
+    fn log_changes(&mut self, catalog: &Arc<Catalog>) {
+        let before = std::mem::replace(&mut self.logged, catalog.clone());
         for change in definitions::changes(&before, catalog) {
             tracing::info!("{change}");
         }
-        for news in news(self.shared.me, &before, catalog) {
-            match news.is_bad() {
-                true => tracing::warn!("{news}"),
-                false => tracing::info!("{news}"),
+        for event in cluster_events(self.shared.me, &before, catalog) {
+            match event.is_bad() {
+                true => tracing::warn!("{event}"),
+                false => tracing::info!("{event}"),
             }
         }
     }
 
     /// Logs a change of leader. Periods without a leader are not logged.
-    fn tell_leader(&mut self, leader: Option<NodeId>) {
-        if leader.is_some() && self.told_leader != leader {
-            self.told_leader = leader;
-            let node = leader.and_then(|leader| Some(&self.told.member(leader)?.node));
+    fn log_leader(&mut self, leader: Option<NodeId>) {
+        if leader.is_some() && self.logged_leader != leader {
+            self.logged_leader = leader;
+            let node = leader.and_then(|leader| Some(&self.logged.member(leader)?.node));
             let name = node.map_or("another node".to_owned(), |node| format!("{} ({})", node.name, node.id));
             tracing::info!("{name} leads the control group");
         }
@@ -165,7 +167,7 @@ impl Supervision {
     /// Handles a change of leadership. A new leader acts only after the first entry of its term is applied,
     /// which a quorum confirmation ensures.
     fn lead(&mut self, latest: Leadership) {
-        self.tell_leader(latest.leader);
+        self.log_leader(latest.leader);
         if !latest.is_me {
             return self.handle(Input::NotLeading);
         }
@@ -203,7 +205,7 @@ impl Supervision {
     /// Sends a heartbeat to all nodes, including this one, and reports the partitions that it does not serve.
     fn beacon(&mut self) {
         let now = self.shared.clock.now();
-        self.tell_silence(now.mono_us);
+        self.warn_if_stalled(now.mono_us);
         let memory = self.memory.measure(&self.shared);
         let is_vouched = self.shared.time.is_vouched();
         if is_vouched {
@@ -223,7 +225,7 @@ impl Supervision {
 
     /// Warns if this node has stalled for longer than the failure timeout. Other nodes see only silence, and
     /// cannot log the cause.
-    fn tell_silence(&mut self, now_us: u64) {
+    fn warn_if_stalled(&mut self, now_us: u64) {
         let since_us = self.last_beacon_us.replace(now_us).unwrap_or(now_us);
         let silent = Duration::from_micros(now_us.saturating_sub(since_us));
         if silent >= self.failure_timeout {
@@ -255,7 +257,7 @@ impl Supervision {
             Effect::Lease { until_us } => self.shared.broadcast(|| worker::Input::Lease { until_us }),
             Effect::Full(nodes) => self.shared.broadcast(|| worker::Input::Full(nodes.clone())),
             Effect::FullDisks(nodes) => self.shared.broadcast(|| worker::Input::FullDisks(nodes.clone())),
-            Effect::ClockStepped { ms } => time::tell_step(ms),
+            Effect::ClockStepped { ms } => time::log_step(ms),
             Effect::Send { to, message } => {
                 if let Some(net) = &self.shared.net {
                     net.send(to, Lane::Control, 0, &message);

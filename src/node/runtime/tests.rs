@@ -140,10 +140,10 @@ async fn a_subscription_gives_rows_then_changes_and_resumes_from_its_token() {
 
 /// Reads the files of a bundled model.
 fn bundled(name: &str, version: u32) -> Package {
-    let folder =
+    let root =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../models/{name}/{version}"));
     let mut files = std::collections::BTreeMap::new();
-    let mut open = vec![folder.clone()];
+    let mut open = vec![root.clone()];
     while let Some(dir) = open.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
@@ -151,7 +151,7 @@ fn bundled(name: &str, version: u32) -> Package {
                 open.push(path);
                 continue;
             }
-            let name = path.strip_prefix(&folder).unwrap().to_str().unwrap().to_owned();
+            let name = path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned();
             files.insert(name, Bytes::from(std::fs::read(path).unwrap()));
         }
     }

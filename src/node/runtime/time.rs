@@ -23,7 +23,7 @@ use embergrid_core::{
 };
 
 /// The interval at which partition time is compared with cluster time.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time state that the supervision task maintains and shares with the rest of the node.
 #[derive(Debug)]
@@ -105,11 +105,11 @@ impl Grid {
 
 /// Measures partition time, and logs every change of this node's [`ClockStatus`], until the node ends.
 pub(super) async fn watch(grid: Grid) {
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Cluster time is briefly unknown after every start. Do not warn about that.
-    ticks.reset_after(2 * LOOK_EVERY);
-    let mut told = ClockStatus { skew_ms: Some(0), partitions_ahead_ms: None };
+    ticks.reset_after(2 * POLL_INTERVAL);
+    let mut logged = ClockStatus { skew_ms: Some(0), partitions_ahead_ms: None };
     loop {
         ticks.tick().await;
         let latest = grid.accounts().await.iter().map(|account| account.time).max();
@@ -119,12 +119,12 @@ pub(super) async fn watch(grid: Grid) {
             .partition_time
             .store(latest.unwrap_or(Timestamp::UNKNOWN).0, Ordering::Relaxed);
         if let Some(&status) = grid.clocks().get(&grid.me()) {
-            tell(std::mem::replace(&mut told, status), status);
+            log_status(std::mem::replace(&mut logged, status), status);
         }
     }
 }
 
-fn tell(before: ClockStatus, status: ClockStatus) {
+fn log_status(before: ClockStatus, status: ClockStatus) {
     match (before.skew_ms, status.skew_ms) {
         (Some(_), None) => tracing::warn!(
             "this node does not know the time, because no other clock confirms its own: no row expires, and \
@@ -154,7 +154,7 @@ fn tell(before: ClockStatus, status: ClockStatus) {
 }
 
 /// Logs a step of the wall clock against the monotonic one.
-pub(super) fn tell_step(ms: i64) {
+pub(super) fn log_step(ms: i64) {
     let direction = if ms > 0 { "forward" } else { "back" };
     tracing::warn!(
         "the clock of this machine has stepped {direction} by {}",

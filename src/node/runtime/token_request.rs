@@ -14,7 +14,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{Clock, Grid};
-use crate::control::write_whole;
+use crate::control::write_atomically;
 use embergrid_base::types::{AccessToken, Error, Result, Timestamp, check_name};
 use embergrid_core::catalog::Grant;
 
@@ -97,7 +97,7 @@ impl Grid {
             let answer = self.issue_token(&request.user).await.map(|token| token.reveal());
             audit(request, answer.clone().err()).await;
             let data_dir = data_dir.clone();
-            let write = move || write_whole(&data_dir, ANSWER, &serde_json::to_vec(&answer)?);
+            let write = move || write_atomically(&data_dir, ANSWER, &serde_json::to_vec(&answer)?);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
                 tracing::error!(%error, "failed to write `{ANSWER}` to the data directory");
             }

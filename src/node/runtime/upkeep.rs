@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{grid::Grid, subscription::expire_lent};
+use super::{grid::Grid, subscription::expire_remote_subscribers};
 use embergrid_core::worker::Input;
 
 /// The interval for checking the workers' deadlines and the size of the subscriber queues.
@@ -40,7 +40,7 @@ pub(super) async fn bookmark(grid: Grid) {
         if shared.subscribers.len() > 0 {
             shared.broadcast(|| Input::Bookmark);
         }
-        expire_lent(shared);
+        expire_remote_subscribers(shared);
         grid.expire_uploads();
         grid.inner.backups.expire(grid.mono_us());
         shared.metrics.unavailable_models().set(grid.unavailable_models().len() as u64);

@@ -24,14 +24,14 @@ pub(super) fn check_order(listed: &[String], trained: &[String]) -> Result<()> {
     if listed.len() != trained.len() {
         return Ok(());
     }
-    let places: HashMap<String, usize> =
+    let indices: HashMap<String, usize> =
         trained.iter().map(|name| letters(name).collect()).zip(1..).collect();
     for ((name, own), at) in listed.iter().zip(trained).zip(1..) {
-        if let Some(place) =
-            places.get(&letters(name).collect::<String>()).filter(|_| letters(name).ne(letters(own)))
+        if let Some(index) =
+            indices.get(&letters(name).collect::<String>()).filter(|_| letters(name).ne(letters(own)))
         {
             return Err(Error::invalid(format!(
-                "`{name}` is feature {at} in the manifest, but feature {place} in the model file"
+                "`{name}` is feature {at} in the manifest, but feature {index} in the model file"
             ))
             .hint("list the features in training order, as `embergrid init` does"));
         }

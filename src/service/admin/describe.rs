@@ -12,7 +12,7 @@ use embergrid_core::{
     partition::{Account, MapView, Progress, View},
 };
 use embergrid_node::{
-    runtime::{Burden, Grid},
+    runtime::{Grid, ReplicaCounts},
     telemetry::MapUsage,
 };
 
@@ -165,7 +165,7 @@ fn unique_name(catalog: &Catalog, node: NodeId) -> String {
 
 fn node(catalog: &Catalog, health: &ClusterHealth, member: &Member) -> v1::NodeStatus {
     let id = member.node.id;
-    let Burden { primaries, backups } = Burden::of(id, catalog);
+    let ReplicaCounts { primaries, backups } = ReplicaCounts::of(id, catalog);
     let is_filled = |held: &&Configuration| held.learners.iter().any(|learner| learner.node == id);
     v1::NodeStatus {
         id: id.to_string(),

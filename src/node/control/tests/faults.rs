@@ -118,17 +118,17 @@ async fn a_node_whose_disk_is_full_says_so_and_the_others_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_log_keeps_a_node_from_starting() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let first = Listening::with_seeds(&[]).await;
     let seeds = vec![first.address()];
-    let place = Place { data_dir: Some(folder.path()), seeds, ..Place::default() };
+    let place = Place { data_dir: Some(dir.path()), seeds, ..Place::default() };
     let second = Listening::at(place).await;
     let (first, second) = tokio::join!(first.enter(Some(2)), second.enter(Some(2)));
     second.create("a-name-that-is-found-again").await.unwrap();
     assert_eq!(second.started().incarnation, Incarnation(1));
     second.stop().await;
 
-    let file = folder.path().join("control.redb");
+    let file = dir.path().join("control.redb");
     let mut bytes = std::fs::read(&file).unwrap();
     let name = b"a-name-that-is-found-again";
     let places: Vec<usize> =
@@ -137,7 +137,7 @@ async fn a_flipped_bit_in_the_log_keeps_a_node_from_starting() {
     places.iter().for_each(|at| bytes[*at] ^= 2);
     std::fs::write(&file, bytes).unwrap();
 
-    let opened = Control::open(Some(folder.path().to_owned())).await;
+    let opened = Control::open(Some(dir.path().to_owned())).await;
     let error = opened.err().unwrap();
     let named = format!("the file `{}`: the control database: DB corrupted: ", file.display());
     assert!(error.message.starts_with(&named), "{error}");

@@ -2,10 +2,10 @@
 //!
 //! Tests wait for events, not for time to pass. The timeouts only detect hangs.
 
-mod birth;
 mod blobs;
+mod bootstrap;
+mod failover;
 mod faults;
-mod life;
 mod single;
 mod storage;
 

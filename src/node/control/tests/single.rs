@@ -20,9 +20,9 @@ struct OnDisk;
 
 impl StoreBuilder<Types, Log, Machine, tempfile::TempDir> for OnDisk {
     async fn build(&self) -> std::result::Result<(tempfile::TempDir, Log, Machine), StorageError> {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = Arc::new(open_at(folder.path()));
-        Ok((folder, Log::new(disk.clone()), Machine::open(disk).unwrap()))
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(open_at(dir.path()));
+        Ok((dir, Log::new(disk.clone()), Machine::open(disk).unwrap()))
     }
 }
 
@@ -54,8 +54,8 @@ fn life<T>(data_dir: &Path, live: impl AsyncFnOnce(&Control) -> T) -> Result<(St
 
 #[test]
 fn what_was_answered_survives_the_process() {
-    let folder = tempfile::tempdir().unwrap();
-    let (first, digest) = life(folder.path(), async |control| {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, digest) = life(dir.path(), async |control| {
         assert_eq!(
             control.propose(create("a")).await,
             Ok(Response::Map { id: MapId(1), schema: None, outcome: MapOutcome::Created })
@@ -67,7 +67,7 @@ fn what_was_answered_survives_the_process() {
     assert_eq!((first.incarnation, first.new_generation), (Incarnation(1), false));
 
     for start in 2..5 {
-        let (again, catalog) = life(folder.path(), async |control| {
+        let (again, catalog) = life(dir.path(), async |control| {
             // Nothing refers to the blob, so it is gone with the next start.
             assert_eq!(control.blobs().read(digest).await, Ok(None));
             control.propose(create(&format!("b{start}"))).await.unwrap();
@@ -86,14 +86,14 @@ fn what_was_answered_survives_the_process() {
 
 #[test]
 fn a_snapshot_stands_in_for_the_log() {
-    let folder = tempfile::tempdir().unwrap();
-    life(folder.path(), async |control| {
+    let dir = tempfile::tempdir().unwrap();
+    life(dir.path(), async |control| {
         for name in ["a", "b", "c"] {
             control.propose(create(name)).await.unwrap();
         }
         let raft = &control.group.raft;
         raft.trigger().snapshot().await.unwrap();
-        let wait = raft.wait(Some(super::super::start::LEADING));
+        let wait = raft.wait(Some(super::super::start::LEADER_TIMEOUT));
         let built =
             wait.metrics(|metrics| metrics.snapshot.is_some(), "the snapshot is built").await.unwrap();
         raft.trigger().purge_log(built.snapshot.unwrap().index).await.unwrap();
@@ -101,7 +101,7 @@ fn a_snapshot_stands_in_for_the_log() {
         control.propose(create("d")).await.unwrap();
     })
     .unwrap();
-    let (_, names) = life(folder.path(), async |control| {
+    let (_, names) = life(dir.path(), async |control| {
         control.catalog().maps().map(|map| map.name.clone()).collect::<Vec<_>>()
     })
     .unwrap();
@@ -109,34 +109,34 @@ fn a_snapshot_stands_in_for_the_log() {
 }
 
 #[test]
-fn two_nodes_cannot_share_a_data_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let refused = life(folder.path(), async |_| start(Some(folder.path())).await.err().unwrap());
+fn two_nodes_cannot_share_a_data_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let refused = life(dir.path(), async |_| start(Some(dir.path())).await.err().unwrap());
     let (_, error) = refused.unwrap();
     assert_eq!(error.class, Class::Conflict);
     assert_eq!(
         error.message,
-        format!("the data directory `{}` is in use by another node", folder.path().display())
+        format!("the data directory `{}` is in use by another node", dir.path().display())
     );
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_used_is_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+fn a_data_directory_that_cannot_be_used_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
     let error = life(&file, async |_| ()).unwrap_err();
     assert!(
         error.message.starts_with(&format!("the data directory `{}` cannot be used", file.display())),
         "{error}"
     );
-    std::fs::write(folder.path().join("node.toml"), "format = 1\nnode = \"zz\"\nsum = \"0\"\n").unwrap();
-    let error = life(folder.path(), async |_| ()).unwrap_err();
+    std::fs::write(dir.path().join("node.toml"), "format = 1\nnode = \"zz\"\nsum = \"0\"\n").unwrap();
+    let error = life(dir.path(), async |_| ()).unwrap_err();
     assert!(error.message.ends_with("node.toml: the checksum does not match"), "{error}");
 }
 
 #[tokio::test]
-async fn a_node_without_a_folder_publishes_its_catalog() {
+async fn a_node_without_a_directory_publishes_its_catalog() {
     let control = start(None).await.unwrap();
     let mut watch = control.watch();
     assert!(watch.borrow_and_update().is_founded());
@@ -154,23 +154,23 @@ async fn a_node_without_a_folder_publishes_its_catalog() {
 
 #[tokio::test]
 async fn a_damaged_model_file_is_noticed() {
-    let folder = tempfile::tempdir().unwrap();
-    let blobs = super::super::Blobs::in_folder(folder.path()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = super::super::Blobs::in_dir(dir.path()).unwrap();
     let digest = blobs.put(Bytes::from_static(b"model")).await.unwrap();
     assert_eq!(blobs.put(Bytes::from_static(b"model")).await, Ok(digest));
-    let file = folder.path().join("models").join(digest.to_string());
+    let file = dir.path().join("models").join(digest.to_string());
     std::fs::write(&file, b"modem").unwrap();
     let error = blobs.read(digest).await.unwrap_err();
     assert_eq!(error.message, format!("the model file `{}` is damaged", file.display()));
-    std::fs::write(folder.path().join("models/x.part"), b"mod").unwrap();
+    std::fs::write(dir.path().join("models/x.part"), b"mod").unwrap();
     blobs.keep([].into()).await.unwrap();
-    assert_eq!(std::fs::read_dir(folder.path().join("models")).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(dir.path().join("models")).unwrap().count(), 0);
 }
 
 #[test]
-fn a_founder_leaves_the_administrators_token_in_its_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("admin.token");
+fn a_founder_leaves_the_administrators_token_in_its_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("admin.token");
     let found = async |data_dir: Option<&Path>| {
         let opened = Control::open(data_dir.map(Path::to_owned)).await?;
         let options = Options { administrator: FirstAdministrator::Generated, ..options() };
@@ -181,12 +181,12 @@ fn a_founder_leaves_the_administrators_token_in_its_folder() {
     let founded = tokio::runtime::Runtime::new().unwrap().block_on(async {
         let refusal = found(None).await.err().unwrap();
         assert!(refusal.hint.unwrap().contains("--data-dir"));
-        users(&found(Some(folder.path())).await.unwrap())
+        users(&found(Some(dir.path())).await.unwrap())
     });
     let token: AccessToken = std::fs::read_to_string(&file).unwrap().trim().parse().unwrap();
     assert_eq!(founded, [token.digest()]);
     // A cluster is bootstrapped only once: the next start finds its users, and writes no new token.
     std::fs::remove_file(&file).unwrap();
-    assert_eq!(life(folder.path(), async |control| users(control)).unwrap().1, founded);
+    assert_eq!(life(dir.path(), async |control| users(control)).unwrap().1, founded);
     assert!(!file.exists());
 }

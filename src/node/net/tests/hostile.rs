@@ -66,7 +66,7 @@ async fn another_secret_is_refused_and_both_sides_log_why() {
         format!("no connection to the seed {} at {}: {reason}", one.address(), one.address()),
         format!("a connection from {} was refused: {reason}", two.address()),
     ];
-    warnings.hear(said).await;
+    warnings.wait_for(said).await;
     assert!(one.refused("secret") > 0 && two.refused("secret") > 0);
     assert!(one.net.seen().borrow().is_empty() && two.net.seen().borrow().is_empty());
 }
@@ -81,7 +81,7 @@ async fn another_cluster_is_refused_and_both_sides_log_why() {
         format!("no connection to the seed {} at {}: {reason}", one.address(), one.address()),
         format!("a connection from {} was refused: {reason}", two.address()),
     ];
-    warnings.hear(said).await;
+    warnings.wait_for(said).await;
     assert!(one.refused("cluster") > 0 && two.refused("cluster") > 0);
 }
 
@@ -103,7 +103,7 @@ async fn a_name_that_does_not_resolve_is_logged() {
     let mut warnings = Warnings::listen();
     let seeds = vec!["nowhere.invalid:7701".to_owned()];
     let _one = Node::start(Options { seeds, ..options(1, &[]) });
-    warnings.hear(vec!["`nowhere.invalid:7701` does not resolve".to_owned()]).await;
+    warnings.wait_for(vec!["`nowhere.invalid:7701` does not resolve".to_owned()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

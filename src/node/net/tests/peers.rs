@@ -116,7 +116,7 @@ async fn a_restarted_process_resets_the_connections_of_the_old_one() {
     drop(two);
     let again = Node::start_at(address, 2).await;
     // The new process resets the old one's connections, so they need not time out.
-    warnings.hear(vec![format!("no connection to node {} at {address}: reset by peer", again.id)]).await;
+    warnings.wait_for(vec![format!("no connection to node {} at {address}: reset by peer", again.id)]).await;
     one.sees(again.id).await;
 }
 

@@ -47,7 +47,7 @@ impl Warnings {
     }
 
     /// Waits until each expected text has been logged, in any order.
-    pub(super) async fn hear(&mut self, mut expected: Vec<String>) {
+    pub(super) async fn wait_for(&mut self, mut expected: Vec<String>) {
         while !expected.is_empty() {
             let heard = self.0.recv();
             let said = tokio::time::timeout(HANGS, heard).await;

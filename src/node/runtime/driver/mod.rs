@@ -229,7 +229,7 @@ impl Driver {
         }
         if self.worker.has_feeds_left() {
             // Continue in another tick, after the messages that have arrived meanwhile.
-            shared.leave_to(self.number, Input::Tick.into());
+            shared.defer_to(self.number, Input::Tick.into());
         }
         self.publish_status(shared);
     }

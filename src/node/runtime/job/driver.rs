@@ -32,7 +32,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
             tokio::select! {
                 changed = catalog.changed() => if changed.is_err() { return },
                 Some(ended) = driver.passes.join_next_with_id(), if !driver.passes.is_empty() => driver.ended(ended),
-                () = tokio::time::sleep(RETRY_AFTER), if !driver.resting.is_empty() => driver.resting.clear(),
+                () = tokio::time::sleep(RETRY_AFTER), if !driver.backing_off.is_empty() => driver.backing_off.clear(),
             }
         }
     };
@@ -48,16 +48,16 @@ struct Driver {
     passes: JoinSet<Result<JobPart>>,
     running: BTreeMap<Part, AbortHandle>,
     /// Parts whose pass has just failed, and that wait for a retry.
-    resting: BTreeSet<Part>,
-    most: usize,
+    backing_off: BTreeSet<Part>,
+    max_running: usize,
 }
 
 impl Driver {
     fn new(grid: Grid, reports: Arc<Reports>) -> Self {
         // While a partition waits for its backups, the pool scores the rows of another.
-        let most = grid.inner.shared.pool.threads() + 1;
-        let (passes, running, resting) = (JoinSet::new(), BTreeMap::new(), BTreeSet::new());
-        Driver { grid, reports, passes, running, resting, most }
+        let max_running = grid.inner.shared.pool.threads() + 1;
+        let (passes, running, backing_off) = (JoinSet::new(), BTreeMap::new(), BTreeSet::new());
+        Driver { grid, reports, passes, running, backing_off, max_running }
     }
 
     /// Cancels obsolete passes and starts pending ones.
@@ -78,7 +78,7 @@ impl Driver {
             let partitions = (0..catalog.partition_count).map(PartitionId);
             partitions.map(move |partition| (job, partition))
         });
-        while self.running.len() < self.most
+        while self.running.len() < self.max_running
             && let Some((job, partition)) =
                 open.find(|(job, partition)| self.is_to_begin(catalog, job, *partition))
         {
@@ -95,7 +95,7 @@ impl Driver {
         job.is_open(partition)
             && is_at(self.grid.me(), catalog, partition)
             && !self.running.contains_key(&part)
-            && !self.resting.contains(&part)
+            && !self.backing_off.contains(&part)
             && !self.reports.has(job.id, partition)
     }
 
@@ -109,11 +109,11 @@ impl Driver {
             Ok((_, Ok(part))) => self.reports.add(job, part),
             Ok((_, Err(error))) => {
                 tracing::debug!(%job, %partition, %error, "failed to process a partition of a job; retrying");
-                self.resting.insert((job, partition));
+                self.backing_off.insert((job, partition));
             }
             Err(error) => {
                 tracing::error!(%job, %partition, %error, "a job's task has panicked; retrying");
-                self.resting.insert((job, partition));
+                self.backing_off.insert((job, partition));
             }
         }
     }

@@ -22,13 +22,13 @@ const BATCH_ROWS: usize = 256;
 /// The maximum size of a batch. A larger row forms a batch of its own.
 const BATCH_BYTES: usize = 256 << 10;
 /// The batches in flight per partition: one is scored while the previous one is replicated.
-const UNDER_WAY: usize = 2;
+const MAX_IN_FLIGHT: usize = 2;
 /// The delays before rows are retried that conflicted with a write.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 
 /// Processes a partition until no row is left to do.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
-    if !grid.has_room(partition) {
+    if !grid.has_capacity(partition) {
         // Scores take memory too, so the partition would reject them.
         return Err(Error::overloaded("a node with a replica of the partition has reached its memory limit"));
     }
@@ -55,7 +55,7 @@ async fn score(work: Work) -> Result<JobPart> {
     while let Some(here) = place {
         let (rows, next) = reader.scan(map.map.id, here)?;
         reader.check(shared.clock.mono_us())?;
-        pass.look_at(rows).await?;
+        pass.process(rows).await?;
         place = next;
     }
     pass.drain(0).await?;
@@ -64,7 +64,7 @@ async fn score(work: Work) -> Result<JobPart> {
     while !pass.left.is_empty() {
         tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
         let left = mem::take(&mut pass.left);
-        pass.look_again(left).await?;
+        pass.retry(left).await?;
         pass.drain(0).await?;
     }
     let refusal = pass.refusal.map(|error| error.to_string());
@@ -81,7 +81,7 @@ struct Pass {
 }
 
 impl Pass {
-    async fn look_at(&mut self, rows: Vec<Record>) -> Result<()> {
+    async fn process(&mut self, rows: Vec<Record>) -> Result<()> {
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
             let (mut some, mut bytes) = (Vec::with_capacity(BATCH_ROWS), 0);
@@ -92,7 +92,7 @@ impl Pass {
                 some.push(row);
             }
             self.begin(some);
-            self.drain(UNDER_WAY - 1).await?;
+            self.drain(MAX_IN_FLIGHT - 1).await?;
         }
         Ok(())
     }
@@ -107,8 +107,8 @@ impl Pass {
     }
 
     /// Waits until at most `max` batches are in flight.
-    async fn drain(&mut self, most: usize) -> Result<()> {
-        while self.under_way.len() > most
+    async fn drain(&mut self, max: usize) -> Result<()> {
+        while self.under_way.len() > max
             && let Some(scored) = self.under_way.pop_front()
         {
             let stopped = || Error::unavailable("the node is shutting down");
@@ -133,7 +133,7 @@ impl Pass {
     }
 
     /// Re-reads the rows of batches that were not fully applied, and retries those that still lack a score.
-    async fn look_again(&mut self, rows: Vec<Record>) -> Result<()> {
+    async fn retry(&mut self, rows: Vec<Record>) -> Result<()> {
         let mut again = Vec::new();
         for before in rows {
             let (map, shared) = (self.work.binding.map, &self.work.target.shared);
@@ -144,7 +144,7 @@ impl Pass {
                 Some(row) => again.push(row),
             }
         }
-        self.look_at(again).await
+        self.process(again).await
     }
 
     /// Whether the row was scored, by this job or by a later write.

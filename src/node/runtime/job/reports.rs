@@ -16,7 +16,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     waiting: Mutex<BTreeMap<JobId, BTreeMap<PartitionId, JobPart>>>,
-    news: Notify,
+    added: Notify,
     hurry: Notify,
 }
 
@@ -24,7 +24,7 @@ impl Reports {
     /// Queues the report of a finished partition.
     pub(super) fn add(&self, job: JobId, part: JobPart) {
         self.waiting.lock().entry(job).or_default().insert(part.partition, part);
-        self.news.notify_one();
+        self.added.notify_one();
     }
 
     /// Whether a partition is finished here, and its report is pending.
@@ -62,7 +62,7 @@ impl Reports {
     /// Sends reports until the node shuts down.
     pub(super) async fn keep_reporting(&self, grid: &Grid) {
         loop {
-            self.news.notified().await;
+            self.added.notified().await;
             tokio::select! {
                 () = tokio::time::sleep(REPORT_EVERY) => {}
                 () = self.hurry.notified() => {}

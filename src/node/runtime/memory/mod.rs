@@ -41,7 +41,7 @@ impl MemoryWatch {
             status.row_limit.store(limit(rows), Ordering::Relaxed);
         }
         shared.metrics.memory(memory.used, memory.limit);
-        self.tell(memory);
+        self.log_transition(memory);
         MemoryUse {
             disk: shared
                 .storage
@@ -53,7 +53,7 @@ impl MemoryWatch {
     }
 
     /// Logs when memory use reaches the limit, and when it falls below it again.
-    fn tell(&mut self, memory: MemoryUse) {
+    fn log_transition(&mut self, memory: MemoryUse) {
         let was_full = std::mem::replace(&mut self.last, memory).is_full();
         let MemoryUse { used, limit, .. } = memory;
         match (was_full, memory.is_full()) {
@@ -70,8 +70,8 @@ impl MemoryWatch {
 
 /// Caps a buffer size at `limit / part`, so that a small node keeps memory for rows.
 pub(super) fn within(limit: Option<u64>, part: u64, wanted: usize) -> usize {
-    let most = limit.and_then(|limit| usize::try_from(limit / part).ok());
-    most.map_or(wanted, |most| wanted.min(most))
+    let max = limit.and_then(|limit| usize::try_from(limit / part).ok());
+    max.map_or(wanted, |max| wanted.min(max))
 }
 
 #[cfg(test)]

@@ -17,11 +17,11 @@ use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_core::worker::Input;
 
 /// The interval for finding abandoned sessions, and for retrying nodes that did not respond.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a call to another node.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of sessions in one call.
-const MOST: usize = 1_024;
+const MAX_SESSIONS_PER_CALL: usize = 1_024;
 
 /// Asks whether a node holds sessions: it has a stream for them, or had one recently. For a while afterwards,
 /// the node refuses to resume those that it does not hold.
@@ -68,15 +68,18 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
 
 /// Checks the size of a call, and returns the grid.
 fn reached(node: &WeakGrid, sessions: &[SessionId]) -> Result<Grid> {
-    if sessions.len() > MOST {
-        return Err(Error::invalid(format!("{} sessions in one call, more than {MOST}", sessions.len())));
+    if sessions.len() > MAX_SESSIONS_PER_CALL {
+        return Err(Error::invalid(format!(
+            "{} sessions in one call, more than {MAX_SESSIONS_PER_CALL}",
+            sessions.len()
+        )));
     }
     node.upgrade()
 }
 
 /// Prefetches session ids, ends abandoned sessions, and notifies the other nodes of ended ones.
 pub(in crate::runtime) async fn keep(grid: Grid) {
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -84,9 +87,9 @@ pub(in crate::runtime) async fn keep(grid: Grid) {
                 grid.fetch_ahead().await;
                 grid.end_abandoned().await;
             }
-            () = grid.inner.sessions.news.notified() => {}
+            () = grid.inner.sessions.ended.notified() => {}
         }
-        grid.tell().await;
+        grid.notify_peers().await;
     }
 }
 
@@ -97,7 +100,7 @@ impl Grid {
         if self.inner.sessions.left() < u64::from(BLOCK / 2) {
             // The next tick retries. A block that is granted after the timeout is wasted, but ids are
             // plentiful.
-            let _ = tokio::time::timeout(PATIENCE, self.fetch_block()).await;
+            let _ = tokio::time::timeout(CALL_TIMEOUT, self.fetch_block()).await;
         }
     }
 
@@ -110,12 +113,12 @@ impl Grid {
 
     /// Ends the sessions that were abandoned here, unless another node holds them.
     async fn end_abandoned(&self) {
-        while self.end_some_abandoned().await == MOST {}
+        while self.end_some_abandoned().await == MAX_SESSIONS_PER_CALL {}
     }
 
     /// Handles one batch of abandoned sessions. Returns its size, or zero if a node did not respond.
     async fn end_some_abandoned(&self) -> usize {
-        let sessions = self.inner.sessions.registry.lock().abandoned(self.mono_us(), MOST);
+        let sessions = self.inner.sessions.registry.lock().abandoned(self.mono_us(), MAX_SESSIONS_PER_CALL);
         if sessions.is_empty() {
             return 0;
         }
@@ -139,7 +142,7 @@ impl Grid {
         let mut held = vec![false; sessions.len()];
         for peer in self.peers(false) {
             let request = IsOpen { sessions: sessions.to_vec() };
-            let answer = self.net()?.call(peer, &request, PATIENCE).await.ok()?;
+            let answer = self.net()?.call(peer, &request, CALL_TIMEOUT).await.ok()?;
             if answer.len() != sessions.len() {
                 return None;
             }
@@ -150,20 +153,20 @@ impl Grid {
 
     /// Notifies the other nodes of ended sessions. A node that does not respond may only be partitioned, so
     /// it is retried for as long as it is a member.
-    async fn tell(&self) {
+    async fn notify_peers(&self) {
         let listeners = self.inner.sessions.registry.lock().listeners();
         let peers = self.peers(true);
         for peer in listeners {
             loop {
-                let sessions = self.inner.sessions.registry.lock().untold(peer, MOST);
+                let sessions = self.inner.sessions.registry.lock().unnotified(peer, MAX_SESSIONS_PER_CALL);
                 let (false, Some(net)) = (sessions.is_empty(), self.net()) else { break };
                 if peers.contains(&peer) {
                     let request = End { sessions: sessions.clone() };
-                    if net.call(peer, &request, PATIENCE).await.is_err() {
+                    if net.call(peer, &request, CALL_TIMEOUT).await.is_err() {
                         break;
                     }
                 }
-                self.inner.sessions.registry.lock().told(peer, &sessions);
+                self.inner.sessions.registry.lock().notified(peer, &sessions);
             }
         }
     }

@@ -31,9 +31,9 @@ use embergrid_core::{
 /// a lost quorum or full disks.
 const BLOCK: u32 = MAX_SESSION_BLOCK;
 /// The time for which a node waits to learn of the grant of a session that a client resumes.
-const BEHIND_MOST: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The polling interval of that wait.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The sessions of this node.
 pub(super) struct Sessions {
@@ -42,13 +42,13 @@ pub(super) struct Sessions {
     granted: Mutex<VecDeque<Range<u64>>>,
     registry: Mutex<Registry>,
     /// Signals that other nodes must be notified of ended sessions.
-    news: Notify,
+    ended: Notify,
 }
 
 impl Sessions {
     /// Creates an empty set of sessions.
     pub(super) fn new(secrets: SecretKey) -> Self {
-        Sessions { secrets, granted: Mutex::default(), registry: Mutex::default(), news: Notify::new() }
+        Sessions { secrets, granted: Mutex::default(), registry: Mutex::default(), ended: Notify::new() }
     }
 
     /// Takes an unused id; `None` if all blocks are used up.
@@ -121,10 +121,10 @@ impl Grid {
         let is_granted = || (1..self.inner.catalog.borrow().next_session().0).contains(&session.0);
         let waiting = async {
             while !is_granted() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(BEHIND_MOST, waiting).await.map_err(|_| {
+        tokio::time::timeout(CATCH_UP_TIMEOUT, waiting).await.map_err(|_| {
             Error::unavailable(format!("no session {session} was granted, as far as this node knows"))
                 .hint("retry in a moment: the node may be cut off from the others")
         })
@@ -141,7 +141,7 @@ impl Grid {
         let peers = self.peers(true);
         if self.inner.sessions.registry.lock().end(session, peers) {
             self.inner.shared.broadcast(|| Input::EndSession(session));
-            self.inner.sessions.news.notify_one();
+            self.inner.sessions.ended.notify_one();
         }
     }
 }

@@ -11,7 +11,7 @@ const ABANDONED_AFTER_US: u64 = 60_000_000;
 /// longer than that decision takes.
 const IN_QUESTION_US: u64 = 10_000_000;
 /// The number of ended sessions that are remembered, so that they cannot be resumed.
-const OVER: usize = 65_536;
+const MAX_ENDED: usize = 65_536;
 
 /// The sessions that a node knows.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Registry {
     in_question: BTreeMap<SessionId, u64>,
     over: BTreeSet<SessionId>,
     /// Ended sessions, with the nodes that have not been notified yet.
-    untold: BTreeMap<SessionId, BTreeSet<NodeId>>,
+    unnotified: BTreeMap<SessionId, BTreeSet<NodeId>>,
 }
 
 /// A session's streams at this node.
@@ -82,15 +82,15 @@ impl Registry {
         if !self.over.insert(session) {
             return false;
         }
-        if self.over.len() > OVER {
+        if self.over.len() > MAX_ENDED {
             self.over.pop_first();
         }
         if !peers.is_empty() {
-            self.untold.insert(session, peers);
-            if self.untold.len() > OVER {
+            self.unnotified.insert(session, peers);
+            if self.unnotified.len() > MAX_ENDED {
                 // A node has been unreachable for too long. It misses this notification, and ends the session
                 // itself.
-                self.untold.pop_first();
+                self.unnotified.pop_first();
             }
         }
         true
@@ -109,9 +109,9 @@ impl Registry {
     }
 
     /// Up to `max` sessions that were abandoned here.
-    pub(super) fn abandoned(&self, now_us: u64, most: usize) -> Vec<SessionId> {
+    pub(super) fn abandoned(&self, now_us: u64, max: usize) -> Vec<SessionId> {
         let abandoned = self.here.iter().filter(|(_, presence)| presence.is_abandoned(now_us));
-        abandoned.map(|(session, _)| *session).take(most).collect()
+        abandoned.map(|(session, _)| *session).take(max).collect()
     }
 
     /// Returns whether a session has a stream here, or had one recently. If not, blocks it from being resumed
@@ -126,23 +126,23 @@ impl Registry {
     }
 
     /// Up to `max` ended sessions of which `peer` has not been notified.
-    pub(super) fn untold(&self, peer: NodeId, most: usize) -> Vec<SessionId> {
-        let untold = self.untold.iter().filter(|(_, peers)| peers.contains(&peer));
-        untold.map(|(session, _)| *session).take(most).collect()
+    pub(super) fn unnotified(&self, peer: NodeId, max: usize) -> Vec<SessionId> {
+        let unnotified = self.unnotified.iter().filter(|(_, peers)| peers.contains(&peer));
+        unnotified.map(|(session, _)| *session).take(max).collect()
     }
 
     /// The nodes with pending notifications.
     pub(super) fn listeners(&self) -> BTreeSet<NodeId> {
-        self.untold.values().flatten().copied().collect()
+        self.unnotified.values().flatten().copied().collect()
     }
 
     /// Clears the pending notifications of `peer` for these sessions.
-    pub(super) fn told(&mut self, peer: NodeId, sessions: &[SessionId]) {
+    pub(super) fn notified(&mut self, peer: NodeId, sessions: &[SessionId]) {
         for session in sessions {
-            if let Some(peers) = self.untold.get_mut(session) {
+            if let Some(peers) = self.unnotified.get_mut(session) {
                 peers.remove(&peer);
                 if peers.is_empty() {
-                    self.untold.remove(session);
+                    self.unnotified.remove(session);
                 }
             }
         }
@@ -191,10 +191,10 @@ mod tests {
         assert_eq!(registry.resume(S, 0), Resumed::Over);
         registry.suspend(S, 0);
         assert_eq!(registry.len(), 0);
-        assert_eq!((registry.listeners(), registry.untold(a, 9)), ([a, b].into(), vec![S]));
-        registry.told(a, &[S]);
-        assert_eq!((registry.listeners(), registry.untold(a, 9)), ([b].into(), vec![]));
-        registry.told(b, &[S]);
+        assert_eq!((registry.listeners(), registry.unnotified(a, 9)), ([a, b].into(), vec![S]));
+        registry.notified(a, &[S]);
+        assert_eq!((registry.listeners(), registry.unnotified(a, 9)), ([b].into(), vec![]));
+        registry.notified(b, &[S]);
         assert_eq!(registry.listeners(), [].into());
     }
 
@@ -226,11 +226,11 @@ mod tests {
     #[test]
     fn only_so_many_of_those_that_are_over_are_remembered() {
         let mut registry = Registry::default();
-        for id in 0..=OVER as u64 {
+        for id in 0..=MAX_ENDED as u64 {
             registry.end(SessionId(id), BTreeSet::new());
         }
-        assert_eq!(registry.over.len(), OVER);
+        assert_eq!(registry.over.len(), MAX_ENDED);
         assert_eq!(registry.resume(SessionId(0), 0), Resumed::Yes);
-        assert_eq!(registry.resume(SessionId(OVER as u64), 0), Resumed::Over);
+        assert_eq!(registry.resume(SessionId(MAX_ENDED as u64), 0), Resumed::Over);
     }
 }

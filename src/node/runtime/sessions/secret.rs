@@ -23,12 +23,12 @@ impl SecretKey {
     }
 
     /// Refuses a client that does not know the secret of a session.
-    pub(super) fn check(&self, session: SessionId, shown: &[u8]) -> Result<()> {
+    pub(super) fn check(&self, session: SessionId, presented: &[u8]) -> Result<()> {
         // Compared in constant time.
-        if self.sign(session) == *shown {
+        if self.sign(session) == *presented {
             return Ok(());
         }
-        let message = match shown.is_empty() {
+        let message = match presented.is_empty() {
             true => format!("cannot resume session {session} without its secret"),
             false => format!("this is not the secret of session {session}"),
         };

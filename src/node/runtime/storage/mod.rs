@@ -1,6 +1,6 @@
 //! Rows on disk: runs [`embergrid_core::storage`] with a real directory and threads.
 
-mod folder;
+mod directory;
 mod recover;
 mod threads;
 

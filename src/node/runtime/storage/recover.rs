@@ -9,9 +9,9 @@ use embergrid_core::{
     storage::{self, Disk, Recovery, Replayed},
 };
 
-use super::folder::Folder;
+use super::directory::Directory;
 use crate::{
-    control::create_folder,
+    control::create_private_dir,
     runtime::{Clock, Options, start::processors},
 };
 
@@ -20,7 +20,7 @@ const ROWS: &str = "rows";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The size of a segment, if the disk can hold [`MIN_SEGMENTS`] of them.
 const SEGMENT_BYTES: u64 = 32 << 20;
-const SEGMENTS_OF_A_DISK: u64 = 32;
+const MIN_SEGMENTS: u64 = 32;
 /// The maximum number of replay threads. Each reads the whole log.
 const MAX_THREADS: usize = 16;
 /// Entries that the replay leaves in each partition's log in memory. Older ones are read from disk.
@@ -61,18 +61,17 @@ pub(in crate::runtime) fn recover(
     node: NodeId,
     cluster: u64,
 ) -> Result<Option<Recovered>> {
-    let Some(path) = options.data_dir.as_ref().map(|folder| folder.join(ROWS)) else { return Ok(None) };
+    let Some(path) = options.data_dir.as_ref().map(|dir| dir.join(ROWS)) else { return Ok(None) };
     if options.durability() == Durability::Off {
         return check_unused(&path).map(|()| None);
     }
-    let folder = Folder::new(path.clone());
-    let space = create_folder(&path).and_then(|()| folder.space()).map_err(|error| {
+    let dir = Directory::new(path.clone());
+    let space = create_private_dir(&path).and_then(|()| dir.space()).map_err(|error| {
         Error::invalid(format!("the directory `{}` cannot be used: {error}", path.display()))
             .hint("choose a directory that this user can write to: `--data-dir DIR`")
     })?;
     let clock = Clock::start();
-    let recovery =
-        Recovery::open(Arc::new(folder), settings(options, node, space.total), Timestamp::UNKNOWN)?;
+    let recovery = Recovery::open(Arc::new(dir), settings(options, node, space.total), Timestamp::UNKNOWN)?;
     let limits = Limits { log_entries: RETAINED_ENTRIES, ..limits };
     let replayed = replay(&recovery, &limits, cluster, clock)?;
     if recovery.bytes() > 0 {
@@ -102,7 +101,7 @@ fn check_unused(path: &Path) -> Result<()> {
 }
 
 fn settings(options: &Options, node: NodeId, disk_bytes: u64) -> storage::Options {
-    let segment_bytes = SEGMENT_BYTES.min(disk_bytes / SEGMENTS_OF_A_DISK);
+    let segment_bytes = SEGMENT_BYTES.min(disk_bytes / MIN_SEGMENTS);
     storage::Options {
         node,
         boot: fs::read_to_string(BOOT_ID).ok(),

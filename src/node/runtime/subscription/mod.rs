@@ -10,25 +10,25 @@
 //! If the source of a part ends (the primary has moved, or its node is down), the part is reopened at the
 //! current primary, after the last delivered position. The subscriber notices only a pause.
 
-mod lent;
 mod loans;
 mod parts;
 mod pump;
 mod queue;
 mod remote;
+mod remote_subscribers;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-pub(super) use self::{lent::expire_lent, queue::Subscribers, remote::answer};
+pub(super) use self::{queue::Subscribers, remote::answer, remote_subscribers::expire_remote_subscribers};
 
 use self::{
     loans::Loans,
     parts::{Part, Source},
     pump::Pump,
     queue::{Item, Queue},
-    remote::{Opening, What},
+    remote::{FeedSpec, Opening},
 };
 use super::{fan_out::FanOut, shared::Shared};
 use embergrid_base::types::{Error, NodeId, PartitionId, Position, Result};
@@ -206,9 +206,9 @@ impl Subscription {
 
     /// Describes this subscription for a new pump. Each pump gets a new id, so that it cannot receive items
     /// that its predecessor left unread on the other node.
-    fn reading(&self) -> What {
+    fn reading(&self) -> FeedSpec {
         let (map, condition) = (self.filter.map(), self.condition.clone());
-        What { subscriber: self.shared.subscribers.number().0, map, condition, kinds: self.kinds }
+        FeedSpec { subscriber: self.shared.subscribers.number().0, map, condition, kinds: self.kinds }
     }
 
     /// Handles the end of a part's source. A transient error reopens the part; any other ends the
@@ -217,8 +217,8 @@ impl Subscription {
         self.fan_out.retry(partition, error, self.shared.clock.mono_us(), fastrand::u64(..))?;
         self.loans.cancel(partition);
         self.lend();
-        let is_anew = self.parts[usize::from(partition.0)].ended();
-        Ok(is_anew.then_some(Notice::Overrun { partition }))
+        let restarts = self.parts[usize::from(partition.0)].ended();
+        Ok(restarts.then_some(Notice::Overrun { partition }))
     }
 
     fn take(&mut self, partition: PartitionId, message: feed::Message) -> Result<Option<Notice>> {

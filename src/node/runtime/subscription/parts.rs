@@ -58,11 +58,11 @@ impl Part {
     /// Records that the source has ended. Returns true if delivered snapshot rows will be delivered again.
     pub(super) fn ended(&mut self) -> bool {
         self.source = None;
-        let is_anew = self.progress == Progress::Filling;
-        if is_anew {
+        let restarts = self.progress == Progress::Filling;
+        if restarts {
             self.progress = Progress::Beginning(Start::Snapshot);
         }
-        is_anew
+        restarts
     }
 
     /// Records that rows of a snapshot were delivered.
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_was_interrupted_is_said_to_begin_anew_once() {
+    fn a_snapshot_that_was_interrupted_reports_one_restart() {
         let mut part = Part::new(Start::Snapshot);
         part.opened(NODE);
         part.has_given();
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn who_missed_changes_is_given_a_snapshot() {
+    fn a_part_that_missed_changes_gets_a_snapshot() {
         let mut part = Part::new(Start::After(Position::default()));
         part.overrun();
         assert!(!part.is_filled());

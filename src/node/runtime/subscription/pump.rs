@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::{
     queue::{Item, Queue},
-    remote::{Change, Opening, PATIENCE, Poll, What},
+    remote::{CALL_TIMEOUT, Change, FeedSpec, Opening, Poll},
 };
 use crate::{net::Net, runtime::shared::Shared};
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
@@ -24,10 +24,10 @@ enum Asked {
 }
 
 impl Pump {
-    pub(super) fn start(shared: &Arc<Shared>, node: NodeId, what: What, queue: Arc<Queue>) -> Self {
+    pub(super) fn start(shared: &Arc<Shared>, node: NodeId, spec: FeedSpec, queue: Arc<Queue>) -> Self {
         let (asked, asking) = mpsc::unbounded_channel();
         let net = shared.net.clone();
-        let reading = Reading { node, what, queue, asking, open: BTreeSet::new() };
+        let reading = Reading { node, spec, queue, asking, open: BTreeSet::new() };
         shared.runtime.spawn(reading.run(net));
         Pump { asked }
     }
@@ -48,7 +48,7 @@ impl Pump {
 /// The state of the pump's task.
 struct Reading {
     node: NodeId,
-    what: What,
+    spec: FeedSpec,
     queue: Arc<Queue>,
     asking: mpsc::UnboundedReceiver<Asked>,
     open: BTreeSet<PartitionId>,
@@ -80,8 +80,8 @@ impl Reading {
         let Some(first) = self.asking.recv().await else { return Ok(()) };
         self.change(net, first).await?;
         loop {
-            let poll = Poll { subscriber: self.what.subscriber };
-            let polling = net.call(self.node, &poll, PATIENCE);
+            let poll = Poll { subscriber: self.spec.subscriber };
+            let polling = net.call(self.node, &poll, CALL_TIMEOUT);
             tokio::pin!(polling);
             let items = loop {
                 tokio::select! {
@@ -106,7 +106,7 @@ impl Reading {
     /// Sends `first` and all other queued requests in one call.
     async fn change(&mut self, net: &Net, first: Asked) -> Result<()> {
         let mut change =
-            Change { what: self.what.clone(), opens: Vec::new(), credits: Vec::new(), is_over: false };
+            Change { spec: self.spec.clone(), opens: Vec::new(), credits: Vec::new(), is_over: false };
         let mut next = Some(first);
         while let Some(asked) = next {
             self.note(&asked);
@@ -116,7 +116,7 @@ impl Reading {
             }
             next = self.asking.try_recv().ok();
         }
-        net.call(self.node, &change, PATIENCE).await
+        net.call(self.node, &change, CALL_TIMEOUT).await
     }
 
     fn note(&mut self, asked: &Asked) {
@@ -126,8 +126,8 @@ impl Reading {
     }
 
     async fn end(&self, net: &Net) -> Result<()> {
-        let (what, opens, credits) = (self.what.clone(), Vec::new(), Vec::new());
-        net.call(self.node, &Change { what, opens, credits, is_over: true }, PATIENCE).await
+        let (spec, opens, credits) = (self.spec.clone(), Vec::new(), Vec::new());
+        net.call(self.node, &Change { spec, opens, credits, is_over: true }, CALL_TIMEOUT).await
     }
 }
 

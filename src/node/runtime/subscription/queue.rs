@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::lent::Lent;
+use super::remote_subscribers::RemoteSubscribers;
 use embergrid_base::types::{Error, Incarnation, PartitionId, Result};
 use embergrid_core::feed::{self, SubscriberId};
 
@@ -73,10 +73,10 @@ impl Queue {
     }
 
     /// Takes items from the front until their size reaches `max_bytes`.
-    pub(super) fn take(&self, most_bytes: usize) -> Result<Vec<(PartitionId, Item)>> {
+    pub(super) fn take(&self, max_bytes: usize) -> Result<Vec<(PartitionId, Item)>> {
         let mut waiting = self.waiting()?;
         let (mut items, before) = (Vec::new(), waiting.bytes);
-        while before - waiting.bytes < most_bytes
+        while before - waiting.bytes < max_bytes
             && let Some(item) = self.next(&mut waiting)
         {
             items.push(item);
@@ -146,7 +146,7 @@ impl Item {
 pub(in crate::runtime) struct Subscribers {
     queues: RwLock<HashMap<SubscriberId, Arc<Queue>>>,
     next: AtomicU64,
-    pub(super) lent: Mutex<Lent>,
+    pub(super) remote: Mutex<RemoteSubscribers>,
     /// The size of all queues.
     waiting: Arc<AtomicUsize>,
     /// Above this size, the slowest subscriber is cut off.
@@ -160,7 +160,7 @@ impl Subscribers {
         Subscribers {
             queues: RwLock::default(),
             next: AtomicU64::new(incarnation.0 << 32),
-            lent: Mutex::default(),
+            remote: Mutex::default(),
             waiting: Arc::default(),
             max_bytes,
         }
@@ -245,14 +245,14 @@ mod tests {
     fn the_slowest_subscriber_is_cut_off_when_too_much_waits_for_all() {
         let subscribers = Subscribers::new(Incarnation(1), 128 * BYTES);
         let queues = [(); 3].map(|()| subscribers.add().1);
-        let most = 128;
+        let max = 128;
         for (queue, share) in queues.iter().zip([2, 3, 4]) {
-            queue.push(PartitionId(0), rows(most / share));
+            queue.push(PartitionId(0), rows(max / share));
         }
         subscribers.bound_bytes();
         let [slowest, slow, other] = queues;
         assert_eq!(slowest.pop().unwrap_err().class, Class::Unavailable);
-        slowest.push(PartitionId(0), rows(most));
+        slowest.push(PartitionId(0), rows(max));
         subscribers.bound_bytes();
         assert!(slow.pop().unwrap().is_some() && other.pop().unwrap().is_some(), "the others go on");
         assert_eq!(subscribers.waiting.load(Ordering::Relaxed), 0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{lent, queue::Item};
+use super::{queue::Item, remote_subscribers};
 use crate::{
     net::{Call, Net},
     runtime::grid::Grid,
@@ -18,13 +18,13 @@ use embergrid_core::feed::{EventKinds, Start};
 /// The time for which a poll is held while there are no items.
 pub(super) const HOLD: Duration = Duration::from_secs(1);
 /// The timeout of a call.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The approximate maximum size of a response.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
 /// The description of a subscription that is sent to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct What {
+pub(super) struct FeedSpec {
     /// An id that the calling node never reuses.
     pub(super) subscriber: u64,
     pub(super) map: MapId,
@@ -43,7 +43,7 @@ pub(super) struct Opening {
 /// Opens parts, grants credits, or closes the subscriber.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Change {
-    pub(super) what: What,
+    pub(super) spec: FeedSpec,
     pub(super) opens: Vec<Opening>,
     pub(super) credits: Vec<(PartitionId, u32)>,
     pub(super) is_over: bool,
@@ -70,11 +70,11 @@ pub(in crate::runtime) fn answer(grid: &Grid, net: &Net) {
     let node = grid.downgrade();
     net.answer(move |from, change: Change| {
         let node = node.upgrade();
-        async move { lent::change(&node?, from.node, change) }
+        async move { remote_subscribers::change(&node?, from.node, change) }
     });
     let node = grid.downgrade();
     net.answer(move |from, Poll { subscriber }| {
         let node = node.upgrade();
-        async move { lent::poll(node?, from.node, subscriber).await }
+        async move { remote_subscribers::poll(node?, from.node, subscriber).await }
     });
 }

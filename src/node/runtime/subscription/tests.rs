@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
-    Notice, lent,
+    Notice,
     queue::Item,
-    remote::{Change, Opening, What},
+    remote::{Change, FeedSpec, Opening},
+    remote_subscribers,
 };
 use crate::runtime::{
     Grid,
@@ -22,16 +23,16 @@ use embergrid_core::{
 /// The node on whose behalf the feed is read.
 const READER: NodeId = NodeId(9);
 
-fn open(grid: &Grid, what: &What, partition: PartitionId, start: Start) {
+fn open(grid: &Grid, spec: &FeedSpec, partition: PartitionId, start: Start) {
     let opens = vec![Opening { partition, start, credits: 100 }];
-    let change = Change { what: what.clone(), opens, credits: Vec::new(), is_over: false };
-    lent::change(grid, READER, change).unwrap();
+    let change = Change { spec: spec.clone(), opens, credits: Vec::new(), is_over: false };
+    remote_subscribers::change(grid, READER, change).unwrap();
 }
 
 /// Polls for the next non-empty changes. Returns the position that they follow, and their values.
-async fn changes(grid: &Grid, what: &What) -> (Position, Vec<Vec<u8>>) {
+async fn changes(grid: &Grid, spec: &FeedSpec) -> (Position, Vec<Vec<u8>>) {
     loop {
-        for (_, item) in lent::poll(grid.clone(), READER, what.subscriber).await.unwrap() {
+        for (_, item) in remote_subscribers::poll(grid.clone(), READER, spec.subscriber).await.unwrap() {
             if let Item::Message(Message::Changes { after, events, .. }) = item
                 && !events.is_empty()
             {
@@ -94,7 +95,7 @@ async fn long_rows_wait_in_the_log_and_not_for_a_subscriber_that_does_not_read()
     const ROWS: i64 = 500;
     const VALUE: usize = 50_000;
     /// The windows of all partitions, plus the loans.
-    const MOST: usize = 271 * 64 * 256 + 16_384 * 256 + 2 * VALUE;
+    const MAX_BYTES: usize = 271 * 64 * 256 + 16_384 * 256 + 2 * VALUE;
     let (node, grid, map) = plain_map().await;
     let value = Bytes::from(vec![7; VALUE]);
     for key in 0..ROWS {
@@ -105,7 +106,7 @@ async fn long_rows_wait_in_the_log_and_not_for_a_subscriber_that_does_not_read()
     let mut keys = BTreeSet::new();
     loop {
         let waiting = subscription.queue.bytes();
-        assert!(waiting <= MOST, "{waiting}");
+        assert!(waiting <= MAX_BYTES, "{waiting}");
         match subscription.next().await.unwrap() {
             Notice::Events { events, .. } => keys.extend(events.iter().map(|event| event.row.key().to_vec())),
             Notice::SnapshotEnd => break,

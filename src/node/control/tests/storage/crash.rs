@@ -3,10 +3,10 @@
 use openraft::StorageHelper;
 
 use super::{
-    dice::Dice,
     history::{History, Kept, Operation, Script, Storage},
-    platter::{Crashes, Platter},
+    rng::Rng,
     runtime,
+    sim_disk::{Crashes, SimDisk},
 };
 use crate::control::raft::Vote;
 
@@ -45,18 +45,18 @@ async fn crash_everywhere(seed: u64, seen: &mut Seen) {
     let operations = Script::of(seed, OPERATIONS).await;
     let history = History::of(&operations).await;
     seen.operations += operations.len();
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     let mut crashes = Crashes::of(Vec::new(), history.steps.clone());
     while crashes.step() {
         seen.points += 1;
         for survives in crashes.kinds() {
-            let left = crashes.left(*survives, &mut dice);
+            let left = crashes.left(*survives, &mut rng);
             let point = format!("seed {seed}, step {}, {survives:?} survives", crashes.after);
             let possible = history.possible(crashes.after);
             let recovered = recover(left.clone(), &possible, &point).await;
             seen.crashes += 1;
-            if dice.below(CRASHES_AGAIN) == 0 {
-                crash_again(left, &possible, &recovered, &mut dice, &point, seen).await;
+            if rng.below(CRASHES_AGAIN) == 0 {
+                crash_again(left, &possible, &recovered, &mut rng, &point, seen).await;
             }
         }
     }
@@ -65,8 +65,8 @@ async fn crash_everywhere(seed: u64, seen: &mut Seen) {
 /// Opens a disk image after a crash, and checks that its state is one of `possible` and that openraft accepts
 /// it.
 async fn recover(left: Vec<u8>, possible: &[&Kept], point: &str) -> Kept {
-    let platter = Platter::holding(left);
-    let mut storage = match Storage::open(&platter).await {
+    let sim_disk = SimDisk::holding(left);
+    let mut storage = match Storage::open(&sim_disk).await {
         Ok(storage) => storage,
         Err(fault) => panic!("{point}: {fault}"),
     };
@@ -83,22 +83,22 @@ async fn crash_again(
     left: Vec<u8>,
     possible: &[&Kept],
     recovered: &Kept,
-    dice: &mut Dice,
+    rng: &mut Rng,
     point: &str,
     seen: &mut Seen,
 ) {
-    let platter = Platter::holding(left.clone());
-    let mut storage = Storage::open(&platter).await.unwrap();
-    let opened = platter.step_count();
+    let sim_disk = SimDisk::holding(left.clone());
+    let mut storage = Storage::open(&sim_disk).await.unwrap();
+    let opened = sim_disk.step_count();
     let vote = Vote::new(1_000, 1);
     storage.perform(&Operation::Vote(vote)).await.unwrap();
-    let voted = platter.step_count();
-    let mut crashes = Crashes::of(left, platter.steps());
+    let voted = sim_disk.step_count();
+    let mut crashes = Crashes::of(left, sim_disk.steps());
     let with_vote = Operation::Vote(vote).after(recovered);
     while crashes.step() {
         let kinds = crashes.kinds();
-        let survives = kinds[dice.below(kinds.len())];
-        let left = crashes.left(survives, dice);
+        let survives = kinds[rng.below(kinds.len())];
+        let left = crashes.left(survives, rng);
         let point = format!("{point}; then step {}, {survives:?} survives", crashes.after);
         match crashes.after {
             // The node has acknowledged nothing since the first crash.

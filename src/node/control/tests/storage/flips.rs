@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::{
-    dice::Dice,
     history::{History, Kept, Operation, Script, Storage},
-    platter::{Platter, SECTOR},
+    rng::Rng,
     runtime,
+    sim_disk::{SECTOR, SimDisk},
 };
 use crate::control::raft::Vote;
 
@@ -54,14 +54,14 @@ async fn flip_everywhere(seed: u64, fates: &mut Fates) {
     let mut operations = Script::of(seed, OPERATIONS).await;
     operations.push(Operation::Vote(Vote::new(500, 1)));
     let history = History::of(&operations).await;
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     let [.., before, last] = &history.marks[..] else { panic!("too short a history") };
     let is_latest = |byte: usize| {
         let steps = &history.steps[before.steps..last.steps];
         steps.iter().filter_map(|step| step.written()).any(|written| written.contains(&byte))
     };
     for (ended, bytes) in [("killed", &history.killed), ("closed", &history.closed)] {
-        for (byte, bit) in places(bytes, is_latest, &mut dice) {
+        for (byte, bit) in places(bytes, is_latest, &mut rng) {
             let mut flipped = bytes.clone();
             flipped[byte] ^= 1 << bit;
             let place = format!("seed {seed}, {ended}, byte {byte}, bit {bit}");
@@ -75,23 +75,23 @@ async fn flip_everywhere(seed: u64, fates: &mut Fates) {
 }
 
 /// Chooses the bits to flip: one in each header byte and each used sector, and more in the critical places.
-fn places(bytes: &[u8], is_latest: impl Fn(usize) -> bool, dice: &mut Dice) -> Vec<(usize, u8)> {
+fn places(bytes: &[u8], is_latest: impl Fn(usize) -> bool, rng: &mut Rng) -> Vec<(usize, u8)> {
     let mut places: Vec<(usize, u8)> = (0..8).map(|bit| (STATE_BYTE, bit)).collect();
-    places.extend((0..HEAD_BYTES).map(|byte| (byte, dice.below(8) as u8)));
+    places.extend((0..HEAD_BYTES).map(|byte| (byte, rng.below(8) as u8)));
     for sector in (SECTOR..bytes.len()).step_by(SECTOR) {
         let flips = match region(bytes, sector, &is_latest) {
             Region::Latest => 4,
             Region::Older => 1,
-            _ => usize::from(dice.chance(10)),
+            _ => usize::from(rng.chance(10)),
         };
         // Most of a page may be unused.
         let used: Vec<usize> = (sector..sector + SECTOR).filter(|byte| bytes[*byte] != 0).collect();
         for _ in 0..flips {
-            let byte = match used.is_empty() || dice.chance(50) {
-                true => sector + dice.below(SECTOR),
-                false => used[dice.below(used.len())],
+            let byte = match used.is_empty() || rng.chance(50) {
+                true => sector + rng.below(SECTOR),
+                false => used[rng.below(used.len())],
             };
-            places.push((byte, dice.below(8) as u8));
+            places.push((byte, rng.below(8) as u8));
         }
     }
     places
@@ -110,13 +110,13 @@ fn region(bytes: &[u8], byte: usize, is_latest: impl Fn(usize) -> bool) -> Regio
 /// Returns whether the corruption prevents startup. Otherwise checks that the state is intact, and stays so
 /// after a write.
 async fn is_noticed(flipped: Vec<u8>, kept: &Kept, place: &str) -> bool {
-    let platter = Platter::holding(flipped);
-    let mut storage = match Storage::open(&platter).await {
+    let sim_disk = SimDisk::holding(flipped);
+    let mut storage = match Storage::open(&sim_disk).await {
         Ok(storage) => storage,
         Err(fault) => {
             assert!(fault.to_string().starts_with("the control database"), "{place}: {fault}");
             // Repeated restarts must not turn the corruption into a wrong state.
-            if let Ok(again) = Storage::open(&platter).await {
+            if let Ok(again) = Storage::open(&sim_disk).await {
                 assert!(kept.may_be(&again.kept().unwrap()), "{place}");
             }
             return true;
@@ -127,7 +127,7 @@ async fn is_noticed(flipped: Vec<u8>, kept: &Kept, place: &str) -> bool {
     let vote = Operation::Vote(Vote::new(1_000, 1));
     storage.perform(&vote).await.unwrap();
     drop(storage);
-    let again = Storage::open(&platter).await.unwrap_or_else(|fault| panic!("{place}: {fault}"));
+    let again = Storage::open(&sim_disk).await.unwrap_or_else(|fault| panic!("{place}: {fault}"));
     assert!(vote.after(&found).may_be(&again.kept().unwrap()), "{place}");
     false
 }

@@ -1,10 +1,10 @@
 //! Simulates a disk that fills up at any write.
 
 use super::{
-    dice::Dice,
     history::{History, Kept, Mark, Operation, Script, Storage},
-    platter::{Platter, SECTOR},
+    rng::Rng,
     runtime,
+    sim_disk::{SECTOR, SimDisk},
 };
 use crate::control::disk::Fault;
 
@@ -37,16 +37,17 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
 async fn fill_up_everywhere(seed: u64, seen: &mut Seen) {
     let operations = Script::of(seed, OPERATIONS).await;
     let history = History::of(&operations).await;
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     for (number, (operation, marks)) in operations.iter().zip(history.marks.windows(2)).enumerate() {
         let [before, after] = marks else { unreachable!() };
         let life = Life { before, operation, possible: [before, after].map(|mark| mark.at_worst(before)) };
         let [opened, performed, ended] = life.steps().await;
         let whole = number % WHOLE_LIVES == 0;
-        for room in if whole { 0..ended } else { opened..performed } {
-            life.fill_up(room, &mut dice, &format!("seed {seed}, {operation:?}, room for {room}")).await;
+        for capacity in if whole { 0..ended } else { opened..performed } {
+            life.fill_up(capacity, &mut rng, &format!("seed {seed}, {operation:?}, full after {capacity}"))
+                .await;
             seen.points += 1;
-            seen.starting += usize::from(room < opened);
+            seen.starting += usize::from(capacity < opened);
         }
     }
 }
@@ -62,35 +63,35 @@ struct Life<'a> {
 impl Life<'_> {
     /// The number of disk steps after startup, after the operation, and after shutdown.
     async fn steps(&self) -> [usize; 3] {
-        let platter = Platter::holding(self.before.bytes.clone());
-        let mut storage = self.start(&platter).await.unwrap();
-        let opened = platter.step_count();
+        let sim_disk = SimDisk::holding(self.before.bytes.clone());
+        let mut storage = self.start(&sim_disk).await.unwrap();
+        let opened = sim_disk.step_count();
         storage.perform(self.operation).await.unwrap();
-        let performed = platter.step_count();
+        let performed = sim_disk.step_count();
         drop(storage);
-        [opened, performed, platter.step_count()]
+        [opened, performed, sim_disk.step_count()]
     }
 
-    async fn start(&self, platter: &Platter) -> Result<Storage, Fault> {
-        let mut storage = Storage::open(platter).await?;
+    async fn start(&self, sim_disk: &SimDisk) -> Result<Storage, Fault> {
+        let mut storage = Storage::open(sim_disk).await?;
         storage.catch_up(&self.before.kept).await;
         Ok(storage)
     }
 
     /// Runs on a disk that is full after `capacity` steps, then checks the state on a disk with free space.
-    async fn fill_up(&self, room: usize, dice: &mut Dice, point: &str) {
-        let platter = Platter::holding(self.before.bytes.clone());
-        platter.fill_up_after(room, dice.below(8) * SECTOR);
-        let is_acknowledged = match self.start(&platter).await {
+    async fn fill_up(&self, capacity: usize, rng: &mut Rng, point: &str) {
+        let sim_disk = SimDisk::holding(self.before.bytes.clone());
+        sim_disk.fill_up_after(capacity, rng.below(8) * SECTOR);
+        let is_acknowledged = match self.start(&sim_disk).await {
             Err(fault) => is_named(&fault.to_string(), point),
             Ok(mut storage) => match storage.perform(self.operation).await {
                 Ok(()) => true,
                 Err(error) => is_named(&error.to_string(), point),
             },
         };
-        assert!(platter.was_full(), "{point}");
+        assert!(sim_disk.was_full(), "{point}");
         let possible = &self.possible[usize::from(is_acknowledged)..];
-        let again = Storage::open(&Platter::holding(platter.bytes())).await;
+        let again = Storage::open(&SimDisk::holding(sim_disk.bytes())).await;
         let found = again.unwrap_or_else(|fault| panic!("{point}: {fault}")).kept().unwrap();
         assert!(possible.iter().any(|kept| kept.may_be(&found)), "{point}: found {found:#?}");
     }

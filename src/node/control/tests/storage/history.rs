@@ -11,8 +11,8 @@ use tokio::task::spawn_blocking;
 
 use super::{
     super::model,
-    dice::Dice,
-    platter::{Platter, Step},
+    rng::Rng,
+    sim_disk::{SimDisk, Step},
 };
 use crate::control::{
     blobs::Blobs,
@@ -126,7 +126,7 @@ impl Operation {
 
 /// Generates a sequence of operations from a seed.
 pub(super) struct Script {
-    dice: Dice,
+    rng: Rng,
     /// The expected state after the last operation.
     kept: Kept,
     term: u64,
@@ -142,7 +142,7 @@ impl Script {
     pub(super) async fn of(seed: u64, count: usize) -> Vec<Operation> {
         let disk = Arc::new(Disk::open(None).unwrap());
         let mut script = Script {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             kept: Kept::default(),
             term: 0,
             leader: 0,
@@ -169,7 +169,7 @@ impl Script {
     }
 
     async fn next(&mut self) {
-        match self.dice.below(20) {
+        match self.rng.below(20) {
             0..4 => self.vote(),
             4..10 => self.append(),
             10..12 => self.truncate(),
@@ -183,8 +183,8 @@ impl Script {
 
     fn vote(&mut self) {
         self.term += 1;
-        self.leader = self.dice.between(1, 3);
-        let vote = match self.dice.chance(50) {
+        self.leader = self.rng.between(1, 3);
+        let vote = match self.rng.chance(50) {
             true => Vote::new_committed(self.term, self.leader),
             false => Vote::new(self.term, self.leader),
         };
@@ -213,7 +213,7 @@ impl Script {
     }
 
     fn append(&mut self) {
-        let count = self.dice.between(1, 5);
+        let count = self.rng.between(1, 5);
         let entries = self.entries(count);
         self.push(Operation::Append(entries));
     }
@@ -222,14 +222,14 @@ impl Script {
     fn entries(&mut self, count: u64) -> Vec<Entry> {
         let next = self.kept.last().max(self.kept.covered()).map_or(0, |last| last.index + 1);
         let entries = (next..next + count).map(|index| {
-            let payload = match self.dice.below(8) {
+            let payload = match self.rng.below(8) {
                 0 => EntryPayload::Blank,
                 1..4 => EntryPayload::Normal(
-                    Command::GrantSessions { count: self.dice.between(1, 9) as u32 }.into(),
+                    Command::GrantSessions { count: self.rng.between(1, 9) as u32 }.into(),
                 ),
                 // Large enough to fill several pages.
-                4 if self.dice.chance(40) => {
-                    let features = (0..self.dice.between(20, 90)).map(|number| format!("{number:0200}"));
+                4 if self.rng.chance(40) => {
+                    let features = (0..self.rng.between(20, 90)).map(|number| format!("{number:0200}"));
                     EntryPayload::Normal(model(&format!("m{index}"), b"", features.collect()).into())
                 }
                 _ => EntryPayload::Normal(Command::CreateMap(MapFile::plain(format!("map-{index}"))).into()),
@@ -243,14 +243,14 @@ impl Script {
     fn truncate(&mut self) {
         let first = self.kept.committed.max(self.kept.covered()).map_or(2, |last| last.index + 1);
         let Some(last) = self.kept.last().filter(|last| last.index >= first) else { return };
-        let from = self.dice.between(first.max(last.index.saturating_sub(4)), last.index);
+        let from = self.rng.between(first.max(last.index.saturating_sub(4)), last.index);
         self.push(Operation::Truncate(self.kept.entries[&from].log_id));
     }
 
     async fn commit(&mut self) {
         let first = self.applied.map_or(0, |applied| applied.index + 1);
         let Some(last) = self.kept.last().filter(|last| last.index >= first) else { return };
-        let to = self.kept.entries[&self.dice.between(first, last.index)].log_id;
+        let to = self.kept.entries[&self.rng.between(first, last.index)].log_id;
         let entries = self.kept.between(self.applied, to);
         self.apply(&entries).await;
         self.push(Operation::Commit(entries));
@@ -276,7 +276,7 @@ impl Script {
     fn purge(&mut self) {
         let first = self.kept.purged.map_or(0, |purged| purged.index + 1);
         let Some(covered) = self.kept.covered().filter(|covered| covered.index >= first) else { return };
-        let to = self.kept.entries[&self.dice.between(first, covered.index)].log_id;
+        let to = self.kept.entries[&self.rng.between(first, covered.index)].log_id;
         self.push(Operation::Purge(to));
     }
 
@@ -284,7 +284,7 @@ impl Script {
     async fn install(&mut self) {
         let Some(last) = self.kept.last() else { return };
         let rest = self.kept.between(self.applied, last);
-        let count = self.dice.between(1, 5);
+        let count = self.rng.between(1, 5);
         let ahead = self.entries(count);
         self.apply(&[rest, ahead].concat()).await;
         let (meta, bytes) = self.snapshot().await;
@@ -303,8 +303,8 @@ pub(super) struct Storage {
 
 impl Storage {
     /// Opens the storage on a disk, as a starting node does.
-    pub(super) async fn open(platter: &Platter) -> Result<Self, Fault> {
-        let backend = platter.clone();
+    pub(super) async fn open(sim_disk: &SimDisk) -> Result<Self, Fault> {
+        let backend = sim_disk.clone();
         let opened = spawn_blocking(move || Opened::read(ME, Disk::on(backend)?, Blobs::in_memory()));
         let Opened { disk, machine, .. } = opened.await.unwrap_or_else(|ended| Err(Fault::of(ended)))?;
         let mut log = Log::new(Arc::clone(&disk));
@@ -387,24 +387,24 @@ impl Mark {
 impl History {
     /// Performs the operations on a new disk.
     pub(super) async fn of(operations: &[Operation]) -> Self {
-        let platter = Platter::default();
-        let mut storage = Storage::open(&platter).await.unwrap();
-        let mark = |kept: Kept| Mark { steps: platter.step_count(), kept, bytes: platter.bytes() };
+        let sim_disk = SimDisk::default();
+        let mut storage = Storage::open(&sim_disk).await.unwrap();
+        let mark = |kept: Kept| Mark { steps: sim_disk.step_count(), kept, bytes: sim_disk.bytes() };
         let mut marks = vec![mark(Kept::default())];
         for operation in operations {
             let before = &marks[marks.len() - 1].kept;
             let kept = operation.after(before);
             if matches!(operation, Operation::Restart) {
                 drop(storage);
-                storage = Storage::open(&platter).await.unwrap();
+                storage = Storage::open(&sim_disk).await.unwrap();
                 storage.catch_up(&kept).await;
             }
             storage.perform(operation).await.unwrap();
             marks.push(mark(kept));
         }
-        let killed = platter.bytes();
+        let killed = sim_disk.bytes();
         drop(storage);
-        History { steps: platter.steps(), marks, killed, closed: platter.bytes() }
+        History { steps: sim_disk.steps(), marks, killed, closed: sim_disk.bytes() }
     }
 
     /// The valid states after a crash at `steps`: that of the last acknowledged operation, or of the next

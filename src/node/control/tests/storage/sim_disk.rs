@@ -5,14 +5,14 @@ use std::{io, ops::Range, sync::Arc};
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
-use super::dice::Dice;
+use super::rng::Rng;
 
 /// The unit of atomic writes.
 pub(super) const SECTOR: usize = 512;
 
 /// A simulated disk. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Platter(Arc<Mutex<State>>);
+pub(super) struct SimDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -20,9 +20,9 @@ struct State {
     bytes: Vec<u8>,
     steps: Vec<Step>,
     /// The number of steps until the disk is full.
-    room: Option<usize>,
+    capacity: Option<usize>,
     /// The number of bytes that the first failing write still stores.
-    last_gasp: usize,
+    partial_bytes: usize,
 }
 
 /// One disk operation.
@@ -33,10 +33,10 @@ pub(super) enum Step {
     Sync,
 }
 
-impl Platter {
+impl SimDisk {
     /// Creates a disk with this content.
     pub(super) fn holding(bytes: Vec<u8>) -> Self {
-        Platter(Arc::new(Mutex::new(State { bytes, ..State::default() })))
+        SimDisk(Arc::new(Mutex::new(State { bytes, ..State::default() })))
     }
 
     /// The content, including unsynced writes.
@@ -55,27 +55,27 @@ impl Platter {
 
     /// Makes the disk full after `steps` more steps. The first failing write still stores `partial_bytes`
     /// bytes.
-    pub(super) fn fill_up_after(&self, steps: usize, last_gasp: usize) {
+    pub(super) fn fill_up_after(&self, steps: usize, partial_bytes: usize) {
         let mut state = self.0.lock();
-        (state.room, state.last_gasp) = (Some(steps), last_gasp);
+        (state.capacity, state.partial_bytes) = (Some(steps), partial_bytes);
     }
 
     /// Whether the disk has become full.
     pub(super) fn was_full(&self) -> bool {
-        self.0.lock().room == Some(0)
+        self.0.lock().capacity == Some(0)
     }
 
     fn take(&self, step: Step) -> io::Result<()> {
         let mut state = self.0.lock();
-        match &mut state.room {
+        match &mut state.capacity {
             Some(0) => {
                 if let Step::Write(at, bytes) = step {
-                    let gasp = std::mem::take(&mut state.last_gasp).min(bytes.len());
-                    write(&mut state.bytes, at, &bytes[..gasp]);
+                    let partial = std::mem::take(&mut state.partial_bytes).min(bytes.len());
+                    write(&mut state.bytes, at, &bytes[..partial]);
                 }
                 return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"));
             }
-            Some(room) => *room -= 1,
+            Some(capacity) => *capacity -= 1,
             None => {}
         }
         step.perform(&mut state.bytes);
@@ -84,7 +84,7 @@ impl Platter {
     }
 }
 
-impl StorageBackend for Platter {
+impl StorageBackend for SimDisk {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.lock().bytes.len() as u64)
     }
@@ -183,25 +183,25 @@ impl Crashes {
     }
 
     /// The disk image after the crash.
-    pub(super) fn left(&self, survives: Survives, dice: &mut Dice) -> Vec<u8> {
+    pub(super) fn left(&self, survives: Survives, rng: &mut Rng) -> Vec<u8> {
         let mut left = self.synced.clone();
         match survives {
             Survives::Nothing => {}
             Survives::All => self.unsynced.iter().for_each(|step| step.perform(&mut left)),
-            Survives::Some => self.tear(&mut left, dice),
+            Survives::Some => self.tear(&mut left, rng),
         }
         left
     }
 
-    fn tear(&self, left: &mut Vec<u8>, dice: &mut Dice) {
+    fn tear(&self, left: &mut Vec<u8>, rng: &mut Rng) {
         let resized = self.unsynced.iter().filter(|step| matches!(step, Step::Length(_))).count();
-        let mut resizes = dice.below(resized + 1);
+        let mut resizes = rng.below(resized + 1);
         for step in &self.unsynced {
             match step {
-                Step::Write(at, bytes) => match dice.below(3) {
+                Step::Write(at, bytes) => match rng.below(3) {
                     0 => {}
                     1 => write(left, *at, bytes),
-                    _ => tear(left, *at, bytes, dice),
+                    _ => tear(left, *at, bytes, rng),
                 },
                 // Length changes become durable in order, so only the last ones can be lost.
                 Step::Length(_) if resizes == 0 => {}
@@ -216,11 +216,11 @@ impl Crashes {
 }
 
 /// Writes a random subset of the sectors.
-fn tear(left: &mut [u8], at: usize, bytes: &[u8], dice: &mut Dice) {
+fn tear(left: &mut [u8], at: usize, bytes: &[u8], rng: &mut Rng) {
     let mut done = 0;
     while done < bytes.len() {
         let end = bytes.len().min(done + SECTOR - (at + done) % SECTOR);
-        if dice.chance(50) {
+        if rng.chance(50) {
             write(left, at + done, &bytes[done..end]);
         }
         done = end;

@@ -19,61 +19,61 @@ use embergrid_core::{
 };
 
 /// A remote subscriber expires after this long without a poll.
-const GONE_US: u64 = 10_000_000;
+const EXPIRY_US: u64 = 10_000_000;
 /// The maximum number of remote subscribers, over all nodes.
-const MOST: usize = 65_536;
+const MAX_REMOTE_SUBSCRIBERS: usize = 65_536;
 
 /// The remote subscribers, by their node and the id that it assigned.
-pub(super) type Lent = HashMap<(NodeId, u64), Reading>;
+pub(super) type RemoteSubscribers = HashMap<(NodeId, u64), RemoteSubscriber>;
 
 /// The local state of one subscriber on another node.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct RemoteSubscriber {
     id: SubscriberId,
     filter: RowFilter,
     queue: Arc<Queue>,
     parts: BTreeSet<PartitionId>,
-    asked_us: u64,
+    polled_us: u64,
 }
 
 /// Handles a [`Change`]: opens parts, grants credits, or closes the subscriber.
 pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
     let shared = &node.inner.shared;
-    let key = (from, change.what.subscriber);
-    let mut lent = shared.subscribers.lent.lock();
+    let key = (from, change.spec.subscriber);
+    let mut remote = shared.subscribers.remote.lock();
     if change.is_over {
-        if let Some(reading) = lent.remove(&key) {
-            end(shared, &reading);
+        if let Some(reader) = remote.remove(&key) {
+            end(shared, &reader);
         }
         return Ok(());
     }
-    if !lent.contains_key(&key) {
-        if lent.len() >= MOST {
+    if !remote.contains_key(&key) {
+        if remote.len() >= MAX_REMOTE_SUBSCRIBERS {
             return Err(Error::overloaded("other nodes have too many subscriptions here"));
         }
         let filter = filter(&node.catalog(), &change)?;
         let (id, queue) = shared.subscribers.add();
-        let asked_us = shared.clock.mono_us();
-        lent.insert(key, Reading { id, filter, queue, parts: BTreeSet::new(), asked_us });
+        let polled_us = shared.clock.mono_us();
+        remote.insert(key, RemoteSubscriber { id, filter, queue, parts: BTreeSet::new(), polled_us });
     }
-    let Some(reading) = lent.get_mut(&key) else { return Ok(()) };
-    let (id, count) = (reading.id, shared.readers.len());
+    let Some(reader) = remote.get_mut(&key) else { return Ok(()) };
+    let (id, count) = (reader.id, shared.readers.len());
     let mut inputs = Vec::new();
     for Opening { partition, start, credits } in change.opens {
         if usize::from(partition.0) >= count {
             return Err(Error::invalid(format!("there is no partition {partition}")));
         }
-        reading.parts.insert(partition);
-        let filter = reading.filter.clone();
+        reader.parts.insert(partition);
+        let filter = reader.filter.clone();
         inputs.push((
             partition,
-            feed::Input::Subscribe { id, filter, kinds: change.what.kinds, start, credits },
+            feed::Input::Subscribe { id, filter, kinds: change.spec.kinds, start, credits },
         ));
     }
-    let known = change.credits.into_iter().filter(|(partition, _)| reading.parts.contains(partition));
+    let known = change.credits.into_iter().filter(|(partition, _)| reader.parts.contains(partition));
     inputs.extend(known.map(|(partition, credits)| (partition, feed::Input::Credit { id, credits })));
     // Unlock first: a worker may deliver to subscribers on this thread.
-    drop(lent);
+    drop(remote);
     for (partition, input) in inputs {
         shared.post(partition, Input::Feed(partition, input));
     }
@@ -81,22 +81,22 @@ pub(super) fn change(node: &Grid, from: NodeId, change: Change) -> Result<()> {
 }
 
 fn filter(catalog: &Catalog, change: &Change) -> Result<RowFilter> {
-    let map = catalog.map_by_id(change.what.map).ok_or_else(|| {
-        Error::unavailable(format!("this node does not know the map {} (yet)", change.what.map))
+    let map = catalog.map_by_id(change.spec.map).ok_or_else(|| {
+        Error::unavailable(format!("this node does not know the map {} (yet)", change.spec.map))
     })?;
-    RowFilter::compile(map, change.what.condition.as_deref())
+    RowFilter::compile(map, change.spec.condition.as_deref())
 }
 
 /// Handles a long poll: returns the queued items, waiting up to [`HOLD`] for the first.
 pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Vec<(PartitionId, Item)>> {
     let queue = {
         let shared = &node.inner.shared;
-        let mut lent = shared.subscribers.lent.lock();
-        let reading = lent.get_mut(&(from, subscriber)).ok_or_else(|| {
+        let mut remote = shared.subscribers.remote.lock();
+        let reader = remote.get_mut(&(from, subscriber)).ok_or_else(|| {
             Error::unavailable("this node does not know the subscription; it may have expired")
         })?;
-        reading.asked_us = shared.clock.mono_us();
-        reading.queue.clone()
+        reader.polled_us = shared.clock.mono_us();
+        reader.queue.clone()
     };
     // A pending poll must not keep a stopping node alive.
     drop(node);
@@ -115,20 +115,20 @@ pub(super) async fn poll(node: Grid, from: NodeId, subscriber: u64) -> Result<Ve
 }
 
 /// Closes the remote subscribers that have stopped polling.
-pub(in crate::runtime) fn expire_lent(shared: &Arc<Shared>) {
+pub(in crate::runtime) fn expire_remote_subscribers(shared: &Arc<Shared>) {
     let now_us = shared.clock.mono_us();
-    let gone: Vec<Reading> = {
-        let mut lent = shared.subscribers.lent.lock();
-        let is_gone = |reading: &Reading| now_us.saturating_sub(reading.asked_us) > GONE_US;
-        lent.extract_if(|_, reading| is_gone(reading)).map(|(_, reading)| reading).collect()
+    let gone: Vec<RemoteSubscriber> = {
+        let mut remote = shared.subscribers.remote.lock();
+        let is_gone = |reader: &RemoteSubscriber| now_us.saturating_sub(reader.polled_us) > EXPIRY_US;
+        remote.extract_if(|_, reader| is_gone(reader)).map(|(_, reader)| reader).collect()
     };
-    gone.iter().for_each(|reading| end(shared, reading));
+    gone.iter().for_each(|reader| end(shared, reader));
 }
 
-fn end(shared: &Arc<Shared>, reading: &Reading) {
-    shared.subscribers.remove(reading.id);
-    for partition in &reading.parts {
-        let cancel = feed::Input::Cancel { id: reading.id };
+fn end(shared: &Arc<Shared>, reader: &RemoteSubscriber) {
+    shared.subscribers.remove(reader.id);
+    for partition in &reader.parts {
+        let cancel = feed::Input::Cancel { id: reader.id };
         shared.post(*partition, Input::Feed(*partition, cancel));
     }
 }

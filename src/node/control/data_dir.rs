@@ -13,7 +13,7 @@ use std::{
 use ring::rand::{SystemRandom, generate};
 use serde::Deserialize;
 
-use super::seal::sum;
+use super::checksum::checksum;
 use embergrid_base::types::{Error, NodeId, Result, read_toml};
 
 const LOCK: &str = "lock";
@@ -23,13 +23,13 @@ const DATABASE: &str = "control.redb";
 const FORMAT: u32 = 2;
 
 /// The hint for an unusable data directory.
-pub(super) const RESTORE: &str = "if the disk is full, free some space. If the data directory is damaged, \
+pub(super) const RESTORE_HINT: &str = "if the disk is full, free some space. If the data directory is damaged, \
     empty it: the node then joins its cluster as a new node; refill a single node with `embergrid restore`. \
     In a cluster, never restore a data directory from a copy";
 
 /// A data directory, locked by this process.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct DataDir {
     path: PathBuf,
     node: NodeId,
     /// The log is not initialised yet.
@@ -51,7 +51,7 @@ struct NodeFile {
     sum: String,
 }
 
-impl Folder {
+impl DataDir {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let refuse = |error: io::Error| {
@@ -80,7 +80,7 @@ impl Folder {
             },
             Err(error) => return Err(refuse(error)),
         };
-        Ok(Folder { path: path.to_owned(), node, is_new, _lock: lock })
+        Ok(DataDir { path: path.to_owned(), node, is_new, _lock: lock })
     }
 
     /// Whether the log is not initialised yet.
@@ -103,8 +103,8 @@ impl Folder {
 }
 
 /// The path of the control database, which holds the Raft log.
-pub(super) fn database(folder: &Path) -> PathBuf {
-    folder.join(DATABASE)
+pub(super) fn database(dir: &Path) -> PathBuf {
+    dir.join(DATABASE)
 }
 
 /// The verified content of `node.toml`.
@@ -115,19 +115,20 @@ struct Known {
 }
 
 /// Parses `node.toml`, and checks that the database file exists.
-fn known(folder: &Path, bytes: &[u8]) -> Result<Known> {
-    let place = folder.join(NODE).display().to_string();
+fn known(dir: &Path, bytes: &[u8]) -> Result<Known> {
+    let place = dir.join(NODE).display().to_string();
     let known = read_node(&place, bytes)?;
-    if !fs::exists(database(folder)).unwrap_or(true) {
-        return Err(missing(&database(folder)));
+    if !fs::exists(database(dir)).unwrap_or(true) {
+        return Err(missing(&database(dir)));
     }
     Ok(known)
 }
 
 fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
-    let damaged = |what: &str| Error::invalid(format!("{place}: {what}")).hint(RESTORE);
+    let damaged = |what: &str| Error::invalid(format!("{place}: {what}")).hint(RESTORE_HINT);
     let text = str::from_utf8(bytes).map_err(|_| damaged("the file is not valid UTF-8"))?;
-    let NodeFile { format, node, new, sum } = read_toml(place, text).map_err(|error| error.hint(RESTORE))?;
+    let NodeFile { format, node, new, sum } =
+        read_toml(place, text).map_err(|error| error.hint(RESTORE_HINT))?;
     if sum != sum_of(format, &node, new) {
         return Err(damaged("the checksum does not match"));
     }
@@ -145,34 +146,34 @@ fn read_node(place: &str, bytes: &[u8]) -> Result<Known> {
     Ok(Known { node: NodeId(id), is_new: new })
 }
 
-fn has_log(folder: &Path) -> bool {
-    fs::metadata(database(folder)).is_ok_and(|file| file.len() > 0)
+fn has_log(dir: &Path) -> bool {
+    fs::metadata(database(dir)).is_ok_and(|file| file.len() > 0)
 }
 
 fn missing(file: &Path) -> Error {
-    Error::invalid(format!("the file `{}` is missing", file.display())).hint(RESTORE)
+    Error::invalid(format!("the file `{}` is missing", file.display())).hint(RESTORE_HINT)
 }
 
 /// Initialises the directory with an empty database file and a new node id.
-fn new(folder: &Path) -> io::Result<Known> {
-    private().create(true).append(true).open(database(folder))?;
-    sync(folder)?;
+fn new(dir: &Path) -> io::Result<Known> {
+    private().create(true).append(true).open(database(dir))?;
+    sync(dir)?;
     let node = NodeId(random());
-    write_node(folder, node, true)?;
+    write_node(dir, node, true)?;
     Ok(Known { node, is_new: true })
 }
 
-fn write_node(folder: &Path, node: NodeId, is_new: bool) -> io::Result<()> {
+fn write_node(dir: &Path, node: NodeId, is_new: bool) -> io::Result<()> {
     let node = format!("{:016x}", node.0);
     let sum = sum_of(FORMAT, &node, is_new);
     let new = if is_new { "new = true\n" } else { "" };
     let text = format!("format = {FORMAT}\nnode = \"{node}\"\n{new}sum = \"{sum}\"\n");
-    write_whole(folder, NODE, text.as_bytes())
+    write_atomically(dir, NODE, text.as_bytes())
 }
 
 fn sum_of(format: u32, node: &str, is_new: bool) -> String {
     let new = if is_new { " new" } else { "" };
-    let sum = sum(NODE.as_bytes(), format!("{format} {node}{new}").as_bytes());
+    let sum = checksum(NODE.as_bytes(), format!("{format} {node}{new}").as_bytes());
     format!("{:016x}", u64::from_le_bytes(sum))
 }
 
@@ -185,37 +186,37 @@ pub(crate) fn private() -> OpenOptions {
 }
 
 /// Creates a directory and its parents durably, accessible only to the owner.
-pub(crate) fn create(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
+pub(crate) fn create(dir: &Path) -> io::Result<()> {
+    if dir.is_dir() {
         return Ok(());
     }
-    let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     create(parent)?;
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    match builder.create(folder) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !folder.is_dir() => Err(error),
+    match builder.create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
         _ => sync(parent),
     }
 }
 
 /// Makes the entries of a directory durable.
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }
 
 /// Writes a file atomically and durably, readable only by the owner.
-pub(crate) fn write_whole(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = folder.join(format!("{name}{TEMPORARY}"));
-    let written = write_synced(&temporary, bytes).and_then(|()| fs::rename(&temporary, folder.join(name)));
+pub(crate) fn write_atomically(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let temporary = dir.join(format!("{name}{TEMPORARY}"));
+    let written = write_synced(&temporary, bytes).and_then(|()| fs::rename(&temporary, dir.join(name)));
     if written.is_err() {
         // The file may occupy the last free bytes of the disk. If removing it fails, the next start removes
         // it.
         let _ = fs::remove_file(&temporary);
     }
     written?;
-    sync(folder)
+    sync(dir)
 }
 
 fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -249,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_another_format_is_refused_and_not_called_damaged() {
+    fn a_directory_of_another_format_is_refused_and_not_called_damaged() {
         for format in [FORMAT - 1, FORMAT + 1] {
             let text =
                 format!("format = {format}\nnode = \"ab\"\nsum = \"{}\"\n", sum_of(format, "ab", false));

@@ -15,12 +15,12 @@ use xxhash_rust::xxh3::xxh3_128;
 
 const MAGIC: &[u8] = b"redb\x1A\x0A\xA9\x0D\x0A";
 const STATE: usize = 9;
-const SECOND_COUNTS: u8 = 1;
+const SECOND_IS_PRIMARY: u8 = 1;
 const IN_TWO_PHASES: u8 = 4;
 
 /// The size of one read. The file may be of any length.
 const PIECE_BYTES: usize = 4_096;
-const HEAD_BYTES: usize = 320;
+const HEADER_BYTES: usize = 320;
 const SLOTS: usize = 64;
 const SLOT_BYTES: usize = 128;
 const TRANSACTION: usize = 104;
@@ -28,40 +28,40 @@ const SUM: usize = 112;
 
 /// Whether the file holds no database: it is empty or truncated, or its creation was interrupted.
 pub(super) fn is_blank(backend: &impl StorageBackend) -> io::Result<bool> {
-    read_head(backend)?.map_or(Ok(true), |head| is_unfinished(backend, &head))
+    read_header(backend)?.map_or(Ok(true), |header| is_unfinished(backend, &header))
 }
 
 /// Empties a file whose creation was interrupted, and makes redb choose the slot if the secondary one is
 /// newer.
-pub(super) fn mend(backend: &impl StorageBackend) -> io::Result<()> {
-    let Some(head) = read_head(backend)? else { return Ok(()) };
-    if is_unfinished(backend, &head)? {
+pub(super) fn repair(backend: &impl StorageBackend) -> io::Result<()> {
+    let Some(header) = read_header(backend)? else { return Ok(()) };
+    if is_unfinished(backend, &header)? {
         return backend.set_len(0);
     }
-    if head.starts_with(MAGIC) && newer_does_not_count(&head) {
-        backend.write(STATE as u64, &[head[STATE] & !IN_TWO_PHASES])?;
+    if header.starts_with(MAGIC) && secondary_is_newer(&header) {
+        backend.write(STATE as u64, &[header[STATE] & !IN_TWO_PHASES])?;
         backend.sync_data()?;
     }
     Ok(())
 }
 
 /// Reads the header; `None` if the file is too short.
-fn read_head(backend: &impl StorageBackend) -> io::Result<Option<[u8; HEAD_BYTES]>> {
-    if backend.len()? < HEAD_BYTES as u64 {
+fn read_header(backend: &impl StorageBackend) -> io::Result<Option<[u8; HEADER_BYTES]>> {
+    if backend.len()? < HEADER_BYTES as u64 {
         return Ok(None);
     }
-    let mut head = [0; HEAD_BYTES];
-    backend.read(0, &mut head)?;
-    Ok(Some(head))
+    let mut header = [0; HEADER_BYTES];
+    backend.read(0, &mut header)?;
+    Ok(Some(header))
 }
 
 /// Whether the process died while creating the file. redb first fills it with zeros, and would reject those
 /// as a foreign file.
-fn is_unfinished(backend: &impl StorageBackend, head: &[u8; HEAD_BYTES]) -> io::Result<bool> {
-    if head[..MAGIC.len()].iter().any(|byte| *byte != 0) {
+fn is_unfinished(backend: &impl StorageBackend, header: &[u8; HEADER_BYTES]) -> io::Result<bool> {
+    if header[..MAGIC.len()].iter().any(|byte| *byte != 0) {
         return Ok(false);
     }
-    let (end, mut at, mut piece) = (backend.len()?, HEAD_BYTES as u64, [0; PIECE_BYTES]);
+    let (end, mut at, mut piece) = (backend.len()?, HEADER_BYTES as u64, [0; PIECE_BYTES]);
     while at < end {
         let piece = &mut piece[..PIECE_BYTES.min((end - at) as usize)];
         backend.read(at, piece)?;
@@ -73,13 +73,13 @@ fn is_unfinished(backend: &impl StorageBackend, head: &[u8; HEAD_BYTES]) -> io::
     Ok(true)
 }
 
-fn newer_does_not_count(head: &[u8; HEAD_BYTES]) -> bool {
-    let state = head[STATE];
-    let (slots, _) = head[SLOTS..].as_chunks::<SLOT_BYTES>();
+fn secondary_is_newer(header: &[u8; HEADER_BYTES]) -> bool {
+    let state = header[STATE];
+    let (slots, _) = header[SLOTS..].as_chunks::<SLOT_BYTES>();
     let [first, second] = [0, 1].map(|slot| transaction(&slots[slot]));
-    let (counts, other) = if state & SECOND_COUNTS == 0 { (first, second) } else { (second, first) };
+    let (primary, secondary) = if state & SECOND_IS_PRIMARY == 0 { (first, second) } else { (second, first) };
     // If the primary slot has a bad checksum, redb reports the corruption itself.
-    state & IN_TWO_PHASES != 0 && counts.is_some() && other > counts
+    state & IN_TWO_PHASES != 0 && primary.is_some() && secondary > primary
 }
 
 /// The transaction id in a slot; `None` if its checksum does not match.

@@ -17,58 +17,58 @@ use embergrid_base::types::NodeId;
 use embergrid_core::catalog::{Catalog, Member};
 
 /// The interval of the loop.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after which a voter that is down is replaced.
 pub const DEAD_AFTER: Duration = Duration::from_secs(60);
 /// The maximum number of entries by which a learner may lag and still be promoted.
-const LAG: u64 = 100;
+const MAX_LAG: u64 = 100;
 /// The timeout of a membership change. The next round then decides again.
-const CHANGING: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reconciles the voters whenever this node is the leader, until the group shuts down.
-pub(super) async fn tend(group: Weak<Group>, dead_after: Duration) {
-    let mut ticks = interval(LOOK_EVERY);
+pub(super) async fn reconcile(group: Weak<Group>, dead_after: Duration) {
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Counted in polls, so that the timeout stretches when this node itself is slow.
-    let dead_looks = u32::try_from(dead_after.as_millis() / LOOK_EVERY.as_millis()).unwrap_or(u32::MAX);
-    let mut silent = Silence { dead_looks, looks: BTreeMap::new() };
+    let dead_polls = u32::try_from(dead_after.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+    let mut silent = Silence { dead_polls, polls: BTreeMap::new() };
     loop {
         ticks.tick().await;
         let Some(group) = group.upgrade() else { return };
         if !group.leads() {
-            silent.looks.clear();
+            silent.polls.clear();
             continue;
         }
         let catalog = group.catalog();
-        silent.look(&catalog);
+        silent.poll(&catalog);
         if catalog.is_founded() {
-            group.tend(&silent).await;
+            group.reconcile(&silent).await;
         }
     }
 }
 
 /// The number of consecutive polls at which each member was down.
 struct Silence {
-    dead_looks: u32,
-    looks: BTreeMap<NodeId, u32>,
+    dead_polls: u32,
+    polls: BTreeMap<NodeId, u32>,
 }
 
 impl Silence {
-    fn look(&mut self, catalog: &Catalog) {
+    fn poll(&mut self, catalog: &Catalog) {
         let down = catalog.members().filter(|member| !member.is_up()).map(|member| member.node.id);
-        self.looks = down
-            .map(|node| (node, self.looks.get(&node).map_or(1, |looks| looks.saturating_add(1))))
+        self.polls = down
+            .map(|node| (node, self.polls.get(&node).map_or(1, |polls| polls.saturating_add(1))))
             .collect();
     }
 
     fn standing(&self, node: NodeId) -> Option<Standing> {
-        let looks = *self.looks.get(&node)?;
-        Some(if looks >= self.dead_looks { Standing::Dead } else { Standing::Silent })
+        let polls = *self.polls.get(&node)?;
+        Some(if polls >= self.dead_polls { Standing::Dead } else { Standing::Silent })
     }
 }
 
 impl Group {
-    async fn tend(&self, silent: &Silence) {
+    async fn reconcile(&self, silent: &Silence) {
         let Ok(_one_at_a_time) = self.membership.try_lock() else { return };
         // Read the catalog again under the lock: a member may have joined meanwhile.
         let catalog = self.catalog();
@@ -78,7 +78,7 @@ impl Group {
         let changed = match change {
             Change::Voters(voters) => {
                 let ids: BTreeSet<u64> = voters.iter().map(|node| node.0).collect();
-                let changed = timeout(CHANGING, self.raft.change_membership(ids, true)).await;
+                let changed = timeout(CHANGE_TIMEOUT, self.raft.change_membership(ids, true)).await;
                 if matches!(changed, Ok(Ok(_))) {
                     tracing::info!("{} nodes vote in the control group", voters.len());
                 }
@@ -86,7 +86,7 @@ impl Group {
             }
             Change::Forget(node) => {
                 let forgotten = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
-                timeout(CHANGING, self.raft.change_membership(forgotten, true)).await
+                timeout(CHANGE_TIMEOUT, self.raft.change_membership(forgotten, true)).await
             }
         };
         match changed {
@@ -103,7 +103,7 @@ impl Group {
         let seen = self.seen();
         let is_ready = |node: NodeId| {
             let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&node.0)?);
-            let has_log = matched.is_some_and(|matched| matched.index.saturating_add(LAG) >= last);
+            let has_log = matched.is_some_and(|matched| matched.index.saturating_add(MAX_LAG) >= last);
             node == self.me.id || (has_log && seen.contains_key(&node))
         };
         let standing = |member: &Member| {
@@ -129,7 +129,7 @@ impl Group {
 }
 
 /// Warns that a cluster of two nodes cannot fail over.
-pub(super) fn warn_of_two(catalog: &Arc<Catalog>) {
+pub(super) fn warn_if_two_nodes(catalog: &Arc<Catalog>) {
     if catalog.members().count() == 2 {
         tracing::warn!("the cluster has two nodes: it cannot fail over; add a third node");
     }

@@ -9,23 +9,23 @@
 use super::election_timer::REPLACED_STEPS;
 
 /// The time for which a leader keeps sending without responses from a majority: 500 ms.
-const SPEAKING_STEPS: u32 = 25;
+const SENDING_STEPS: u32 = 25;
 /// The pause that follows, long enough for the followers to elect a new leader.
-const SILENT_STEPS: u32 = REPLACED_STEPS + SPEAKING_STEPS;
+const SILENT_STEPS: u32 = REPLACED_STEPS + SENDING_STEPS;
 
 /// Decides whether a leader may send heartbeats and entries.
 #[derive(Debug, Default)]
-pub(super) struct Audience {
+pub(super) struct CheckQuorum {
     /// Steps since a majority last responded.
     unanswered: u32,
 }
 
-impl Audience {
+impl CheckQuorum {
     /// Advances one step. `answers` is whether a majority has responded recently. Returns whether the leader
     /// may send during the next step.
     pub(super) fn step(&mut self, answers: bool) -> bool {
         self.unanswered = if answers { 0 } else { self.unanswered.saturating_add(1) };
-        self.unanswered % (SPEAKING_STEPS + SILENT_STEPS) < SPEAKING_STEPS
+        self.unanswered % (SENDING_STEPS + SILENT_STEPS) < SENDING_STEPS
     }
 }
 
@@ -35,19 +35,19 @@ mod tests {
 
     #[test]
     fn a_leader_without_answers_falls_silent_and_tries_again() {
-        let mut audience = Audience::default();
-        let spoken: Vec<bool> = (0..SPEAKING_STEPS + SILENT_STEPS).map(|_| audience.step(false)).collect();
-        let silent = spoken.iter().position(|speaks| !speaks).expect("it falls silent");
-        assert_eq!(silent as u32, SPEAKING_STEPS - 1);
-        assert_eq!(spoken.iter().filter(|speaks| !**speaks).count() as u32, SILENT_STEPS);
-        assert!(audience.step(false));
+        let mut check_quorum = CheckQuorum::default();
+        let sent: Vec<bool> = (0..SENDING_STEPS + SILENT_STEPS).map(|_| check_quorum.step(false)).collect();
+        let silent = sent.iter().position(|may_send| !may_send).expect("it falls silent");
+        assert_eq!(silent as u32, SENDING_STEPS - 1);
+        assert_eq!(sent.iter().filter(|may_send| !**may_send).count() as u32, SILENT_STEPS);
+        assert!(check_quorum.step(false));
     }
 
     #[test]
     fn an_answer_is_enough_to_go_on() {
-        let mut audience = Audience::default();
-        while audience.step(false) {}
-        assert!(audience.step(true));
-        assert!((1..SPEAKING_STEPS).all(|_| audience.step(false)));
+        let mut check_quorum = CheckQuorum::default();
+        while check_quorum.step(false) {}
+        assert!(check_quorum.step(true));
+        assert!((1..SENDING_STEPS).all(|_| check_quorum.step(false)));
     }
 }

@@ -10,15 +10,15 @@ use crate::control::private;
 const MAX_OPEN: usize = 48;
 
 /// A [`Disk`] backed by a directory of the file system. Errors include the file name.
-pub(super) struct Folder {
+pub(super) struct Directory {
     path: PathBuf,
     /// Segments, and the files that are being written.
     open: Mutex<BTreeMap<File, Arc<fs::File>>>,
 }
 
-impl Folder {
+impl Directory {
     pub(super) fn new(path: PathBuf) -> Self {
-        Folder { path, open: Mutex::default() }
+        Directory { path, open: Mutex::default() }
     }
 
     fn path_of(&self, file: File) -> PathBuf {
@@ -56,7 +56,7 @@ impl Folder {
     }
 }
 
-impl Disk for Folder {
+impl Disk for Directory {
     fn list(&self) -> io::Result<Vec<(File, u64)>> {
         let mut files = Vec::new();
         for item in fs::read_dir(&self.path)? {

@@ -79,11 +79,11 @@ async fn without_a_quorum_nothing_is_decided_and_it_is_said() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_restarts_takes_up_its_place() {
-    let folders: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
+    let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut listening = Vec::new();
     let mut seeds = Vec::new();
-    for folder in &folders {
-        let place = Place { data_dir: Some(folder.path()), seeds: seeds.clone(), ..Place::default() };
+    for dir in &dirs {
+        let place = Place { data_dir: Some(dir.path()), seeds: seeds.clone(), ..Place::default() };
         let node = Listening::at(place).await;
         seeds.push(node.address());
         listening.push(node);
@@ -98,12 +98,12 @@ async fn a_node_that_restarts_takes_up_its_place() {
     let cluster = nodes[0].cluster();
     // Restart each node in turn, including the leader. Seeds are not needed: the data directory knows the
     // peers.
-    for (at, folder) in folders.iter().enumerate() {
+    for (at, dir) in dirs.iter().enumerate() {
         let node = nodes.remove(at);
         let (id, address) = (node.id(), node.address());
         node.stop().await;
         nodes[0].create(&format!("without{at}")).await.unwrap();
-        let place = Place { data_dir: Some(folder.path()), listen: &address, ..Place::default() };
+        let place = Place { data_dir: Some(dir.path()), listen: &address, ..Place::default() };
         let node = Listening::at(place).await;
         assert_eq!((node.opened.node(), node.opened.cluster()), (id, cluster));
         let node = node.enter(Some(3)).await;
@@ -118,8 +118,8 @@ async fn a_node_that_restarts_takes_up_its_place() {
         node.stop().await;
     }
     let mut entering = Vec::new();
-    for (folder, address) in folders.iter().zip(&addresses) {
-        let place = Place { data_dir: Some(folder.path()), listen: address, ..Place::default() };
+    for (dir, address) in dirs.iter().zip(&addresses) {
+        let place = Place { data_dir: Some(dir.path()), listen: address, ..Place::default() };
         entering.push(tokio::spawn(Listening::at(place).await.enter(None)));
     }
     let mut nodes = Vec::new();
@@ -134,14 +134,14 @@ async fn a_node_that_restarts_takes_up_its_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_of_several_does_not_start_without_the_secret() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let first = Listening::with_seeds(&[]).await;
     let seeds = vec![first.address()];
-    let second = Listening::at(Place { data_dir: Some(folder.path()), seeds, ..Place::default() }).await;
+    let second = Listening::at(Place { data_dir: Some(dir.path()), seeds, ..Place::default() }).await;
     let (first, second) = tokio::join!(first.enter(Some(2)), second.enter(Some(2)));
     second.voters(2).await;
     second.stop().await;
-    let opened = Control::open(Some(folder.path().to_owned())).await.unwrap();
+    let opened = Control::open(Some(dir.path().to_owned())).await.unwrap();
     let error = soon(Control::start(opened, options(), None)).await.err().unwrap();
     assert_eq!(error.message, "the data directory belongs to a cluster of several nodes");
     first.stop().await;

@@ -96,9 +96,9 @@ async fn more_nodes_than_expected_found_one_cluster_all_the_same() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_founding_was_interrupted_is_free_again() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     {
-        let opened = Control::open(Some(folder.path().to_owned())).await.unwrap();
+        let opened = Control::open(Some(dir.path().to_owned())).await.unwrap();
         let id = opened.node().0;
         let log = super::super::log::Log::new(Arc::clone(&opened.disk));
         let raft = super::super::raft::Raft::new(
@@ -115,7 +115,7 @@ async fn a_node_whose_founding_was_interrupted_is_free_again() {
         raft.shutdown().await.unwrap();
     }
     let nodes = found(2).await;
-    let again = Place { data_dir: Some(folder.path()), seeds: vec![nodes[1].address()], ..Place::default() };
+    let again = Place { data_dir: Some(dir.path()), seeds: vec![nodes[1].address()], ..Place::default() };
     let again = Listening::at(again).await.enter(None).await;
     assert_eq!(again.cluster(), nodes[0].cluster());
 }

@@ -1,11 +1,11 @@
 //! A seeded random number generator: the only source of randomness, so that a seed determines a history.
 
 /// SplitMix64.
-pub(super) struct Dice(u64);
+pub(super) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
-        Dice(seed)
+        Rng(seed)
     }
 
     fn roll(&mut self) -> u64 {

@@ -10,7 +10,7 @@ use embergrid_base::types::NodeId;
 
 /// The bootstrap state of a node without a cluster.
 #[derive(Debug)]
-pub(super) struct Birth {
+pub(super) struct Bootstrap {
     me: NodeId,
     /// The number of the current round. It starts at random, to differ from the rounds before a restart.
     round: u64,
@@ -24,15 +24,15 @@ enum State {
     /// Requesting promises from other nodes.
     Asking,
     /// Bound by a promise to another node, for one of that node's rounds.
-    Counting { on: NodeId, round: u64 },
+    Promised { on: NodeId, round: u64 },
     /// Bootstrapping the cluster. This state is final.
     Founding,
 }
 
-impl Birth {
+impl Bootstrap {
     /// Creates the state of a node that has made no promise.
     pub(super) fn new(me: NodeId, first_round: u64) -> Self {
-        Birth { me, round: first_round, state: State::Open }
+        Bootstrap { me, round: first_round, state: State::Open }
     }
 
     /// Starts a round and returns its number; `None` if this node is bound by a promise or already
@@ -69,36 +69,36 @@ impl Birth {
     }
 
     /// Handles a request for a promise. Returns whether it is granted.
-    pub(super) fn count_on(&mut self, on: NodeId, round: u64) -> bool {
+    pub(super) fn promise(&mut self, on: NodeId, round: u64) -> bool {
         let may = match self.state {
             State::Open => true,
             // The lower id wins, or two nodes that ask each other would wait forever.
             State::Asking => on < self.me,
-            State::Counting { on: counted_on, .. } => on == counted_on,
+            State::Promised { on: recipient, .. } => on == recipient,
             State::Founding => false,
         };
         if may {
-            self.state = State::Counting { on, round };
+            self.state = State::Promised { on, round };
         }
         may
     }
 
     /// Whether promises made to this node for `round` are still binding.
-    pub(super) fn reckons(&self, round: u64) -> bool {
+    pub(super) fn is_round_active(&self, round: u64) -> bool {
         self.round == round && matches!(self.state, State::Asking | State::Founding)
     }
 
     /// The node and the round that this node has promised to.
-    pub(super) fn counts_on(&self) -> Option<(NodeId, u64)> {
+    pub(super) fn promised_to(&self) -> Option<(NodeId, u64)> {
         match self.state {
-            State::Counting { on, round } => Some((on, round)),
+            State::Promised { on, round } => Some((on, round)),
             _ => None,
         }
     }
 
     /// Releases the promise for a round that is over. A promise for a later round is kept.
     pub(super) fn release(&mut self, on: NodeId, round: u64) {
-        if self.state == (State::Counting { on, round }) {
+        if self.state == (State::Promised { on, round }) {
             self.state = State::Open;
         }
     }
@@ -144,38 +144,38 @@ mod tests {
     }
 
     #[test]
-    fn a_node_counts_on_one_other() {
-        let mut birth = Birth::new(NodeId(5), 70);
-        assert!(birth.count_on(NodeId(9), 1));
-        assert!(!birth.count_on(NodeId(1), 1));
-        assert!(birth.count_on(NodeId(9), 2));
-        assert_eq!(birth.ask(), None);
-        assert!(!birth.found());
-        birth.release(NodeId(9), 1);
-        assert_eq!(birth.counts_on(), Some((NodeId(9), 2)));
-        birth.release(NodeId(9), 2);
-        assert_eq!(birth.counts_on(), None);
-        assert!(birth.count_on(NodeId(1), 1));
+    fn a_node_promises_to_one_other() {
+        let mut bootstrap = Bootstrap::new(NodeId(5), 70);
+        assert!(bootstrap.promise(NodeId(9), 1));
+        assert!(!bootstrap.promise(NodeId(1), 1));
+        assert!(bootstrap.promise(NodeId(9), 2));
+        assert_eq!(bootstrap.ask(), None);
+        assert!(!bootstrap.found());
+        bootstrap.release(NodeId(9), 1);
+        assert_eq!(bootstrap.promised_to(), Some((NodeId(9), 2)));
+        bootstrap.release(NodeId(9), 2);
+        assert_eq!(bootstrap.promised_to(), None);
+        assert!(bootstrap.promise(NodeId(1), 1));
     }
 
     #[test]
     fn one_that_asks_gives_way_to_a_lower_one_until_it_founds() {
-        let mut birth = Birth::new(NodeId(5), 70);
-        assert_eq!(birth.ask(), Some(71));
-        assert!(birth.reckons(71) && !birth.reckons(70));
-        assert!(!birth.count_on(NodeId(6), 1));
-        assert!(birth.count_on(NodeId(4), 1));
-        assert!(!birth.found() && !birth.reckons(71));
-        birth.release(NodeId(4), 1);
+        let mut bootstrap = Bootstrap::new(NodeId(5), 70);
+        assert_eq!(bootstrap.ask(), Some(71));
+        assert!(bootstrap.is_round_active(71) && !bootstrap.is_round_active(70));
+        assert!(!bootstrap.promise(NodeId(6), 1));
+        assert!(bootstrap.promise(NodeId(4), 1));
+        assert!(!bootstrap.found() && !bootstrap.is_round_active(71));
+        bootstrap.release(NodeId(4), 1);
 
-        assert_eq!(birth.ask(), Some(72));
-        birth.give_up();
-        assert!(!birth.reckons(72));
-        assert_eq!(birth.ask(), Some(73));
-        assert!(birth.found() && birth.reckons(73));
-        assert!(!birth.count_on(NodeId(4), 2));
-        birth.give_up();
-        assert!(birth.reckons(73));
-        assert_eq!(birth.ask(), None);
+        assert_eq!(bootstrap.ask(), Some(72));
+        bootstrap.give_up();
+        assert!(!bootstrap.is_round_active(72));
+        assert_eq!(bootstrap.ask(), Some(73));
+        assert!(bootstrap.found() && bootstrap.is_round_active(73));
+        assert!(!bootstrap.promise(NodeId(4), 2));
+        bootstrap.give_up();
+        assert!(bootstrap.is_round_active(73));
+        assert_eq!(bootstrap.ask(), None);
     }
 }
