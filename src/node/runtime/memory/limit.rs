@@ -2,9 +2,9 @@
 
 use std::{fmt, str::FromStr};
 
-use byte_unit::Byte;
 use serde::{Deserialize, Serialize};
 
+use super::size;
 use crate::telemetry::available_bytes;
 use embergrid_base::types::Error;
 
@@ -56,7 +56,7 @@ impl FromStr for MemoryLimit {
                 let percent = percent.trim_end().parse().ok().filter(|percent| (1..=100).contains(percent));
                 percent.map(MemoryLimit::Percent)
             }
-            None => Byte::parse_str(text, true).ok().map(|bytes| MemoryLimit::Bytes(bytes.as_u64())),
+            None => size::parse(text).map(MemoryLimit::Bytes),
         };
         limit.ok_or_else(|| {
             Error::invalid(format!("`{text}` is not a valid memory limit"))
@@ -69,10 +69,7 @@ impl FromStr for MemoryLimit {
 impl fmt::Display for MemoryLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MemoryLimit::Bytes(bytes) => {
-                let (number, unit) = Byte::from_u64(*bytes).get_exact_unit(false);
-                write!(f, "{number} {unit}")
-            }
+            MemoryLimit::Bytes(bytes) => f.write_str(&size::format(*bytes)),
             MemoryLimit::Percent(percent) => write!(f, "{percent}%"),
         }
     }

@@ -2,6 +2,7 @@
 
 mod limit;
 mod models;
+mod size;
 
 use std::sync::atomic::Ordering;
 
