@@ -1,4 +1,6 @@
 //! Compiles `proto/` with protox, in Rust: there is no protoc to install.
+//!
+//! In the repository `proto` is a symbolic link to the top level; `cargo package` copies the files behind it.
 
 /// The messages of the Open Inference Protocol that its REST form has as JSON.
 const SERIALIZED: [&str; 10] = [
@@ -22,9 +24,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "inference/inference.proto",
     ];
 
-    println!("cargo::rerun-if-changed=../../proto");
+    println!("cargo::rerun-if-changed=proto");
     println!("cargo::rerun-if-changed=build.rs");
-    let mut compiler = protox::Compiler::new(["../../proto"])?;
+    let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).include_source_info(false).open_files(PROTOS)?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("embergrid.v1.bin"), compiler.encode_file_descriptor_set())?;
