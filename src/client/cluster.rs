@@ -29,11 +29,34 @@ struct Inner {
 
 impl Client {
     /// Connects to the cluster of the node at `address`, as `host:port`; several are separated by commas.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example() -> embergrid_client::Result<()> {
+    /// use embergrid_client::Client;
+    ///
+    /// let client = Client::connect("10.0.0.1:7700,10.0.0.2:7700").await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn connect(address: impl AsRef<str>) -> Result<Self> {
         Client::with_options(Options::new(address.as_ref().split(',').map(str::trim))).await
     }
 
     /// Connects with other than the default options.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(ca_pem: &str, token: embergrid_client::AccessToken) -> embergrid_client::Result<()> {
+    /// use embergrid_client::{Client, Options, Tls};
+    ///
+    /// let client = Client::with_options(Options {
+    ///     tls: Some(Tls::trusting(ca_pem)?),
+    ///     token: Some(token),
+    ///     ..Options::new(["grid.example.com:7700"])
+    /// })
+    /// .await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn with_options(options: Options) -> Result<Self> {
         let options = Arc::new(options);
         let unary = UnaryChannel::connect(&options).await?;
@@ -45,6 +68,14 @@ impl Client {
     }
 
     /// Opens a map.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(client: embergrid_client::Client) -> embergrid_client::Result<()> {
+    /// let customers = client.map("customers").await?;
+    /// println!("{} rows", customers.size().await?);
+    /// # Ok(()) }
+    /// ```
     pub async fn map(&self, name: &str) -> Result<Map> {
         let description = self.describe(name).await?;
         Ok(Map::new(self.clone(), description))

@@ -6,6 +6,18 @@ use embergrid_base::types::Result;
 
 impl Client {
     /// Starts a job that scores the stored rows of a map with a binding: those that satisfy the condition, or all.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(client: embergrid_client::Client) -> embergrid_client::Result<()> {
+    /// let mut job = client.start_job("payments", "fraud", Some("fraud IS NULL")).await?;
+    /// while job.state == "running" {
+    ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    ///     job = client.job(job.job).await?;
+    /// }
+    /// println!("{}: {} of {} rows scored", job.state, job.done, job.total);
+    /// # Ok(()) }
+    /// ```
     pub async fn start_job(
         &self,
         map: &str,

@@ -4,6 +4,37 @@
 //! connection has a session and a stream to each node: an operation goes straight to the primary of its partition, or through
 //! another node while the primary cannot be reached. Writes are idempotent: a retry, after a broken stream or after a failover,
 //! takes effect at most once.
+//!
+//! | to | call |
+//! |---|---|
+//! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::map`] |
+//! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`], [`RetryingWriter::new`] |
+//! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
+//! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
+//! | follow changes | [`Map::subscribe`] |
+//! | score without storing | [`Map::predict`], [`Client::predict`] |
+//! | score stored rows | [`Client::start_job`] |
+//!
+//! # Deploying a model
+//!
+//! Bindings that name `churn@champion` switch to the new version, without a restart.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use embergrid_client::{Client, Deployment};
+//!
+//! let client = Client::connect("127.0.0.1:7700").await?;
+//! let deployment = Deployment {
+//!     name: "churn".into(),
+//!     alias: Some("champion".into()),
+//!     manifest: Some(std::fs::read_to_string("churn/manifest.toml")?),
+//!     model_file: "model.onnx".into(),
+//!     files: vec![("model.onnx".into(), std::fs::read("churn/model.onnx")?.into())],
+//!     ..Deployment::default()
+//! };
+//! println!("deployed version {}", client.deploy(deployment).await?.version);
+//! # Ok(()) }
+//! ```
 
 mod admin;
 mod backup;
@@ -55,3 +86,8 @@ pub use tls::Tls;
 pub use update::{UpdateAnswer, Updated, Updater};
 pub use write::Put;
 pub use writer::RetryingWriter;
+
+/// Compiles the example in the README.
+#[cfg(doctest)]
+#[doc = include_str!("README.md")]
+struct Readme;

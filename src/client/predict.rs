@@ -53,6 +53,19 @@ impl Client {
     ///
     /// `model` is `name@alias`, `name@1`, or `name` for the highest version. Any number of rows may be given: they are sent in
     /// parts, all to the version that answered first. A row that cannot be scored fails the call; the error counts rows from 0.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(client: embergrid_client::Client) -> embergrid_client::Result<()> {
+    /// let customers = client.map("customers").await?;
+    /// let row = customers.pack(&serde_json::json!({ "tenure_months": 3 }))?;
+    /// let description = customers.description();
+    /// let prediction = client.predict("churn@challenger", description.require_schema()?, [row]).await?;
+    /// for output in prediction.outputs {
+    ///     println!("{}: {:?}", output.name, output.values);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn predict(
         &self,
         model: &str,

@@ -17,6 +17,20 @@ const VERSION: Verb = Verb::Get(v1::GetOp { only_version: true });
 
 impl Map {
     /// Reads a row into a struct; `None` if there is no row.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// // Any subset of the columns, scores included.
+    /// #[derive(serde::Deserialize)]
+    /// struct Risk {
+    ///     churn: Option<f32>,
+    /// }
+    ///
+    /// let risk: Option<Risk> = customers.get(17).await?;
+    /// println!("{:?}", risk.and_then(|risk| risk.churn));
+    /// # Ok(()) }
+    /// ```
     pub async fn get<T: DeserializeOwned>(&self, key: impl IntoKey) -> Result<Option<T>> {
         self.get_raw(key).await?.map(|row| row.decode()).transpose()
     }
@@ -75,6 +89,16 @@ impl Map {
     }
 
     /// The rows that satisfy a predicate such as `amount > 100 AND country = 'DE'`; an empty predicate selects all rows.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// let mut rows = customers.query("churn > 0.8 AND tenure_months < 12", Some(100)).await?;
+    /// while let Some((key, row)) = rows.next().await? {
+    ///     println!("{key}: {:?}", row.columns()?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn query(&self, predicate: &str, limit: Option<u64>) -> Result<Rows> {
         let request = v1::QueryRequest {
             map: self.name(),

@@ -17,6 +17,19 @@ impl Map {
     ///
     /// # Errors
     /// `invalid` if the map has no rolling features.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// #[derive(serde::Deserialize)]
+    /// struct History {
+    ///     count_1h: i64,
+    /// }
+    ///
+    /// let history: History = payments.get_features("card-03459").await?.decode()?;
+    /// println!("{} payments in the last hour", history.count_1h);
+    /// # Ok(()) }
+    /// ```
     pub async fn get_features(&self, entity: impl ToString) -> Result<Row> {
         self.get_features_at(entity, None).await
     }
@@ -57,6 +70,14 @@ impl Map {
     ///
     /// # Errors
     /// Those of a put, and the reason if a model cannot take the row.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// let row = customers.predict(17, &serde_json::json!({ "tenure_months": 3 })).await?;
+    /// println!("{:?}", row.columns()?);
+    /// # Ok(()) }
+    /// ```
     pub async fn predict<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Row> {
         self.predict_raw(key, self.pack(value)?).await
     }

@@ -76,6 +76,17 @@ impl Score {
     }
 
     /// The score columns by name.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(put: embergrid_client::Put) -> embergrid_client::Result<()> {
+    /// for score in &put.scores {
+    ///     for (column, value) in score.values() {
+    ///         println!("{column} = {value}, by {}@{}", score.binding.model, score.model_version);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn values(&self) -> impl Iterator<Item = (&str, Scalar<'_>)> {
         self.values.iter().filter_map(|value| {
             let column = self.schema.columns().get(value.column as usize)?;

@@ -106,6 +106,22 @@ pub struct Subscription {
 
 impl Map {
     /// Subscribes to the rows that satisfy a predicate.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// use embergrid_client::Subscribe;
+    ///
+    /// let options = Subscribe { predicate: Some("fraud > 0.9".into()), ..Subscribe::default() };
+    /// let mut events = payments.subscribe(options).await?;
+    /// for _ in 0..100 {
+    ///     let event = events.next().await?;
+    ///     println!("{:?} {:?}", event.kind, event.key);
+    /// }
+    /// // Pass this as `Subscribe::from` to continue later.
+    /// let token = events.token();
+    /// # Ok(()) }
+    /// ```
     pub async fn subscribe(&self, what: Subscribe) -> Result<Subscription> {
         let kinds = what.kinds.iter().map(|kind| event_kind(kind.name()).map(i32::from));
         let request = v1::SubscribeRequest {

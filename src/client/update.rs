@@ -35,6 +35,21 @@ impl Map {
     /// # Errors
     /// `invalid`, before anything is changed, if a value does not fit the map's columns, or if several keys are empty. If a
     /// scan fails, the updates that needed none may have been applied.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// use embergrid_client::Updated;
+    /// use serde_json::json;
+    ///
+    /// let labels = [(17, json!({ "is_fraud": true })), (18, json!({ "is_fraud": false }))];
+    /// for updated in payments.update_all(labels).await? {
+    ///     if updated? == Updated::Absent {
+    ///         println!("no such payment");
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn update_all<K: IntoKey, T: Serialize>(
         &self,
         entries: impl IntoIterator<Item = (K, T)>,

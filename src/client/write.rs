@@ -41,6 +41,17 @@ pub struct Put {
 
 impl Put {
     /// The value of a score column.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(put: embergrid_client::Put) -> embergrid_client::Result<()> {
+    /// match put.score("fraud").and_then(|score| score.as_f32()) {
+    ///     Some(fraud) if fraud > 0.9 => println!("decline"),
+    ///     Some(_) => println!("approve"),
+    ///     None => println!("not scored: {:?}", put.unscored),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn score(&self, column: &str) -> Option<Scalar<'_>> {
         self.scores.iter().find_map(|score| score.value(column))
     }
@@ -67,6 +78,20 @@ fn pack_whole(map: &Description, value: &impl Serialize, omitted: &mut BTreeSet<
 
 impl Map {
     /// Stores a row. Returns its scores and the previous row.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// #[derive(serde::Serialize)]
+    /// struct Customer {
+    ///     tenure_months: i32,
+    ///     monthly_charges: f64,
+    /// }
+    ///
+    /// let put = customers.put(17, &Customer { tenure_months: 3, monthly_charges: 89.5 }).await?;
+    /// println!("version {:?}, churn {:?}", put.version, put.score("churn"));
+    /// # Ok(()) }
+    /// ```
     pub async fn put<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, v1::PutOp { want_old: true, ..Default::default() }).await
     }
@@ -131,6 +156,18 @@ impl Map {
     /// # Errors
     /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
     /// several keys are empty.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// use serde_json::json;
+    ///
+    /// let rows = [(17, json!({ "tenure_months": 3 })), (18, json!({ "tenure_months": 41 }))];
+    /// for put in customers.put_all(rows).await? {
+    ///     println!("{:?}", put?.score("churn"));
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn put_all<K, T>(&self, entries: impl IntoIterator<Item = (K, T)>) -> Result<Vec<Result<Put>>>
     where
         K: IntoKey,
@@ -223,6 +260,14 @@ impl Map {
     }
 
     /// Runs an update such as `SET visits = visits + 1` on a row, at its primary. Returns the new row.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// let row = customers.execute_on_key(17, "SET tenure_months = tenure_months + 1").await?;
+    /// println!("{:?}", row.columns()?);
+    /// # Ok(()) }
+    /// ```
     pub async fn execute_on_key(&self, key: impl IntoKey, update: &str) -> Result<Row> {
         let op = v1::ExecuteOp { update: update.to_string() };
         self.call_for_row(key, Verb::Execute(op)).await

@@ -44,6 +44,20 @@ struct Pace {
 
 impl RetryingWriter {
     /// A writer whose batches have at most `max_batch` rows.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(customers: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// use embergrid_client::{Key, RetryingWriter};
+    /// use serde_json::json;
+    ///
+    /// let rows = [(Key::from(17_i64), customers.pack(&json!({ "tenure_months": 3 }))?)];
+    /// let mut writer = RetryingWriter::new(customers, 1_024);
+    /// for put in writer.put(&rows).await? {
+    ///     println!("{:?}", put?.score("churn"));
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn new(map: Map, max_batch: usize) -> Self {
         let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(fastrand::u64(..)));
         RetryingWriter { map, pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS }, sequencer }
