@@ -1,4 +1,4 @@
-//! Backups of a running cluster, in a folder of the client's machine.
+//! Backups of a running cluster, in a directory on the client's machine.
 
 use std::{
     collections::BTreeMap,
@@ -21,15 +21,15 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Client, channel};
 use crate::wire::{from_status, v1};
 
-/// Lists the other files with their XXH3 checksums. It is written last: a folder without it is no complete backup.
+/// Lists the other files with their XXH3 checksums. It is written last: without it, a backup is incomplete.
 const CHECKSUMS: &str = "checksums";
-/// Its name until it is complete.
+/// The temporary name of that file while it is written.
 const PARTIAL_CHECKSUMS: &str = "checksums.part";
 const METADATA: &str = "metadata.json";
-/// Less than the smallest message that a node may be set to take.
+/// The chunk size: below the lowest message limit that a node can be configured with.
 const PIECE_BYTES: usize = 60 << 10;
 
-/// The summary of a backup: what it lacks.
+/// The summary of a backup: the parts that are missing from it.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct BackupSummary {
     /// The partitions that were left out.
@@ -43,7 +43,7 @@ pub struct BackupSummary {
 }
 
 impl BackupSummary {
-    /// Reads the summary of the backup in a folder.
+    /// Reads the summary of the backup in a directory.
     pub async fn read(folder: &Path) -> Result<Self> {
         let path = folder.join(METADATA);
         let json = fs::read(&path).await.map_err(failed(&path))?;
@@ -56,13 +56,13 @@ impl BackupSummary {
 pub struct Restored {
     /// The rows of all maps in the backup.
     pub rows: u64,
-    /// Those of them whose expiry time had passed: they are removed at once.
+    /// The rows that had already expired: they are removed at once.
     pub expired: u64,
 }
 
 impl Client {
-    /// Writes the cluster's rows, histories, maps, models and bindings into a folder that is new, empty, or left by a backup that
-    /// failed. Writes go on meanwhile; each partition is as it was at one moment. `progress` hears the bytes of each piece.
+    /// Writes the cluster's rows, histories, maps, models and bindings into a directory that is new, empty, or left by a backup that
+    /// failed. Writes continue meanwhile; each partition is a point-in-time snapshot. `progress` receives the size of each chunk, in bytes.
     pub async fn backup(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<()> {
         self.write_backup(folder, v1::BackupRequest { skip_lost: false }, progress).await
     }
@@ -107,7 +107,7 @@ impl Client {
 
     /// Fills an empty cluster of any size from a backup, and counts its rows. All files are checked first. The cluster
     /// refuses reads and writes until it is done; after an interruption, call it again, or
-    /// [`abort_restore`](Self::abort_restore). `progress` hears the bytes of each piece.
+    /// [`abort_restore`](Self::abort_restore). `progress` receives the size of each chunk, in bytes.
     pub async fn restore(&self, folder: &Path, progress: impl FnMut(u64)) -> Result<Restored> {
         let mut names = verify(folder).await?;
         // Models, metadata, rows.
@@ -121,7 +121,7 @@ impl Client {
         tokio::try_join!(restored, send(folder, names, sender, progress)).map(|(restored, ())| restored)
     }
 
-    /// Gives up a restore that is open. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.
+    /// Aborts an unfinished restore. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.
     pub async fn abort_restore(&self) -> Result<()> {
         let aborted = self.call_once(|channel| async move {
             channel::admin(channel).abort_restore(v1::AbortRestoreRequest {}).await
@@ -162,7 +162,7 @@ impl NewFile {
     }
 }
 
-/// Creates a folder, or removes the files of a backup that has failed in it. It stays locked against other backups for as long
+/// Creates a directory, or removes the files of a failed backup from it. It stays locked against other backups for as long
 /// as the returned handle is open.
 async fn prepare(folder: &Path) -> Result<File> {
     let refuse = |what: &str| {
@@ -197,7 +197,7 @@ fn is_leftover(name: &str) -> bool {
     }
 }
 
-/// The names of the files, if each has its checksum, and they are those that the metadata lists.
+/// Verifies the checksums, checks that the files are those that the metadata lists, and returns their names.
 async fn verify(folder: &Path) -> Result<Vec<String>> {
     let list = folder.join(CHECKSUMS);
     let incomplete = |error| failed(&list)(error).hint("give a folder that `embergrid backup` has finished");
@@ -265,7 +265,7 @@ async fn read_piece(file: &mut File, path: &Path) -> Result<Option<BytesMut>> {
     Ok((read > 0).then(|| piece.into_inner()))
 }
 
-/// The path of a file whose name comes from outside.
+/// The path of a file with an untrusted name.
 fn within(folder: &Path, name: &str) -> Result<PathBuf> {
     if Path::new(name).file_name().is_none_or(|plain| plain != name) {
         return Err(Error::invalid(format!("`{}` is no file of a backup", name.escape_debug())));

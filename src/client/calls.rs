@@ -17,7 +17,7 @@ pub(super) type Answers = SmallVec<[Option<Answer>; 1]>;
 #[derive(Debug)]
 struct Call {
     answers: Answers,
-    /// How many answers are missing.
+    /// The number of missing answers.
     missing: u32,
     /// `None` once the call is woken or cancelled.
     waker: Option<Waker>,

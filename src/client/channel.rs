@@ -23,7 +23,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes end a frame with the reply that exceeds the limit.
 const REPLY_FRAME_BYTES: usize = 2 * MAX_FRAME_BYTES;
 
-/// A connection to a node. Every call over it shows the client's access token.
+/// A connection to a node. Every call over it carries the client's access token.
 pub(super) type Channel = InterceptedService<tonic::transport::Channel, Authorization>;
 
 /// Adds the client's access token to calls, if it has one.
@@ -35,7 +35,7 @@ impl Authorization {
         let header = |token: &AccessToken| {
             let mut value = MetadataValue::try_from(format!("Bearer {}", token.reveal()))
                 .map_err(|error| Error::internal(format!("the access token: {error}")))?;
-            // Neither printed nor kept in the tables of HTTP/2.
+            // Keeps the token out of debug output and HPACK tables.
             value.set_sensitive(true);
             Ok(value)
         };
@@ -91,7 +91,7 @@ fn endpoint(address: &str, options: &Options) -> Result<Endpoint> {
 fn unreachable(address: &str, error: &tonic::transport::Error) -> Error {
     let cause = innermost(error);
     let message = format!("cannot reach {address}: {cause}");
-    // What rustls says of a node that is not the one that was meant, or of something that speaks no TLS.
+    // The errors of rustls for a certificate that fails verification, and for a peer that does not speak TLS.
     match cause.contains("certificate") || cause.contains("corrupt message") {
         true => Error::invalid(message).hint(
             "trust the authority of this cluster: `embergrid cluster ca` prints it on a node's own machine; \

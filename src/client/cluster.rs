@@ -13,7 +13,7 @@ use embergrid_base::{session::Operation, types::Result};
 
 /// A client of a cluster. Cheap to clone: clones share their connections.
 ///
-/// It connects to every node of the cluster. The given addresses are only where it begins.
+/// It connects to every node of the cluster. The given addresses are only seeds.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -42,7 +42,7 @@ impl Client {
         Client::with_options(Options::new(address.as_ref().split(',').map(str::trim))).await
     }
 
-    /// Connects with other than the default options.
+    /// Connects with custom options, such as TLS and an access token.
     ///
     /// # Examples
     /// ```no_run

@@ -26,7 +26,7 @@ pub(super) struct Found {
 }
 
 /// Staggered connection attempts, as in Happy Eyeballs (RFC 8305): the first node that answers wins. The next address is tried
-/// as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, a refusal says more than a node out of reach.
+/// as soon as an attempt fails, or has gone on for [`ATTEMPT_DELAY`]. If all fail, a node's refusal is preferred to a connection error.
 pub(super) async fn connect_any(addresses: &[String], options: &Arc<Options>) -> Result<Found> {
     let mut last_error: Option<Error> = None;
     let mut note = |error| last_error = Some(Error::more_telling(last_error.take(), error));

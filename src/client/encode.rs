@@ -1,4 +1,4 @@
-//! PURE: operations, encoded once and sent as often as it takes.
+//! PURE: operations, encoded once and sent any number of times.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{self, WireType};
@@ -6,16 +6,16 @@ use prost::encoding::{self, WireType};
 use crate::wire::{Packed, v1::op::Verb};
 use embergrid_base::session::Operation;
 
-/// The most bytes of an operation that differ between attempts (tag and number), and of its length in a frame.
+/// The maximum size of an operation's per-attempt fields (tag and number) and of its length prefix in a frame.
 const MAX_HEAD_BYTES: usize = 24;
-/// The operations of one call share blocks of memory of this size, but for the first, and for operations that are longer.
+/// The operations of one call share blocks of memory of this size, except for the first block and for longer operations.
 const BLOCK_BYTES: usize = 4096;
 
 /// An encoded operation: the message `Op` without `tag` and `number`.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedOp {
     bytes: Bytes,
-    /// Where the key begins. A key has at most [`MAX_KEY_BYTES`](embergrid_base::types::MAX_KEY_BYTES).
+    /// The offset of the key. A key has at most [`MAX_KEY_BYTES`](embergrid_base::types::MAX_KEY_BYTES).
     key_at: u8,
     key_len: u16,
     is_write: bool,
@@ -57,7 +57,7 @@ impl Operation for EncodedOp {
 pub(super) struct OpEncoder {
     map: u32,
     block: BytesMut,
-    /// The least size of the next block. The first one has no spare room, as most calls have one operation.
+    /// The minimum size of the next block. The first one has no spare capacity, as most calls have one operation.
     block_bytes: usize,
 }
 

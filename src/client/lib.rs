@@ -68,7 +68,7 @@ pub use admin::Deployment;
 pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
 pub use description::{Defined, Description, MapOutcome};
-// What the SDK takes and gives, so that its users depend on one crate.
+// Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
     row::{Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},

@@ -1,4 +1,4 @@
-//! A map, and how its operations are sent.
+//! The map handle: encodes operations and decodes their results.
 
 use std::sync::Arc;
 
@@ -47,12 +47,12 @@ impl Map {
         self.inner.description.read().clone()
     }
 
-    /// Its name.
+    /// The map's name.
     pub fn name(&self) -> String {
         self.description().name.clone()
     }
 
-    /// Fetches the map's present schema and bindings.
+    /// Fetches the map's current schema and bindings.
     pub async fn refresh(&self) -> Result<Arc<Description>> {
         let before = self.description();
         let fresh = Arc::new(self.client().describe(&before.name).await?);
@@ -109,7 +109,7 @@ impl Map {
             .collect()
     }
 
-    /// The description, fetched again unless the present one `suffices` to decode an answer.
+    /// The description, fetched again unless the cached one `suffices` to decode an answer.
     pub(super) async fn description_for(
         &self,
         suffices: impl Fn(&Description) -> bool,

@@ -9,11 +9,11 @@ use embergrid_base::types::{AccessToken, Backoff};
 /// Addresses, timeouts and limits of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses of nodes, `host:port`, tried in this order. One is enough to begin: the client learns the others from it.
+    /// Addresses of nodes, `host:port`, tried in this order. One is enough: the client learns the others from it.
     pub addresses: Vec<String>,
-    /// The access token, which a cluster with users asks for.
+    /// The access token, required by a cluster with users.
     pub token: Option<AccessToken>,
-    /// Encryption. Without it nodes beyond this machine refuse requests, unless they were told not to.
+    /// TLS settings. By default, nodes refuse plaintext requests from other machines.
     pub tls: Option<Tls>,
     /// Connections to each node, each with a session of its own. One serves many callers. More help only if one core cannot
     /// keep up with a connection's traffic.
@@ -22,9 +22,9 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// The timeout for an operation, with all retries. It should be longer than a failover takes.
     pub timeout: Duration,
-    /// Delays before an operation is retried for which a node had no room.
+    /// The backoff for operations that a node refused as `overloaded`.
     pub retry: Backoff,
-    /// The most writes of one connection that may be unanswered. Further ones wait in the client.
+    /// The maximum number of writes in flight on one connection. Further ones wait in the client.
     pub outstanding: u32,
     /// The target size of a frame, in bytes: only a single operation may exceed it.
     pub frame_bytes: usize,

@@ -9,7 +9,7 @@ use embergrid_base::{
     types::{Error, Result},
 };
 
-/// The rows of one request, in bytes, unless a single one is longer.
+/// The size limit for the rows of one request, in bytes; only a single row may exceed it.
 const REQUEST_BYTES: usize = 512 << 10;
 
 /// The outputs of a model for some rows.
@@ -43,13 +43,13 @@ pub enum Values {
     I64(Vec<i64>),
     /// Bools.
     Bool(Vec<bool>),
-    /// Texts: the labels of classes.
+    /// Strings: class labels.
     Str(Vec<String>),
 }
 
 impl Client {
     /// Scores packed rows of `schema` as a binding would, and stores nothing. Each feature is read from the column of its
-    /// name. It takes the grant `predict:MODEL`.
+    /// name. It requires the grant `predict:MODEL`.
     ///
     /// `model` is `name@alias`, `name@1`, or `name` for the highest version. Any number of rows may be given: they are sent in
     /// parts, all to the version that answered first. A row that cannot be scored fails the call; the error counts rows from 0.
@@ -76,7 +76,7 @@ impl Client {
         let first = self.predict_part(model, schema, &rows, 0).await?;
         let pinned = format!("{}@{}", model.split('@').next().unwrap_or(model), first.version);
         let (mut outputs, mut done) = (first.outputs, first.rows as usize);
-        // A slow model takes few rows at a time: many more would be sent in vain.
+        // A slow model takes few rows at a time: larger requests would mostly be sent twice.
         let most = 2 * done;
         while done < rows.len() {
             let next =

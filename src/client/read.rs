@@ -73,12 +73,12 @@ impl Map {
             .collect())
     }
 
-    /// Whether there is a row.
+    /// Whether the key has a row.
     pub async fn contains_key(&self, key: impl IntoKey) -> Result<bool> {
         Ok(stored(self.call(key, VERSION).await?)?.is_some())
     }
 
-    /// How many rows the map has.
+    /// The number of rows.
     pub async fn size(&self) -> Result<u64> {
         let request = v1::SizeRequest { map: self.name() };
         let counted = self.client().call_idempotent(|channel| {
@@ -110,7 +110,7 @@ impl Map {
         Ok(Rows { map: self.clone(), replies: self.open_query(request).await?, ready: VecDeque::new() })
     }
 
-    /// Gives the key of every row to `take`.
+    /// Calls `take` with the key of every row.
     pub(super) async fn scan_keys(&self, mut take: impl FnMut(Key) -> Result<()>) -> Result<()> {
         let request = v1::QueryRequest { map: self.name(), only_keys: true, ..Default::default() };
         let mut replies = self.open_query(request).await?;

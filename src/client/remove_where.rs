@@ -6,7 +6,7 @@ use super::{Map, Rows, write::written};
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::types::{Error, Key, Result};
 
-/// Rows that are removed together.
+/// The number of rows removed in one batch.
 const BATCH_ROWS: usize = 1_024;
 
 /// The result of [`Map::remove_where`].
@@ -22,7 +22,7 @@ impl Map {
     /// Removes the rows that satisfy a predicate such as `at < now() - interval '30 days'`.
     ///
     /// A row is removed only if it has not changed since it matched. The call is not atomic: after an error some rows are
-    /// gone, and it can be repeated. It takes the grants `read` and `write`, and holds one batch of keys at a time.
+    /// gone, and it can be repeated. It requires the grants `read` and `write`, and holds one batch of keys at a time.
     pub async fn remove_where(&self, predicate: &str) -> Result<Removal> {
         if predicate.trim().is_empty() {
             return Err(Error::invalid("the condition is empty").hint("write `true` to remove all rows"));

@@ -18,7 +18,7 @@ pub struct Row {
     pub version: RowVersion,
     /// The origin of the row's scores.
     pub lineage: Vec<Lineage>,
-    /// Why scores of the row are null.
+    /// The reason for each null score.
     pub unscored: Vec<Unscored>,
     value: Bytes,
     schema: Option<Arc<Schema>>,
@@ -27,7 +27,7 @@ pub struct Row {
 /// The origin of a stored score.
 #[derive(Clone, Debug)]
 pub struct Lineage {
-    /// The binding that stored it. Of a former definition only the id, the names and the columns are known.
+    /// The binding that stored it. For a former definition, only the id, the names and the columns are known.
     pub binding: Arc<Binding>,
     /// The version of the model that computed it; 0 if the model has refused the row.
     pub model_version: u32,

@@ -29,7 +29,7 @@ pub struct Binding {
     pub mode: String,
     /// The score columns that it writes.
     pub columns: Vec<String>,
-    /// What each of them holds, such as `probabilities.fraud` or `prediction`.
+    /// The model output in each column, such as `probabilities.fraud` or `prediction`.
     pub outputs: BTreeMap<String, String>,
 }
 
@@ -113,11 +113,11 @@ pub struct Unscored {
     pub reason: String,
 }
 
-/// Why a row lacks the scores of a binding.
+/// The reason that a row lacks the scores of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// They will come: the binding is `async`, or they were late.
+    /// The scores are pending: the binding is `async`, or they were late.
     Pending,
     /// The model cannot take the row. A job, or a write that changes an input, tries again.
     Refused,

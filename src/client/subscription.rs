@@ -15,8 +15,8 @@ use embergrid_base::types::{
 pub struct Subscribe {
     /// A predicate such as `fraud > 0.9`; none: every row.
     pub predicate: Option<String>,
-    /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The nodes send no others.
-    /// Markers come in any case.
+    /// Only these kinds of events, of `Snapshot`, `Added`, `Updated` and `Removed`; all if it is empty. The nodes filter them.
+    /// Markers are always delivered.
     pub kinds: Vec<EventKind>,
     /// Resumes after this token of an earlier subscription to the same rows.
     pub from: Option<String>,
@@ -90,7 +90,7 @@ pub struct Event {
     pub token: Option<Arc<str>>,
 }
 
-/// The events of a subscription. After a broken connection it resumes by itself, if need be at another node.
+/// The events of a subscription. After a broken connection it resumes by itself, on another node if necessary.
 #[derive(Debug)]
 pub struct Subscription {
     map: Map,
@@ -98,7 +98,7 @@ pub struct Subscription {
     replies: Option<Streaming<v1::SubscribeReply>>,
     /// Events that have arrived. The last one of a batch without a token comes with its position in its partition.
     ready: VecDeque<(Event, Option<Position>)>,
-    /// Where it stands after the last event that was taken. `None` until the first snapshot is complete.
+    /// The position after the last returned event. `None` until the first snapshot is complete.
     token: Option<ResumeToken>,
     /// The generation of the channel that the stream uses.
     generation: u64,

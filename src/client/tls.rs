@@ -1,28 +1,28 @@
-//! Whom a client trusts.
+//! Client-side TLS: trusted CAs and the client certificate.
 
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use embergrid_base::types::{Error, Result};
 
-/// Encryption of a client's connections, and the authorities by which it knows the cluster's nodes.
+/// The TLS settings of a client: the CAs that it verifies nodes against, and optionally its own certificate.
 #[derive(Clone, Debug)]
 pub struct Tls {
     config: ClientTlsConfig,
 }
 
 impl Tls {
-    /// Trusts the authorities with these certificates, in PEM. `embergrid cluster ca` prints those of a cluster.
+    /// Trusts these CA certificates, in PEM. `embergrid cluster ca` prints those of a cluster.
     pub fn trusting(authorities: impl AsRef<[u8]>) -> Result<Self> {
         check_pem(authorities.as_ref(), "CERTIFICATE", "no certificate is in it")?;
         Ok(Tls { config: ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authorities)) })
     }
 
-    /// Trusts the authorities that the operating system trusts, for nodes that show a certificate of one of them.
+    /// Trusts the operating system's root CAs.
     pub fn trusting_system() -> Self {
         Tls { config: ClientTlsConfig::new().with_native_roots() }
     }
 
-    /// Shows this certificate, with its private key, to nodes that ask for one. Both are in PEM.
+    /// Presents this client certificate to nodes that require one (mutual TLS). Certificate and private key are in PEM.
     pub fn showing(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self> {
         check_pem(certificate.as_ref(), "CERTIFICATE", "no certificate is in it")?;
         check_pem(key.as_ref(), "PRIVATE KEY", "no private key is in it")?;
@@ -34,7 +34,7 @@ impl Tls {
     }
 }
 
-/// What is no PEM at all would be ignored in silence.
+/// Rejects input without a PEM section, which tonic would silently ignore.
 fn check_pem(text: &[u8], label: &str, refusal: &'static str) -> Result<()> {
     let has_section = String::from_utf8_lossy(text)
         .lines()

@@ -36,19 +36,19 @@ impl UnaryChannel {
         Ok(UnaryChannel(Mutex::new(Current { generation: 0, address, channel })))
     }
 
-    /// The present channel, for a call that cannot be repeated.
+    /// The current channel, for a call that cannot be repeated.
     pub(super) fn channel(&self) -> Channel {
         self.0.lock().channel.clone()
     }
 
-    /// Names the present channel.
+    /// The generation of the current channel.
     pub(super) fn generation(&self) -> u64 {
         self.0.lock().generation
     }
 }
 
 impl Client {
-    /// Makes an idempotent call. It is sent again after a transient error, and after one of the connection.
+    /// Makes an idempotent call. It is sent again after a transient error, or a connection error.
     pub(super) async fn call_idempotent<T, F>(&self, call: impl Fn(Channel) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
@@ -122,7 +122,7 @@ fn others(mut addresses: Vec<String>, failed: &str) -> Vec<String> {
     addresses
 }
 
-/// Whether the connection failed, and not the node refused.
+/// Whether the status is a transport failure rather than a node's refusal.
 pub(super) fn is_broken(status: &Status) -> bool {
     status.source().is_some()
 }

@@ -10,12 +10,12 @@ use embergrid_base::{
     types::{Error, Key, Result, RowVersion},
 };
 
-/// The most rows that are sent together.
+/// The maximum number of rows in a batch.
 const BATCH_ROWS: usize = 2_048;
-/// The memory of an update beside its bytes: entry, allocations, its places in the indexes, and its result.
+/// The memory overhead of an update: its entry, allocations, index slots and result.
 const ENTRY_BYTES: usize = 320;
 
-/// What became of one update.
+/// The outcome of one update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Updated {
     /// The row was changed, and has this version.
@@ -30,7 +30,7 @@ impl Map {
     /// Sets some columns of existing rows: those that each value has fields for, nulls included. Each row has its own result.
     ///
     /// No row is created. A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A key
-    /// takes its affinity from the value; those without one are [looked up](Updater). It takes the grants `read` and `write`.
+    /// takes its affinity from the value; those without one are [looked up](Updater). It requires the grants `read` and `write`.
     ///
     /// # Errors
     /// `invalid`, before anything is changed, if a value does not fit the map's columns, or if several keys are empty. If a
@@ -88,7 +88,7 @@ pub struct UpdateAnswer<T> {
     pub tag: T,
     /// Its key, as it was pushed.
     pub key: Key,
-    /// What became of it.
+    /// Its outcome.
     pub result: Result<Updated>,
 }
 
@@ -101,9 +101,9 @@ struct Update<T> {
 
 /// Applies a stream of [patches](Patcher) to one map, with retries. Those of one row take effect in their order.
 ///
-/// Push some, and call [`next_batch`](Updater::next_batch) until it gives none; at the end, [close](Updater::close) it and do
-/// so again. Once the cluster could take no row of a batch, all later updates fail with its error, unsent: each batch would
-/// wait for its whole timeout.
+/// Push updates and call [`next_batch`](Updater::next_batch) until it returns `None`; at the end, [close](Updater::close) the
+/// updater and drain it again. After an [outage](RetryingWriter::outage), all later updates fail with its error without being
+/// sent.
 ///
 /// Keys without an affinity are held for one scan of the map's keys, at the end or once they take
 /// [too much memory](Updater::MAX_HELD_BYTES). Where the affinity is no column, such a key may be complete: it is tried first,
@@ -119,16 +119,16 @@ pub struct Updater<T> {
     held_bytes: usize,
     /// The keys that are held because they were absent. Their rows may be created meanwhile, so their later updates are held too.
     absent: HashSet<Key>,
-    /// Whether some are held untried. Later ones might be for the same rows, and must not overtake them.
+    /// Whether some updates are held without having been tried. Later ones might be for the same rows, and must not overtake them.
     holds_all: bool,
-    /// The result of the scan, until all that is held has been sent.
+    /// The result of the scan, until all held updates have been sent.
     lookup: Option<KeyLookup>,
     is_closed: bool,
     outage: Option<Error>,
 }
 
 impl<T> Updater<T> {
-    /// About how much memory updates take while they wait for a scan, at most.
+    /// The approximate memory limit, in bytes, for updates that wait for a scan.
     pub const MAX_HELD_BYTES: usize = 1 << 30;
 
     /// Fails for a plain map.
@@ -154,12 +154,12 @@ impl<T> Updater<T> {
         self.pushed.push_back(Update { tag, key, patch });
     }
 
-    /// Says that no more updates come, so that those which are held wait no longer.
+    /// Marks the end of the input, which releases the held updates.
     pub fn close(&mut self) {
         self.is_closed = true;
     }
 
-    /// Sends one batch at most, and returns the answers that are final; none once it needs more updates, or is done.
+    /// Sends one batch at most, and returns the answers that are final; `None` if it needs more updates or is done.
     ///
     /// # Errors
     /// If the scan fails, the updates that are held have no answer yet.
@@ -210,7 +210,7 @@ impl<T> Updater<T> {
         self.held.push_back(update);
     }
 
-    /// Sends the next batch of held updates. The first one takes the scan.
+    /// Sends the next batch of held updates. The first batch runs the scan.
     async fn send_held(&mut self) -> Result<Vec<UpdateAnswer<T>>> {
         if self.lookup.is_none() {
             let mut lookup = KeyLookup::new(self.held.iter().map(|update| &update.key));
@@ -219,7 +219,7 @@ impl<T> Updater<T> {
             }
             self.lookup = lookup;
         }
-        // The updates to send, and the places of their answers.
+        // The updates to send, and the indices of their answers.
         let (mut patches, mut places) = (Vec::new(), Vec::<usize>::new());
         let mut answers: Vec<UpdateAnswer<T>> = Vec::new();
         for Update { tag, key, patch } in take_batch(&mut self.held) {

@@ -24,18 +24,18 @@ use embergrid_base::{
 pub struct Put {
     /// Whether the row was stored; false if the put's condition was not met.
     pub applied: bool,
-    /// The row's version: the new one or, if nothing was stored, the present one.
+    /// The row's version: the new one or, if nothing was stored, the current one.
     pub version: RowVersion,
     /// The previous row, if it was requested.
     pub old: Option<Row>,
     /// The row's scores. A write that changes nothing that a binding reads keeps those of the previous row.
     pub scores: Vec<Score>,
-    /// Why scores of the row are null.
+    /// The reason for each null score.
     pub unscored: Vec<Unscored>,
-    /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite says so again if
+    /// Whether the row came too late to get rolling features: it is stored with nulls for them. An overwrite reports it again if
     /// the map has a `count` or a `sum`.
     pub too_late: bool,
-    /// Whether the put replaced a row of a map with rolling features: it is no event, and the row keeps those of its first write.
+    /// Whether the put replaced a row of a map with rolling features: it does not count as an event, and the row keeps the features of its first write.
     pub overwrote: bool,
 }
 
@@ -111,7 +111,7 @@ impl Map {
         self.put_packing(key, value, v1::PutOp { ttl_ms: millis(ttl), ..Default::default() }).await
     }
 
-    /// Stores a row if the key has none; otherwise returns the present one.
+    /// Stores a row if the key has none; otherwise returns the existing one.
     pub async fn put_if_absent<T: Serialize + ?Sized>(&self, key: impl IntoKey, value: &T) -> Result<Put> {
         self.put_packing(key, value, conditional(PutMode::IfAbsent, 0)).await
     }
@@ -121,7 +121,7 @@ impl Map {
         self.put_packing(key, value, conditional(PutMode::IfPresent, 0)).await
     }
 
-    /// Stores a row if the present one has this version.
+    /// Stores a row if the current one has this version (compare-and-set).
     pub async fn replace_if<T: Serialize + ?Sized>(
         &self,
         key: impl IntoKey,
@@ -150,7 +150,7 @@ impl Map {
     /// has to be sent again. If rows leave out a column, one more request asks which columns the models read now.
     ///
     /// In a map with rolling features they are admitted by event time, then key, and each entity keeps that order through
-    /// retries and failovers. If a row times out or finds no room, the later ones of its entity fail too. See [`Put::too_late`]
+    /// retries and failovers. If a row times out or is refused as `overloaded`, the later ones of its entity fail too. See [`Put::too_late`]
     /// and [`Put::overwrote`].
     ///
     /// # Errors
@@ -247,13 +247,13 @@ impl Map {
         self.optional_row(written.old.map(|old| *old)).await
     }
 
-    /// Removes a row if it has this version; says whether it did.
+    /// Removes a row if it has this version; returns whether it did.
     pub async fn remove_if(&self, key: impl IntoKey, version: RowVersion) -> Result<bool> {
         let remove = v1::RemoveOp { expected_version: Some(version.0), ..Default::default() };
         Ok(!written(self.call(key, Verb::Remove(remove)).await?)?.skipped)
     }
 
-    /// Sets the time to live of a row; `None` takes it away, also the map's. Returns whether there is such a row.
+    /// Sets the time to live of a row; `None` clears it, overriding the map's TTL too. Returns whether there is such a row.
     pub async fn set_ttl(&self, key: impl IntoKey, ttl: Option<Duration>) -> Result<bool> {
         let op = v1::TtlOp { ttl_ms: ttl.map_or(0, millis) };
         Ok(!written(self.call(key, Verb::SetTtl(op)).await?)?.skipped)
@@ -342,7 +342,7 @@ fn conditional(mode: PutMode, expected_version: u64) -> v1::PutOp {
     v1::PutOp { mode: mode.into(), expected_version, want_old: true, ..Default::default() }
 }
 
-/// At least 1, as 0 means none.
+/// A TTL in milliseconds: at least 1, because 0 means no expiry.
 fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
 }

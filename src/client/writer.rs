@@ -1,7 +1,7 @@
-//! Writes with retries: each row is put until it is acknowledged or refused for good.
+//! Writes with retries: each row is put until it is acknowledged or fails permanently.
 //!
-//! A row whose score was late, or for which there was no room, was not stored: an application would put it again. Where the
-//! cluster is slower than its input, batches shrink until their scores come in time.
+//! A row that missed its scoring deadline or was refused as `overloaded` was not stored, so it is safe to retry. If the cluster
+//! is slower than the input, batches shrink until they meet the deadline.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use embergrid_base::{
     types::{Backoff, Class, Error, Key, Result},
 };
 
-/// Rows are given up after so many batches in a row of which none was stored.
+/// Retries stop after this many consecutive batches without progress.
 const MAX_STALLS: u32 = 20;
-/// All open rows are given up after so many such batches that were `overloaded`. Each has waited for the session's timeout.
+/// All pending rows fail after this many such batches that were `overloaded`. Each has already waited for the session's timeout.
 const MAX_OVERLOADS: u32 = 3;
-/// Delays before rows are put again.
+/// The backoff between retries.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 
 /// Writes rows into one map, in batches of adaptive size.
@@ -63,7 +63,7 @@ impl RetryingWriter {
         RetryingWriter { map, pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS }, sequencer }
     }
 
-    /// Gives a row up as soon as the session does.
+    /// Disables retries beyond those of the session.
     pub(super) fn without_retries(self) -> Self {
         RetryingWriter { pace: Pace { max_stalls: 0, ..self.pace }, ..self }
     }
@@ -99,8 +99,8 @@ impl RetryingWriter {
         self.pace.send(&self.map, write, rows, put).await
     }
 
-    /// The error of a cluster that could take no row of a call, given its answers. Each further call would wait for its whole
-    /// timeout.
+    /// Detects an outage: returns the first error if every row of a call failed with a transient one. Callers should stop then,
+    /// because each further call would wait for its whole timeout.
     pub fn outage(answers: &[Result<Put>]) -> Option<Error> {
         let error = answers.first()?.as_ref().err()?;
         answers.iter().all(|answer| answer.as_ref().is_err_and(Error::is_transient)).then(|| error.clone())
@@ -161,7 +161,7 @@ fn put(value: &Bytes, attempt: &Attempt) -> Verb {
     Verb::Put(put.with_precedence(attempt.precedence))
 }
 
-/// Whether to put the row again. For a partition that cannot serve, the client has waited long enough already.
+/// Whether to retry the row. `unavailable` is not retried: the session has already done so until its timeout.
 fn may_retry(refusal: &Error) -> bool {
     matches!(refusal.class, Class::Deadline | Class::Overloaded)
 }

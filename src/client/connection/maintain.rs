@@ -20,7 +20,7 @@ use embergrid_base::{
 
 /// Delays between attempts to open a stream.
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
-/// A stream that lasted longer was a success: the backoff starts anew.
+/// A stream that lasts longer than this resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// The delay before a node is asked for the topology again, after the previous request ended.
 const WATCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ pub(super) fn attach(shared: &Arc<Shared>, stream: OpenStream) {
     if shared.state.lock().maintained.insert(node) {
         tokio::spawn(maintain_stream(shared.clone(), node, Some(stream)));
     } else {
-        // The node has its task, which opens the next stream.
+        // The node's own task opens the next stream.
         let shared = shared.clone();
         tokio::spawn(async move { run(&shared, stream).await });
     }
@@ -128,7 +128,7 @@ async fn run(shared: &Arc<Shared>, stream: OpenStream) {
     shared.disconnect(link, number, outage);
 }
 
-/// Hands the topologies that a node publishes to the session.
+/// Forwards a node's topology updates to the session.
 async fn watch_topology(shared: Arc<Shared>, channel: Channel) {
     loop {
         let request = v1::WatchTopologyRequest {};

@@ -1,7 +1,7 @@
 //! One connection to the cluster: a session that all callers share, and a stream of it to each node.
 //!
-//! A caller submits its operations to the session and wakes the writers of the streams that they leave over. The transport
-//! polls a writer whenever it has room, and the writer then puts all queued operations into one frame. So a frame holds what
+//! A caller submits its operations to the session and wakes the writers of the streams that carry them. The transport
+//! polls a writer whenever it has capacity, and the writer then puts all queued operations into one frame. So a frame holds what
 //! arrived while the previous one was written: batches grow with the load, without a timer.
 //!
 //! One task runs the session's timers ([`timers`]), and one task per node keeps a stream open ([`maintain`]).
@@ -31,9 +31,9 @@ use embergrid_base::{
     types::{Backoff, Error, NodeId, Result},
 };
 
-/// Delays before an operation is retried that found no serving primary.
+/// The backoff for operations that found no serving primary.
 const MISROUTED_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(100));
-/// A node that was superseded as primary and still owes replies is disconnected after so long a silence.
+/// A node that was superseded as primary and still owes replies is disconnected after being silent for this long.
 const SUPERSEDED_TIMEOUT: Duration = Duration::from_millis(250);
 /// The grace period after a broken stream, before operations are routed through another node. It is longer than a failover takes.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ struct Shared {
 struct State {
     session: Session<EncodedOp>,
     calls: CallTable,
-    /// By link.
+    /// Indexed by link.
     streams: Vec<ActiveStream>,
     /// The frame being filled; empty between calls, and kept for its capacity.
     frame: Packed<3>,

@@ -37,7 +37,7 @@ pub(super) struct OpenStream {
     abandoned: oneshot::Receiver<()>,
 }
 
-/// Produces the frames of one stream. The transport polls it whenever it has room.
+/// Produces the frames of one stream. The transport polls it whenever it has capacity.
 struct Writer {
     shared: Arc<Shared>,
     number: u64,

@@ -9,7 +9,7 @@ use embergrid_base::types::NodeId;
 
 /// The resolution of deadlines and retries.
 const TICK: Duration = Duration::from_millis(10);
-/// After so many ticks without any stream, nodes are looked for at the user's addresses.
+/// After this many ticks without any stream, discovery restarts from the user's addresses.
 const MAX_DISCONNECTED_TICKS: u32 = 10;
 
 /// Runs the session's timers until the connection is closed, and starts a task for each node that joins the cluster.

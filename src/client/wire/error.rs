@@ -1,4 +1,4 @@
-//! Refusals on the wire: beside one operation, or as the status of a whole call.
+//! Errors on the wire: as the result of one operation, or as the status of a whole call.
 
 use prost::Message;
 use tonic::{Code, Status, metadata::MetadataValue};
@@ -8,7 +8,7 @@ use embergrid_base::types::{Class, Error};
 
 /// The trailer that carries the class, the message and the hint of a refused call.
 const TRAILER: &str = "embergrid-error-bin";
-/// A trailer must fit into a header frame: longer texts are cut.
+/// A trailer must fit into a header frame: longer texts are truncated.
 const MAX_TEXT_BYTES: usize = 2048;
 
 /// A header of a refusal: the call has had no effect, and may be sent to another node.
@@ -65,7 +65,7 @@ impl From<v1::Error> for Error {
     }
 }
 
-/// A refusal as the status of a whole call. The trailer has it whole.
+/// Encodes an error as the status of a call. The trailer carries its class, message and hint.
 pub fn to_status(error: Error) -> Status {
     let code = match error.class {
         Class::Invalid => Code::InvalidArgument,
@@ -93,7 +93,7 @@ fn cut(text: &mut String) {
     text.truncate(end.unwrap_or(0));
 }
 
-/// The refusal that a call's status tells.
+/// Decodes the error from a call's status.
 pub fn from_status(status: Status) -> Error {
     let trailer = status.metadata().get_bin(TRAILER).and_then(|value| value.to_bytes().ok());
     if let Some(wire) = trailer.and_then(|bytes| v1::Error::decode(bytes).ok()) {

@@ -3,7 +3,7 @@
 use super::v1::EventKind;
 use embergrid_base::types::{Error, Result, shown_name};
 
-/// The kind of event that a subscriber asks for by this name.
+/// Parses the name of an event kind that a subscriber can ask for.
 pub fn event_kind(name: &str) -> Result<EventKind> {
     match name.trim() {
         "snapshot" => Ok(EventKind::Snapshot),

@@ -1,9 +1,8 @@
 //! The frames of a session, their operations and replies left packed.
 //!
-//! They are the messages `ClientFrame` and `ServerFrame` of `proto/`, byte for byte. But a frame brings hundreds of
-//! operations, and to make a struct of each, with handles of its key and its value, costs more than is done with most of
-//! them. So a frame keeps the elements of its repeated field as they travel: whoever writes one appends to them, whoever
-//! reads it looks at one after another.
+//! They are the messages `ClientFrame` and `ServerFrame` of `proto/`, byte for byte. A frame carries hundreds of
+//! operations, and decoding each into a struct, with reference counts for its key and value, costs more than executing most
+//! of them. So a frame keeps its repeated field encoded: the sender appends elements, and the receiver iterates over them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
@@ -16,7 +15,7 @@ use super::v1;
 /// From the SDK: the message `ClientFrame`. The first of a stream has `hello`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClientFrame {
-    /// Opens a session, or takes up an earlier one.
+    /// Opens a session, or resumes an earlier one.
     pub hello: Option<v1::Hello>,
     /// The answers to all requests with lower numbers have arrived.
     pub acknowledged_below: u64,
@@ -110,7 +109,7 @@ impl Message for ServerFrame {
     }
 }
 
-/// The elements of the repeated field `FIELD`, as they travel: for each the field's key, its length, itself.
+/// The encoded elements of the repeated field `FIELD`: each is the field's key, a length and the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packed<const FIELD: u32>(BytesMut);
 
@@ -120,7 +119,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         self.0.is_empty()
     }
 
-    /// How long all elements are, as they travel.
+    /// The encoded size of all elements, in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -148,8 +147,8 @@ impl<const FIELD: u32> Packed<FIELD> {
         element
     }
 
-    /// Appends a message that is packed already, with other values of some of its fields of the type `uint32`. What it
-    /// had stays in it: of a field that comes twice the last one counts.
+    /// Appends a message that is packed already, overriding some of its `uint32` fields. The old values stay
+    /// in the encoding: in protobuf, the last occurrence of a field wins.
     pub fn push_with(&mut self, message: Element<'_>, fields: &[(u32, u32)]) {
         let message = message.bytes();
         let more: usize =
@@ -161,7 +160,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         }
     }
 
-    /// The elements as they travel, for [`Elements::read`].
+    /// The encoded elements, for [`Elements::read`].
     pub fn into_bytes(self) -> Bytes {
         self.0.freeze()
     }
@@ -171,7 +170,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         Elements { frame: self.0.freeze(), at: 0 }
     }
 
-    /// Takes the first elements, at least one if there is any and no more than `bytes` of them otherwise.
+    /// Splits off the first elements, up to `bytes` bytes, but at least one if there is any.
     pub fn take(&mut self, bytes: usize) -> Self {
         if self.0.len() <= bytes {
             return Packed(self.0.split());
@@ -194,7 +193,7 @@ impl<const FIELD: u32> Packed<FIELD> {
     ) -> Result<(), DecodeError> {
         let mut message = Bytes::new();
         encoding::bytes::merge(wire_type, &mut message, buf, ctx)?;
-        // The elements that follow are copied in one piece. The caller goes on behind them.
+        // The elements that follow are copied in one piece. The caller continues after them.
         let following = &buf.chunk()[..whole_elements(buf.chunk(), FIELD)];
         self.0.reserve(MOST_HEAD_BYTES + message.len() + following.len());
         self.push_packed(&message, &[]);
@@ -207,19 +206,19 @@ impl<const FIELD: u32> Packed<FIELD> {
 /// The field `tag` of both [`v1::Op`] and [`v1::Reply`].
 pub const TAG: u32 = 1;
 
-/// The most bytes of a field's key and an element's length.
+/// The maximum size of a field's key and an element's length prefix.
 const MOST_HEAD_BYTES: usize = 16;
 
 /// The elements of a frame, of which some may have been read.
 #[derive(Clone, Debug, Default)]
 pub struct Elements {
     frame: Bytes,
-    /// Where the first one that was not read begins.
+    /// The offset of the first unread element.
     at: usize,
 }
 
 impl Elements {
-    /// Takes the elements of the repeated field `field` as they travel; none if they are anything else.
+    /// Wraps the encoded elements of the repeated field `field`; `None` if the bytes are anything else.
     pub fn read(frame: Bytes, field: u32) -> Option<Self> {
         (whole_elements(&frame, field) == frame.len()).then_some(Elements { frame, at: 0 })
     }
@@ -246,7 +245,7 @@ pub struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// The message as it travels.
+    /// The encoded message.
     pub fn bytes(self) -> &'a [u8] {
         self.message
     }
@@ -263,18 +262,18 @@ impl<'a> Element<'a> {
         Ok(tag)
     }
 
-    /// A handle of a part of the message; the frame stays in memory with it.
+    /// A zero-copy slice of the message, which keeps the frame in memory.
     pub fn handle(self, part: &[u8]) -> Bytes {
         self.frame.slice_ref(part)
     }
 
-    /// Makes a struct of it.
+    /// Decodes the message.
     pub fn decode<M: Message + Default>(self) -> Result<M, DecodeError> {
         M::decode(self.handle(self.message))
     }
 }
 
-/// Where the first element's message begins and ends. `Packed` is only ever made of whole elements.
+/// The byte range of the first element's message. `Packed` is only ever made of whole elements.
 fn element(packed: &[u8]) -> Option<(usize, usize)> {
     let mut rest = packed;
     encoding::decode_key(&mut rest).ok()?;
@@ -295,7 +294,7 @@ fn whole_elements(packed: &[u8], field: u32) -> usize {
     packed.len() - rest.len()
 }
 
-/// Whether what begins here is an element of the field.
+/// Whether the bytes start with an element of the field.
 fn is_of(mut packed: &[u8], field: u32) -> bool {
     matches!(encoding::decode_key(&mut packed), Ok((tag, WireType::LengthDelimited)) if tag == field)
 }

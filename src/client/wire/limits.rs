@@ -1,7 +1,7 @@
-//! Bounds that both sides of a connection know.
+//! Limits shared by client and server.
 
-/// The longest message, in bytes, unless configured otherwise.
+/// The maximum message size, in bytes, unless configured otherwise.
 pub const MAX_FRAME_BYTES: usize = 4 << 20;
 
-/// The most request numbers of one session that may be unanswered at once (protocol rule 11).
+/// The maximum number of requests of one session that may be unanswered at once (protocol rule 11).
 pub const MAX_OUTSTANDING: u32 = 4096;

@@ -1,4 +1,4 @@
-//! What travels: the generated protobuf of `embergrid.v1`, and how Embergrid's types are written in it.
+//! The wire format: the generated protobuf of `embergrid.v1`, and conversions to and from Embergrid's types.
 
 mod error;
 mod event;

@@ -1,4 +1,4 @@
-//! One operation of a frame, read where it lies.
+//! One operation of a frame, decoded without copying.
 
 use std::num::NonZeroU64;
 
@@ -16,7 +16,7 @@ use super::{
 /// The message `Op`. Its key stays in the frame.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OpRef<'a> {
-    /// Comes back with the answer.
+    /// Echoed in the reply.
     pub tag: u32,
     /// A write's request number; 0 for reads.
     pub number: u64,
@@ -24,14 +24,14 @@ pub struct OpRef<'a> {
     pub map: u32,
     /// A packed key.
     pub key: &'a [u8],
-    /// How long the answer is of use; 0: no limit.
+    /// The time for which the client waits for the reply; 0: no limit.
     pub deadline_ms: u32,
-    /// What to do.
+    /// The action to perform.
     pub verb: Option<Verb>,
 }
 
 impl<'a> OpRef<'a> {
-    /// Reads an operation. Of fields that come twice the last one counts, also where protobuf would merge them.
+    /// Reads an operation. If a field occurs twice the last one wins, even where protobuf would merge them.
     pub fn read(element: Element<'a>) -> Result<Self, DecodeError> {
         let mut op = Self::default();
         let mut rest = element.bytes();
@@ -79,12 +79,12 @@ impl Verb {
 }
 
 impl v1::PutOp {
-    /// Its place among other puts.
+    /// Its ordering constraint relative to other puts.
     pub fn precedence(&self) -> Precedence {
         Precedence { after: NonZeroU64::new(self.after), token: NonZeroU64::new(self.token) }
     }
 
-    /// The same put at this place.
+    /// The same put with this ordering constraint.
     #[must_use]
     pub fn with_precedence(self, Precedence { after, token }: Precedence) -> Self {
         v1::PutOp { after: after.map_or(0, u64::from), token: token.map_or(0, u64::from), ..self }
@@ -115,7 +115,7 @@ fn put(element: Element<'_>, mut rest: &[u8]) -> Result<v1::PutOp, DecodeError> 
     Ok(put)
 }
 
-/// The bytes of a field that has a length.
+/// The bytes of a length-delimited field.
 fn delimited<'a>(wire_type: WireType, tag: u32, rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     encoding::check_wire_type(WireType::LengthDelimited, wire_type)?;
     let mut contents = *rest;
@@ -170,7 +170,7 @@ mod tests {
         ]
     }
 
-    /// Reads one operation by both ways.
+    /// Decodes one operation with both decoders.
     fn both(message: &[u8]) -> (Option<v1::Op>, Option<v1::Op>) {
         let mut ops = Packed::<3>::default();
         ops.push_packed(message, &[]);

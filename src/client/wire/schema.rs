@@ -80,7 +80,7 @@ pub(crate) fn key_kind(wire: i32) -> Result<Option<KeyKind>> {
     }
 }
 
-/// The present schema of a map whose schemas, oldest first, are these; `None` for a plain map.
+/// The current schema of a map, given all its schemas, oldest first; `None` for a plain map.
 ///
 /// The last schema reads the rows of all before it.
 pub fn present_schema(schemas: &[v1::Schema]) -> Result<Option<Arc<Schema>>> {
