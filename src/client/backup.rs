@@ -166,8 +166,8 @@ impl NewFile {
 /// as the returned handle is open.
 async fn prepare(folder: &Path) -> Result<File> {
     let refuse = |what: &str| {
-        Error::conflict(format!("the folder `{}` {what}", folder.display()))
-            .hint("give each backup a folder of its own")
+        Error::conflict(format!("the directory `{}` {what}", folder.display()))
+            .hint("give each backup a directory of its own")
     };
     fs::create_dir_all(folder).await.map_err(failed(folder))?;
     let handle = File::open(folder).await.map_err(failed(folder))?.into_std().await;
@@ -200,7 +200,8 @@ fn is_leftover(name: &str) -> bool {
 /// Verifies the checksums, checks that the files are those that the metadata lists, and returns their names.
 async fn verify(folder: &Path) -> Result<Vec<String>> {
     let list = folder.join(CHECKSUMS);
-    let incomplete = |error| failed(&list)(error).hint("give a folder that `embergrid backup` has finished");
+    let incomplete =
+        |error| failed(&list)(error).hint("give a directory that `embergrid backup` has finished");
     let refuse = |name: &str, what: &str| {
         Err(Error::invalid(format!("the file `{}` {what}", folder.join(name).display()))
             .hint("nothing was restored; use another copy of the backup"))

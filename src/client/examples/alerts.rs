@@ -6,7 +6,7 @@
 //! cargo run -p embergrid-client --example alerts -- alerts.token
 //! ```
 //!
-//! In another terminal, run the example `payments`, or load simulated payments:
+//! In another terminal, load simulated payments:
 //!
 //! ```sh
 //! embergrid demo --write-payments payments.csv --rows 10000

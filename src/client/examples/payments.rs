@@ -56,6 +56,7 @@ async fn main() -> Result<()> {
         let put = payments.put(id, &payment).await?;
         let verdict = match put.score("fraud").and_then(|score| score.as_f32()) {
             Some(fraud) if fraud > 0.9 => format!("fraud {fraud:.3}: decline"),
+            Some(fraud) if fraud > 0.1 => format!("fraud {fraud:.3}: ask the cardholder"),
             Some(fraud) => format!("fraud {fraud:.3}: approve"),
             None => format!("not scored: {:?}", put.unscored),
         };
