@@ -1,0 +1,152 @@
+#!/usr/bin/env python3
+"""Draws the README's chart, `chart.svg`, from the bench output in `results.json`.
+
+    python3 benches/chart/chart.py                # only draws
+    python3 benches/chart/chart.py BENCH...       # first runs these benches and replaces their results
+
+The chart has every throughput that the benches compared with another system, won or lost. For each load, the bar is the ratio
+against the fastest rival, and the ring the ratio against the slowest. Running benches needs the rivals: see `benches/README.md`.
+"""
+
+import json
+import math
+import os
+import platform
+import re
+import subprocess
+import sys
+from datetime import date
+from html import escape
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+RESULTS = HERE / "results.json"
+TITLES = {
+    "scored_write": "Scored writes, one node: against Redis + ONNX Runtime",
+    "rolling": "Scored writes with 12 rolling features: against Redis + ONNX Runtime",
+    "replicated": "Scored writes on two copies: against Redis with a replica + ONNX Runtime",
+    "vs_redis": "Plain sets and gets, 50 callers: against Redis",
+}
+#: Shorter names, by the benches' names for loads and rivals.
+SHORTER = {
+    "1 callers": "1 caller",
+    ", 2 copies": "",
+    ", 50 callers on 1 socket": "",
+    "features packed into one field": "packed row",
+    "a field a feature": "field per feature",
+    "Redis: read, score, write back": "read, score, write",
+    "Redis, a Lua script": "Lua script",
+    " on 50 sockets": "",
+    " on 1 socket": "",
+}
+WIDTH, ROW_HEIGHT = 776, 19
+#: The logarithmic axis: its ratios, and the pixels of its ends.
+TICKS, LEFT, RIGHT = [0.25, 0.5, 1, 2, 4, 8, 16, 32], 170, 570
+STYLE = """<style>
+svg{--paper:#fff;--ink:#1f2328;--muted:#59636e;--grid:#d1d9e0;--win:#0969da;--loss:#bc4c00}
+@media(prefers-color-scheme:dark){svg{--paper:#0d1117;--ink:#e6edf3;--muted:#9198a1;--grid:#3d444d;--win:#4493f8;--loss:#f0883e}}
+text{font:12px -apple-system,'Segoe UI',Helvetica,Arial,sans-serif;fill:var(--ink)}
+.paper{fill:var(--paper);stroke:var(--grid)}.title{font-size:15px}.title,.bold{font-weight:600}.muted{fill:var(--muted)}
+.grid{stroke:var(--grid)}.parity{stroke:var(--ink)}.win{fill:var(--win)}.loss{fill:var(--loss)}
+circle{fill:var(--paper);stroke:var(--muted);stroke-width:1.5}
+</style>"""
+
+
+def output(*command):
+    return subprocess.check_output(command, cwd=HERE.parent.parent, text=True).strip()
+
+
+def machine():
+    cpuinfo = Path("/proc/cpuinfo")
+    model = re.search(r"model name\s*: (.*)", cpuinfo.read_text()) if cpuinfo.exists() else None
+    return f"{os.cpu_count()} cores of {model[1] if model else platform.machine()}"
+
+
+def measure(bench):
+    """Runs a bench, and returns its cells with their provenance."""
+    command = f"cargo bench --profile dist --features rivals --bench {bench} -- --json"
+    return {
+        "commit": output("git", "describe", "--always", "--dirty"),
+        "date": date.today().isoformat(),
+        "machine": machine(),
+        "command": command,
+        "cells": json.loads(output(*command.split()))["cells"],
+    }
+
+
+def comparisons(cells):
+    """Maps each load to its (ratio, rival) pairs, the fastest rival first."""
+    loads = {}
+    for cell in cells:
+        name = cell["name"]
+        for long, short in SHORTER.items():
+            name = name.replace(long, short)
+        load, _, rival = name.partition(" / ")
+        if cell["unit"].endswith("/s") and rival and not rival.startswith("ours"):
+            loads.setdefault(load, []).append((cell["ratio"], rival))
+    return {load: sorted(pairs) for load, pairs in loads.items()}
+
+
+def x_of(ratio):
+    if not TICKS[0] <= ratio <= TICKS[-1]:
+        sys.exit(f"expected a ratio between {TICKS[0]} and {TICKS[-1]}, got {ratio}: extend TICKS")
+    return round(LEFT + (RIGHT - LEFT) * math.log(ratio / TICKS[0], TICKS[-1] / TICKS[0]), 1)
+
+
+def text(x, y, content, style="", anchor="start"):
+    return f'<text x="{x}" y="{y}" class="{style}" text-anchor="{anchor}">{escape(content)}</text>'
+
+
+def row(y, load, pairs):
+    (lowest, rival), (highest, _) = pairs[0], pairs[-1]
+    style = "loss" if lowest < 1 else "win"
+    left, right = sorted([x_of(1), x_of(lowest)])
+    for tick in TICKS:
+        line = "parity" if tick == 1 else "grid"
+        yield f'<path d="M{x_of(tick)} {y - 14}v{ROW_HEIGHT}" class="{line}"/>'
+    yield text(28, y, load)
+    yield f'<rect x="{left}" y="{y - 10}" width="{right - left:.1f}" height="11" class="{style}"/>'
+    yield f'<circle cx="{x_of(highest)}" cy="{y - 4.5}" r="3.5"/>'
+    yield text(RIGHT + 44, y, f"{round(lowest, 2 if lowest < 1.1 else 1)}x", f"bold {style}", "end")
+    yield text(RIGHT + 52, y, rival, "muted")
+
+
+def draw(results):
+    shapes = [
+        text(16, 28, "Embergrid's throughput relative to its rivals", "title"),
+        text(16, 47, "Bar: against the fastest rival, named on the right. Ring: against the slowest. Left of 1x, Embergrid loses.", "muted"),
+    ]
+    y = 52
+    for bench, title in TITLES.items():
+        y += ROW_HEIGHT + 7
+        shapes.append(text(16, y - 2, title, "bold"))
+        for load, pairs in comparisons(results[bench]["cells"]).items():
+            y += ROW_HEIGHT
+            shapes.extend(row(y, load, pairs))
+    shapes.extend(text(x_of(tick), y + 20, f"{tick}x", "muted", "middle") for tick in TICKS)
+    dates = " and ".join(sorted({result["date"] for result in results.values()}))
+    shapes.append(text(16, y + 42, f"Measured on {dates}. Commits, machines and commands: benches/chart/results.json", "muted"))
+    height = y + 56
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">',
+            STYLE,
+            f'<rect x=".5" y=".5" width="{WIDTH - 1}" height="{height - 1}" rx="8" class="paper"/>',
+            *shapes,
+            "</svg>\n",
+        ]
+    )
+
+
+def main(benches):
+    if not set(benches) <= TITLES.keys():
+        sys.exit(f"{__doc__}\nBENCH is one of: {', '.join(TITLES)}")
+    results = json.loads(RESULTS.read_text())
+    for bench in benches:
+        results[bench] = measure(bench)
+        RESULTS.write_text(json.dumps(results, indent=1) + "\n")
+    (HERE / "chart.svg").write_text(draw(results))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
