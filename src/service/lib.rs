@@ -11,6 +11,7 @@
 //! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::add_user`], [`Service::backup`] and others |
+//! | status and jobs as JSON | [`report`] |
 //! | rows in messages and files | [`rows`], [`row_files`] |
 //!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
@@ -37,6 +38,7 @@ mod peers;
 mod pipeline;
 mod query;
 mod replication;
+pub mod report;
 pub mod reservation;
 pub mod row_files;
 pub mod rows;

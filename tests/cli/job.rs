@@ -61,6 +61,15 @@ fn a_job_scores_what_a_binding_found_unscored() {
     assert_eq!(node.run(&["map", "query", "screening", "--where", "malignant is null"]).lines().len(), 0);
     let jobs = node.run(&["job", "list"]).json()["jobs"].clone();
     assert_eq!(jobs.as_array().unwrap().iter().cloned().map(figures).collect::<Vec<_>>(), [expected, done]);
+
+    // HTTP serves the same JSON.
+    assert_eq!(node.get("/v1/jobs").parse::<Value>().unwrap(), json!({ "jobs": jobs }));
+    assert_eq!(node.get("/v1/jobs/2").parse::<Value>().unwrap(), jobs[1]);
+    let served: Value = node.get("/v1/cluster/status?partitions=true").parse().unwrap();
+    let printed = node.run(&["cluster", "status", "--partitions"]).json();
+    for stable in ["/cluster", "/nodes/0/id", "/partitions/total", "/partitions/each/0/primary"] {
+        assert_eq!(served.pointer(stable).unwrap(), printed.pointer(stable).unwrap(), "{stable}");
+    }
 }
 
 #[test]

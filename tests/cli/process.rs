@@ -201,10 +201,16 @@ impl Node {
 
     /// The value of one series of its metrics, for which it asks no other node.
     pub(crate) fn metric(&self, series: &str) -> Option<u64> {
+        self.get("/metrics").lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
+    }
+
+    /// The body of the response to an HTTP GET.
+    pub(crate) fn get(&self, path: &str) -> String {
         let (mut stream, mut answer) = (TcpStream::connect(&self.address).unwrap(), String::new());
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
         stream.read_to_string(&mut answer).unwrap();
-        answer.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
+        answer.split_once("\r\n\r\n").map_or("", |(_, body)| body).to_owned()
     }
 }
 

@@ -56,6 +56,13 @@ impl Guarded {
         connect(&self.node.address, token).await.unwrap()
     }
 
+    /// Sends an HTTP request with a token. Returns the status and the JSON body.
+    async fn http(&self, token: &AccessToken, method: &str, path: &str, body: &str) -> (u16, Value) {
+        let header = format!("authorization: Bearer {}\r\n", token.reveal());
+        let (status, body) = http::request_with(&self.node.address, method, path, &header, body).await;
+        (status, body.parse().unwrap())
+    }
+
     /// Stops the node; what it has noted.
     async fn stop(self) -> Vec<Value> {
         self.node.stop().await;
@@ -249,7 +256,11 @@ fn routes() -> Vec<(String, String)> {
     let rows = page.lines().filter_map(|line| {
         let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
         let [_, method, path, grant, ..] = cells[..] else { return None };
-        let path = path.replace("{map}", MAP).replace("{model}", MODEL).replace(['{', '}'], "");
+        let path = path
+            .replace("{map}", MAP)
+            .replace("{model}", MODEL)
+            .replace("{job}", "1")
+            .replace(['{', '}'], "");
         path.starts_with('/').then(|| (format!("{method} {path}"), grant.to_owned()))
     });
     rows.collect()
@@ -316,6 +327,7 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("predict", "predictor" | "binder")
                         | ("deploy", "deployer")
                         | ("monitor", "monitor" | "operator")
+                        | ("operate", "operator")
                 )
             };
             let may = (grant == "any" && token.is_some())
@@ -413,12 +425,17 @@ async fn the_counts_of_a_job_take_the_right_to_read() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
     screening(&client).await.put(1, &patients()[0].1).await.unwrap();
-    let definer = guarded.client(&client.add_user("definer", ["admin:*"]).await.unwrap()).await;
+    let token = client.add_user("definer", ["admin:*"]).await.unwrap();
+    let definer = guarded.client(&token).await;
     let job = definer.start_job(MAP, BINDING, None).await.unwrap().job;
     assert_eq!(over(&client, job).await.done, 1);
     for seen in [definer.job(job).await.unwrap(), definer.jobs().await.unwrap().remove(0)] {
         assert_eq!((seen.counts_withheld, seen.total, seen.done), (true, 0, 0));
     }
+    let (_, seen) = guarded.http(&token, "GET", "/v1/jobs/1", "").await;
+    assert_eq!((&seen["state"], &seen["total"], &seen["done"]), (&json!("done"), &Value::Null, &Value::Null));
+    let probe = json!({ "binding": BINDING, "where": "mean_radius > 9" }).to_string();
+    assert_eq!(guarded.http(&token, "POST", "/v1/maps/screening/jobs/score", &probe).await.0, 403);
     guarded.stop().await;
 }
 
@@ -618,4 +635,50 @@ async fn acts_and_refusals_are_noted_without_secrets() {
     for secret in ["secret", &token.reveal(), &admin().reveal(), &AccessToken::new([9; 32]).reveal()] {
         assert!(!text.contains(secret), "{text}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn administration_over_http_is_checked_and_audited_like_grpc() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    let old = client.add_user("guest", ["read:other", "admin:other"]).await.unwrap();
+    let (status, rotated) =
+        guarded.http(&admin(), "POST", "/v1/users/guest/rotate", r#"{"overlap_ms": 0}"#).await;
+    assert_eq!((status, &rotated["user"]), (200, &json!("guest")));
+    let guest: AccessToken = rotated["token"].as_str().unwrap().parse().unwrap();
+    let identity = json!({ "user": "guest", "grants": ["read:other", "admin:other"] });
+    assert_eq!(guarded.http(&guest, "GET", "/v1/whoami", "").await, (200, identity));
+    assert_eq!(guarded.http(&old, "GET", "/v1/whoami", "").await.0, 401);
+
+    let score = json!({ "binding": BINDING }).to_string();
+    assert_eq!(guarded.http(&admin(), "POST", "/v1/maps/screening/jobs/score", &score).await.0, 202);
+    assert_eq!(guarded.http(&guest, "GET", "/v1/jobs", "").await, (200, json!({ "jobs": [] })));
+    let (_, hidden) = guarded.http(&guest, "GET", "/v1/jobs/1", "").await;
+    assert!(hidden["class"] == "denied" && !hidden.to_string().contains(MAP), "{hidden}");
+    let refused = [
+        ("GET", "/v1/cluster/status", "Admin/Status", None),
+        ("POST", "/v1/cluster/nodes/a/drain", "Admin/DrainNode", None),
+        ("POST", "/v1/cluster/nodes/a/forget", "Admin/ForgetNode", None),
+        ("POST", "/v1/users/admin/rotate", "Admin/RotateToken", None),
+        ("POST", "/v1/maps/screening/jobs/backfill", "Admin/StartJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/pause", "Admin/PauseJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/resume", "Admin/ResumeJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/cancel", "Admin/CancelJob", Some(MAP)),
+    ];
+    for (method, path, ..) in refused {
+        assert_eq!(guarded.http(&guest, method, path, "").await.0, 403, "{path}");
+    }
+
+    let lines = guarded.stop().await;
+    let records: Vec<Value> =
+        lines.iter().map(|line| json!([line["user"], line["call"], line["on"], line["outcome"]])).collect();
+    let done = [
+        json!(["admin", "Admin/RotateToken", "guest", "done"]),
+        json!(["admin", "Admin/StartJob", BINDING, "done"]),
+    ];
+    for expected in refused.map(|(_, _, call, on)| json!(["guest", call, on, "denied"])).iter().chain(&done) {
+        assert!(records.contains(expected), "{expected} is not in {records:?}");
+    }
+    assert!(!format!("{lines:?}").contains(&guest.reveal()));
 }

@@ -1,6 +1,9 @@
 //! HTTP and JSON, as curl would speak it.
 
+use std::time::Duration;
+
 use embergrid_client::wire::v1::{StatusRequest, admin_client::AdminClient};
+use embergrid_node::runtime::Options;
 use embergrid_server::Server;
 use serde_json::{Value, json};
 use tokio::{
@@ -10,7 +13,11 @@ use tokio::{
 };
 use tonic::Code;
 
-use crate::{node, nodes::Cluster, raw::channel};
+use crate::{
+    node,
+    nodes::{Cluster, options, soon},
+    raw::channel,
+};
 
 /// One request on a connection of its own: status and body.
 pub(crate) async fn request(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
@@ -143,6 +150,56 @@ async fn refusals_name_the_thing_and_what_to_do() {
     let (_, answer) = json_of(&node.address, "POST", path, r#"{"amount": 1, "contry": "DE"}"#).await;
     assert_eq!(answer["hint"], "did you mean `country`?");
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn administrative_requests_are_validated() {
+    let node = node::start().await;
+    node.payments().await;
+    let anonymous = json!({"user": null, "grants": ["all"]});
+    assert_eq!(json_of(&node.address, "GET", "/v1/whoami", "").await, (200, anonymous));
+    for (method, path, body, code, reason) in [
+        ("GET", "/v1/cluster/status?partitions=some", "", 400, "`partitions`"),
+        ("GET", "/v1/jobs/first", "", 400, "expected a job id"),
+        ("POST", "/v1/jobs/7/pause", "{}", 404, "job"),
+        (
+            "POST",
+            "/v1/maps/payments/jobs/score",
+            r#"{"binding": "b", "were": ""}"#,
+            400,
+            "unknown field `were`",
+        ),
+        ("POST", "/v1/maps/payments/jobs/backfill", "", 400, "no rolling features"),
+        ("POST", "/v1/cluster/nodes/absent/forget", r#"{"force": true}"#, 400, "unknown field `force`"),
+        ("POST", "/v1/cluster/nodes/absent/forget?force=true", "", 404, "`absent`"),
+        ("POST", "/v1/users/u/rotate", "", 400, "missing field `overlap_ms`"),
+    ] {
+        let (status, answer) = request(&node.address, method, path, body).await;
+        assert!(status == code && answer.contains(reason), "{method} {path}: {status} {answer}");
+    }
+    let cross_site = "origin: https://evil.example\r\n";
+    assert_eq!(
+        request_with(&node.address, "POST", "/v1/cluster/nodes/absent/drain", cross_site, "").await.0,
+        403
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_drained_and_the_status_follows() {
+    let cluster = Cluster::found_with(3, Options { backup_count: 1, ..options() }).await;
+    cluster.wait_until_healthy().await;
+    let address = &cluster.nodes[0].address;
+    let last_node = async || json_of(address, "GET", "/v1/cluster/status", "").await.1["nodes"][2].take();
+    let id = last_node().await["id"].take();
+    let path = format!("/v1/cluster/nodes/{}/drain", id.as_str().unwrap());
+    assert_eq!(json_of(address, "POST", &path, "").await, (202, json!({"id": id})));
+    soon(async {
+        while last_node().await["state"] != "drained" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

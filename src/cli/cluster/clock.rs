@@ -1,13 +1,7 @@
 //! The lines of `embergrid cluster status` about clocks.
 
-use serde_json::{Value, json};
-
 use embergrid_base::types::rough_duration;
-use embergrid_client::wire::v1::{ClockStatus, NodeStatus};
-
-pub(super) fn json(clock: &ClockStatus) -> Value {
-    json!({ "skew_ms": clock.skew_ms, "wrong": clock.wrong, "partitions_ahead_ms": clock.partitions_ahead_ms })
-}
+use embergrid_client::wire::v1::NodeStatus;
 
 /// What is wrong with a node's time, a line each.
 pub(super) fn notices(node: &NodeStatus) -> String {
@@ -36,6 +30,7 @@ pub(super) fn notices(node: &NodeStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use embergrid_client::wire::v1::ClockStatus;
 
     #[test]
     fn only_what_is_wrong_is_said() {

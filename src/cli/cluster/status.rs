@@ -2,8 +2,6 @@
 
 use clap::Args;
 
-use serde_json::{Value, json};
-
 use super::clock;
 use crate::{
     context::Context,
@@ -11,9 +9,8 @@ use crate::{
     figures::{bytes, count},
     table::Table,
 };
-use embergrid_client::wire::v1::{
-    MapStatus, MemoryStatus, NodeStatus, PartitionStatus, PartitionTotals, ReplicaProgress, StatusReply,
-};
+use embergrid_client::wire::v1::{MemoryStatus, NodeStatus, PartitionStatus, PartitionTotals, StatusReply};
+use embergrid_service::report::ClusterStatus;
 
 /// Show the nodes and how many partitions are healthy.
 #[derive(Debug, Args)]
@@ -28,82 +25,9 @@ impl Status {
     pub(super) async fn run(self, context: &Context) -> Result {
         let status = context.connect().await?.status(self.partitions).await?;
         let totals = status.totals.unwrap_or_default();
-        let mut object = json!({
-            "cluster": status.cluster,
-            "format": status.format,
-            "restoring": status.restoring,
-            "unavailable_models": status.unavailable_models,
-            "leader": (!status.leader.is_empty()).then_some(&status.leader),
-            "leader_id": (!status.leader_id.is_empty()).then_some(&status.leader_id),
-            "nodes": status.nodes.iter().map(node).collect::<Value>(),
-            "partitions": {
-                "total": totals.total,
-                "healthy": totals.healthy,
-                "under_replicated": totals.under_replicated,
-                "unavailable": totals.unavailable,
-                "lost": totals.lost,
-                "sharing_a_zone": totals.sharing_a_zone,
-            },
-            "maps": status.maps.iter().map(map).collect::<Value>(),
-        });
-        if self.partitions {
-            object["partitions"]["each"] = status.partitions.iter().map(partition).collect();
-        }
-        Ok(context.output.answer(&object, text(&status, &totals))?)
+        let text = text(&status, &totals);
+        Ok(context.output.answer(&ClusterStatus::from(status), text)?)
     }
-}
-
-fn node(node: &NodeStatus) -> Value {
-    json!({
-        "id": node.id,
-        "name": node.name,
-        "incarnation": node.incarnation,
-        "state": node.state,
-        "addr": node.addr,
-        "zone": (!node.zone.is_empty()).then_some(&node.zone),
-        "primaries": node.primaries,
-        "backups": node.backups,
-        "learners": node.learners,
-        "memory": node.memory.as_ref().map(memory),
-        "clock": node.clock.as_ref().map(clock::json),
-        "durability": node.durability,
-        "disk": { "used": node.disk_bytes, "full": node.disk_full },
-        "format": node.format,
-        "awaited_by": node.awaited_by,
-        "diverged": node.diverged,
-    })
-}
-
-fn memory(memory: &MemoryStatus) -> Value {
-    json!({ "used": memory.used, "limit": memory.limit, "room_for": memory.room })
-}
-
-fn map(map: &MapStatus) -> Value {
-    json!({ "map": map.name, "bytes": map.bytes, "entities": map.entities, "history_bytes": map.history_bytes })
-}
-
-fn partition(partition: &PartitionStatus) -> Value {
-    json!({
-        "partition": partition.partition,
-        "state": partition.state,
-        "primary": (!partition.primary.is_empty()).then_some(&partition.primary),
-        "backups": partition.backups,
-        "learners": partition.learners,
-        "eligible": partition.eligible,
-        "successor": (!partition.successor.is_empty()).then_some(&partition.successor),
-        "shared_zone": (!partition.shared_zone.is_empty()).then_some(&partition.shared_zone),
-        "diverged": partition.diverged,
-        "generation": partition.generation,
-        "epoch": partition.epoch,
-        "position": partition.progress.as_ref().map(|progress| &progress.position),
-        "rows": partition.progress.as_ref().map(|progress| progress.rows),
-        "differs": partition.progress.as_ref().map(|progress| progress.differs),
-        "replicas": partition.progress.as_ref().map(|progress| progress.replicas.iter().map(replica).collect::<Value>()),
-    })
-}
-
-fn replica(replica: &ReplicaProgress) -> Value {
-    json!({ "node": replica.node, "lag": replica.lag, "copied_rows": replica.copied_rows })
 }
 
 fn text(status: &StatusReply, totals: &PartitionTotals) -> String {
@@ -214,7 +138,7 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
 fn room(status: &StatusReply, under_replicated: u32) -> String {
     let without = |rooms: &[&str]| {
         let has_none = |node: &&NodeStatus| {
-            node.memory.as_ref().is_some_and(|memory| rooms.contains(&memory.room.as_str()))
+            node.memory.as_ref().is_some_and(|memory| rooms.contains(&memory.headroom.as_str()))
         };
         let names: Vec<&str> = status.nodes.iter().filter(has_none).map(|node| node.name.as_str()).collect();
         names.join(", ")
@@ -348,7 +272,7 @@ fn notice(partition: &PartitionStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_client::wire::v1::PartitionProgress;
+    use embergrid_client::wire::v1::{MapStatus, PartitionProgress, ReplicaProgress};
 
     #[test]
     fn a_partition_shows_how_far_its_replicas_are() {
@@ -369,11 +293,8 @@ mod tests {
         assert_eq!(each(&one.backups, &one), "b, c (7 behind)");
         assert_eq!(each(&one.learners, &one), "d (4,000 of 12,000 rows)");
         assert_eq!(notice(&one), "to be led by c");
-        let json = partition(&one);
-        assert_eq!((&json["position"], &json["rows"]), (&json!("1.3.42"), &json!(12_000)));
-        assert_eq!(json["replicas"][2], json!({ "node": "d", "lag": 42, "copied_rows": 4_000 }));
         one.progress = None;
-        assert_eq!((each(&one.learners, &one), &partition(&one)["replicas"]), ("d".to_owned(), &Value::Null));
+        assert_eq!(each(&one.learners, &one), "d");
     }
 
     #[test]
@@ -420,8 +341,8 @@ mod tests {
 
     #[test]
     fn who_has_no_memory_is_named_with_what_that_means() {
-        let node = |name: &str, room: &str| {
-            let memory = MemoryStatus { used: 300 << 20, limit: Some(400 << 20), room: room.into() };
+        let node = |name: &str, headroom: &str| {
+            let memory = MemoryStatus { used: 300 << 20, limit: Some(400 << 20), headroom: headroom.into() };
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
         };
         let nodes = vec![node("a", "nothing"), node("b", "rows"), node("c", "replicas")];

@@ -2,15 +2,13 @@
 
 use clap::Args;
 
-use serde_json::{Value, json};
-
-use super::object;
 use crate::{
     context::Context,
     failure::Result,
     figures::{count, duration},
     table::Table,
 };
+use embergrid_service::report::JobList;
 
 /// List the jobs, oldest first; those that are long over are forgotten.
 #[derive(Debug, Args)]
@@ -21,9 +19,8 @@ impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut table =
             Table::new(["JOB", "MAP", "BINDING", "WHERE", "STATE", "DONE", "TOTAL", "REFUSED", "TOOK"]);
-        let mut jobs: Vec<Value> = Vec::new();
-        for job in context.connect().await?.jobs().await? {
-            jobs.push(object(&job));
+        let jobs = context.connect().await?.jobs().await?;
+        for job in jobs.iter().cloned() {
             let shown = |rows: u64| if job.counts_withheld { String::new() } else { count(rows) };
             table.row([
                 job.job.to_string(),
@@ -37,6 +34,6 @@ impl List {
                 duration(job.seconds),
             ]);
         }
-        Ok(context.output.answer(&json!({ "jobs": jobs }), table)?)
+        Ok(context.output.answer(&JobList::from(jobs), table)?)
     }
 }

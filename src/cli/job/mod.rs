@@ -1,7 +1,6 @@
 //! `embergrid job`: long computations over a map, run where its rows are.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 
 use super::{
     context::Context,
@@ -9,6 +8,7 @@ use super::{
     figures::{count, duration},
 };
 use embergrid_client::wire::v1::JobDescription;
+use embergrid_service::report;
 
 mod backfill;
 mod cancel;
@@ -52,28 +52,6 @@ impl Job {
     }
 }
 
-/// A job as JSON.
-fn object(job: &JobDescription) -> Value {
-    let known = |rows: u64| (!job.counts_withheld).then_some(rows);
-    let mut object = json!({
-        "job": job.job,
-        "map": job.map,
-        "binding": job.binding,
-        "where": job.r#where,
-        "state": job.state,
-        "total": known(job.total),
-        "done": known(job.done),
-        "refused": known(job.refused),
-        "seconds": job.seconds,
-        "reason": job.reason,
-        "refusal": job.refusal,
-    });
-    if !job.features.is_empty() {
-        object["features"] = json!(job.features);
-    }
-    object
-}
-
 /// A job in a sentence.
 fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
@@ -96,7 +74,7 @@ fn text(job: &JobDescription) -> String {
 
 /// Prints a job; what a person should know beside it goes to stderr.
 fn answer(context: &Context, job: &JobDescription) -> Result {
-    context.output.answer(&object(job), text(job))?;
+    context.output.answer(&report::Job::from(job.clone()), text(job))?;
     if let Some(refusal) = &job.refusal {
         context.output.note(format_args!("rows were refused, the first with: {refusal}"));
     }

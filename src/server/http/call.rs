@@ -45,7 +45,8 @@ impl Call {
         let path = RawPathParams::from_request_parts(&mut head, &()).await;
         let path = path.map_err(|rejection| Error::invalid(rejection.body_text()))?;
         let (query, body) = (query(route, &head.uri)?, Mutex::new(Some(body)));
-        let call = Call { service, caller, headers: head.headers, name: route.name, need, path, query, body };
+        let call =
+            Call { service, caller, headers: head.headers, name: route.audit_name, need, path, query, body };
         call.check(need)?;
         Ok(call)
     }

@@ -3,6 +3,7 @@
 //! One [table](table::table) lists the routes. The router, the checks of grants and parameters, the [OpenAPI](openapi)
 //! description and the reference are all made from it.
 
+mod admin;
 mod batch;
 mod body;
 mod call;

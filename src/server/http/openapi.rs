@@ -1,11 +1,13 @@
-//! The OpenAPI description: its paths are made from the table of routes, and refer to `components.json`.
+//! The OpenAPI description: its paths are made from the table of routes, and refer to `components.json` and to schemas that are
+//! derived from types.
 
 use std::sync::LazyLock;
 
 use axum::response::Response;
+use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
-use super::{encode, route::Route, table::table};
+use super::{admin, encode, route::Route, table::table};
 
 const DESCRIPTION: &str =
     "An in-memory data grid that scores: feature maps in memory, trained models next to the rows.";
@@ -16,7 +18,9 @@ pub(super) fn serve() -> Response {
 }
 
 fn description() -> Value {
-    let components: Value = include_str!("components.json").parse().expect("the file is JSON");
+    let mut components: Value = include_str!("components.json").parse().expect("the file is JSON");
+    add_schemas(&mut components, SchemaSettings::draft2020_12().for_deserialize(), admin::request_schemas);
+    add_schemas(&mut components, SchemaSettings::draft2020_12().for_serialize(), admin::response_schemas);
     let mut paths = json!({});
     for route in table() {
         paths[route.path][route.method().to_lowercase()] = operation(route, &components);
@@ -62,6 +66,17 @@ fn body(components: &Value, section: &str, name: &str) -> Value {
     match section {
         "responses" => json!({ "description": name, "content": content }),
         _ => json!({ "required": true, "content": content }),
+    }
+}
+
+/// Adds the schemas of the types that `register` names, and of the types that they contain.
+fn add_schemas(components: &mut Value, mut settings: SchemaSettings, register: fn(&mut SchemaGenerator)) {
+    settings.definitions_path = "/components/schemas".into();
+    let mut generator = settings.into_generator();
+    register(&mut generator);
+    for (name, schema) in generator.take_definitions(true) {
+        debug_assert!(components["schemas"].get(&name).is_none(), "two schemas are named {name}");
+        components["schemas"][name] = schema;
     }
 }
 

@@ -9,13 +9,15 @@ use embergrid_core::catalog::Action;
 
 /// One method of one path.
 pub(crate) struct Route {
-    /// Method and resource, as `GET row`: its name in the audit log.
+    /// Method and resource, as `GET row`.
     pub(super) name: &'static str,
+    /// The name under which the audit log records a refusal; `name` by default.
+    pub(super) audit_name: &'static str,
     pub(crate) path: &'static str,
     pub(super) handler: Handler,
     /// What it does, for the reference.
     pub(crate) says: &'static str,
-    /// Its query parameters. These and the following are names in `components.json`.
+    /// Its query parameters. These and the following are names among the components of the OpenAPI description.
     pub(super) parameters: &'static [&'static str],
     pub(super) request: Option<&'static str>,
     /// By status, errors left out.
@@ -44,12 +46,15 @@ pub(super) enum Need {
     Predict,
     Deploy,
     Monitor,
+    Operate,
+    /// `admin` on the map of the job in the path. The service looks up the map and checks the grant.
+    Job,
 }
 
 impl Need {
     pub(super) fn action<'a>(self, map: &'a str, model: &'a str) -> Action<'a> {
         match self {
-            Need::Connect => Action::Connect,
+            Need::Connect | Need::Job => Action::Connect,
             Need::Describe => Action::Describe(map),
             Need::Read => Action::Read(map),
             Need::Write => Action::Write(map),
@@ -59,6 +64,7 @@ impl Need {
             Need::Predict => Action::Predict(model),
             Need::Deploy => Action::Deploy(model),
             Need::Monitor => Action::Monitor,
+            Need::Operate => Action::Operate,
         }
     }
 }
@@ -76,11 +82,25 @@ impl Route {
     }
 
     fn with(name: &'static str, path: &'static str, handler: Handler) -> Self {
-        Route { name, path, handler, says: "", parameters: &[], request: None, responses: Vec::new() }
+        Route {
+            name,
+            audit_name: name,
+            path,
+            handler,
+            says: "",
+            parameters: &[],
+            request: None,
+            responses: Vec::new(),
+        }
     }
 
     pub(super) fn says(self, says: &'static str) -> Self {
         Route { says, ..self }
+    }
+
+    /// Records refusals under the name of the equivalent gRPC call.
+    pub(super) fn audited_as(self, audit_name: &'static str) -> Self {
+        Route { audit_name, ..self }
     }
 
     pub(super) fn query(self, parameters: &'static [&'static str]) -> Self {
@@ -114,11 +134,12 @@ impl Route {
             Need::Read => "read",
             Need::Write => "write",
             Need::Update => "read and write",
-            Need::Define => "admin",
+            Need::Define | Need::Job => "admin",
             Need::DescribeModel => "predict, deploy or monitor",
             Need::Predict => "predict or deploy",
             Need::Deploy => "deploy",
             Need::Monitor => "monitor",
+            Need::Operate => "operate",
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    batch, definitions, events, health, inference, models, openapi, predict, query,
+    admin, batch, definitions, events, health, inference, models, openapi, predict, query,
     route::{Need::*, Route},
     rows,
 };
@@ -12,7 +12,8 @@ use super::{
 pub(crate) fn table() -> &'static [Route] {
     static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let groups = [one_row, many_rows, maps, deployed_models, node, inference_server, inference_models];
-        groups.iter().flat_map(|group| group()).collect()
+        let administration = [admin::job_routes, admin::cluster_routes];
+        groups.iter().chain(&administration).flat_map(|group| group()).collect()
     });
     &TABLE
 }

@@ -205,7 +205,7 @@ pub(super) fn add_memory(
         node.memory = nodes.get(&member.node.id).map(|memory| v1::MemoryStatus {
             used: memory.used,
             limit: memory.limit,
-            room: memory.headroom.name().to_owned(),
+            headroom: memory.headroom.name().to_owned(),
         });
     }
     let map = |map: &Arc<Map>| {

@@ -34,7 +34,7 @@ fn fill(runtime: &Runtime, cluster: &Cluster<'_>, report: &mut Report) -> Told<(
     report.add("rows", brim.rows());
     // Whoever insists is refused again.
     runtime.block_on(brim.fill()).map_err(told)?;
-    let is_full = |node: &NodeStatus| node.memory.as_ref().is_some_and(|memory| memory.room == "nothing");
+    let is_full = |node: &NodeStatus| node.memory.as_ref().is_some_and(|memory| memory.headroom == "nothing");
     let full = cluster.wait_for("a node says that it is full", |status| status.nodes.iter().any(is_full))?;
     let used = full.nodes.iter().filter_map(|node| node.memory.as_ref()).map(|memory| memory.used >> 20);
     report.add("used_mib", used.collect::<Vec<_>>());

@@ -1,0 +1,70 @@
+//! Jobs.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use embergrid_client::wire::v1;
+
+/// A job that scores or backfills the stored rows of a map. `where`, `total`, `done`, `refused` and `refusal` are null for a
+/// caller without the grant `read` on the map.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Job {
+    /// The job's id.
+    job: u32,
+    map: String,
+    /// The binding that scores the rows; empty for a backfill.
+    binding: String,
+    /// The rolling features that a backfill computes; absent for a scoring job.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    features: Vec<String>,
+    /// The SQL condition that selects the rows; null for all rows.
+    #[serde(rename = "where")]
+    condition: Option<String>,
+    /// `running`, `paused`, `done`, `cancelled` or `failed`.
+    state: String,
+    /// Rows to process; an estimate until the job is done.
+    total: Option<u64>,
+    /// Rows processed.
+    done: Option<u64>,
+    /// Rows that could not be processed.
+    refused: Option<u64>,
+    /// Running time, excluding pauses.
+    seconds: f64,
+    /// The reason for the state `failed`.
+    reason: Option<String>,
+    /// The error of the first refused row.
+    refusal: Option<String>,
+}
+
+/// Recent jobs on the maps that the caller administers.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct JobList {
+    /// Oldest first.
+    jobs: Vec<Job>,
+}
+
+impl From<v1::JobDescription> for Job {
+    fn from(job: v1::JobDescription) -> Self {
+        let disclosed = |rows| (!job.counts_withheld).then_some(rows);
+        Job {
+            job: job.job,
+            map: job.map,
+            binding: job.binding,
+            features: job.features,
+            condition: job.r#where,
+            state: job.state,
+            total: disclosed(job.total),
+            done: disclosed(job.done),
+            refused: disclosed(job.refused),
+            seconds: job.seconds,
+            reason: job.reason,
+            refusal: job.refusal,
+        }
+    }
+}
+
+impl From<Vec<v1::JobDescription>> for JobList {
+    fn from(jobs: Vec<v1::JobDescription>) -> Self {
+        JobList { jobs: jobs.into_iter().map(Job::from).collect() }
+    }
+}

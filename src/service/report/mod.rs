@@ -1,0 +1,12 @@
+//! The JSON form of the cluster's status and of jobs.
+//!
+//! HTTP responses and `embergrid --json` both serialize these types, and their OpenAPI schemas are derived from them.
+//! The doc comments of the fields are the descriptions in those schemas.
+
+mod job;
+mod status;
+
+pub use self::{
+    job::{Job, JobList},
+    status::ClusterStatus,
+};
