@@ -6,18 +6,18 @@ use serde_json::json;
 use crate::{context::Context, failure::Result};
 use embergrid_base::types::Error;
 
-/// Print the certificate of the cluster's authority, by which clients know its nodes.
+/// Print the certificate of the cluster's CA, with which clients verify its nodes.
 ///
-/// Asked on a node's own machine, or over a connection that is verified already: on any other, somebody else could answer.
-/// Commands take the file by `--ca` or EMBERGRID_CA.
+/// Run it on a node's own machine, or over a connection that is already verified: otherwise an attacker could answer.
+/// Pass the file to other commands with `--ca` or EMBERGRID_CA.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster ca")]
 pub(super) struct Ca {
-    /// Announces a new authority, and prints its certificate below the present one. Nodes go on as before, so that clients can be
-    /// given the new file one after the other. Then comes `--switch`.
+    /// Create a new CA and print its certificate after the current one. Nodes keep using the current CA until `--switch`, so
+    /// that the new file can be distributed to clients first.
     #[arg(long)]
     renew: bool,
-    /// Puts the announced authority in force: clients that do not trust it cannot connect any more.
+    /// Switch to the CA that `--renew` created. Clients that do not trust it can no longer connect.
     #[arg(long, conflicts_with = "renew")]
     switch: bool,
 }
@@ -25,9 +25,11 @@ pub(super) struct Ca {
 impl Ca {
     pub(super) async fn run(self, context: &Context) -> Result {
         if !context.is_verified()? {
-            return Err(Error::invalid("anybody could answer at that address: it is on another machine")
-                .hint("ask on a node's own machine, for example: docker exec NODE embergrid cluster ca")
-                .into());
+            return Err(Error::invalid(
+                "refusing to fetch the CA certificate from another machine over an unverified connection",
+            )
+            .hint("run this on a node's own machine, for example: docker exec NODE embergrid cluster ca")
+            .into());
         }
         let client = context.connect().await?;
         let certificates = match self {

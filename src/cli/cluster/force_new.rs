@@ -12,18 +12,18 @@ use crate::{
 use embergrid_base::types::Error;
 use embergrid_node::control::Survivor;
 
-/// Go on with one node's data folder as a new cluster, after most others are gone for good.
+/// Create a new cluster from one node's data directory, after a majority of the nodes is permanently lost.
 ///
-/// Run it on the machine of that node, while the node is stopped; then start the node as always, and let empty nodes join.
-/// It keeps its rows, maps, models and users. The cluster gets a new id, so its former members are refused if they return.
-/// Without `--give-up` it changes nothing, and tells how many partitions this folder has.
+/// Run it on that node's machine while the node is stopped. Then start the node as usual, and add empty nodes.
+/// It keeps its rows, maps, models and users. The cluster gets a new id, so former members are refused if they return.
+/// Without `--give-up` it changes nothing, and reports how many partitions the directory holds.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster force-new --data-dir /var/lib/embergrid")]
 pub(super) struct ForceNew {
-    /// The data folder of the node that is left.
+    /// The data directory of the surviving node.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The id of the old cluster, as a confirmation. So the same command line takes effect only once.
+    /// The id of the old cluster, as confirmation. It ensures that repeating the command has no effect.
     #[arg(long, value_name = "CLUSTER")]
     give_up: Option<String>,
 }
@@ -35,12 +35,12 @@ impl ForceNew {
         let (old_id, new_id) = (format!("{:016x}", old.cluster), format!("{:016x}", new.cluster));
         let total = new.configurations().len();
         let lost = new.configurations().iter().filter(|held| held.is_lost()).count();
-        let rows = format!("this folder has a current replica of {} of {total} partitions", total - lost);
+        let rows = format!("this directory has a current replica of {} of {total} partitions", total - lost);
         match self.give_up {
             Some(named) if named == old_id => {}
             Some(named) => {
                 let other =
-                    format!("this folder belongs to the cluster {old_id}, not {named}: nothing was done");
+                    format!("this directory belongs to the cluster {old_id}, not {named}: nothing was done");
                 return Err(Error::conflict(other)
                     .hint("if the command has run before, start the node")
                     .into());
@@ -48,8 +48,8 @@ impl ForceNew {
             None => {
                 let others = old.members().count() - 1;
                 let loss =
-                    format!("this gives up {others} other nodes for good, and {rows}: nothing was done");
-                let hint = format!("make sure that none of them runs, then add `--give-up {old_id}`");
+                    format!("this permanently removes {others} other nodes, and {rows}: nothing was done");
+                let hint = format!("make sure that none of them is running, then add `--give-up {old_id}`");
                 return Err(Failure::Usage(Error::invalid(loss).hint(hint)));
             }
         }

@@ -1,4 +1,4 @@
-//! `embergrid cluster`: the cluster as a whole.
+//! `embergrid cluster`: status, maintenance and recovery.
 
 use clap::{Args, Subcommand};
 
@@ -14,7 +14,7 @@ mod reset_time;
 mod resolve;
 mod status;
 
-/// See how the cluster is, and set right what only you can.
+/// Inspect, maintain and recover the cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster status --partitions")]
 pub(super) struct Cluster {

@@ -6,28 +6,28 @@ use serde_json::json;
 use crate::{confirm::confirm, context::Context, failure::Result};
 use embergrid_base::types::Error;
 
-/// Let lost partitions go on with what is left: the newest copy on the disk of a node that is up, or nothing.
+/// Reset lost partitions to the newest copy on the disk of a running node, or to empty.
 ///
 /// A partition is lost when every node that had its rows has restarted without them, or with damaged files. Until it is
-/// reset it answers every access with an error. A recovery that waits for a node which is down goes on without it.
-/// Maps, models and bindings are kept; all maps share the partitions, so each loses the rows that are missing.
+/// reset, every access to it fails. A recovery that is waiting for a node that is down continues without that node.
+/// Maps, models and bindings are kept. All maps share the partitions, so each of them loses the missing rows.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-lost --yes")]
 pub(super) struct ResetLost {
-    /// Only if this is the only map: partitions are shared, so no map can be reset alone.
+    /// Fail unless this is the only map. Maps share the partitions, so one cannot be reset alone.
     #[arg(long, value_name = "MAP")]
     map: Option<String>,
-    /// Also give up partitions whose nodes are silent; what those bring back later is discarded.
+    /// Also reset partitions whose nodes are unreachable. Their copies are discarded if those nodes return.
     #[arg(long)]
     unavailable: bool,
-    /// Confirms that the rows are to be given up.
+    /// Confirm the loss of the missing rows.
     #[arg(long)]
     yes: bool,
 }
 
 impl ResetLost {
     pub(super) async fn run(self, context: &Context) -> Result {
-        confirm(context.output, self.yes, "this gives up the missing rows of lost partitions for good")?;
+        confirm(context.output, self.yes, "this permanently discards the missing rows of lost partitions")?;
         let client = context.connect().await?;
         if let Some(map) = &self.map {
             client.map(map).await?;
@@ -36,15 +36,15 @@ impl ResetLost {
                 return Err(Error::conflict(format!(
                     "the partitions of `{map}` hold the rows of {others} other maps too"
                 ))
-                .hint("leave --map out to reset them for all maps")
+                .hint("omit --map to reset them for all maps")
                 .into());
             }
         }
         let partitions = client.reset_lost(self.unavailable).await?;
         let text = match partitions {
             0 => "no partition is lost".to_owned(),
-            1 => "one partition begins anew, with what is left on disk".to_owned(),
-            many => format!("{many} partitions begin anew, with what is left on disk"),
+            1 => "reset 1 partition to the rows that remain on disk".to_owned(),
+            many => format!("reset {many} partitions to the rows that remain on disk"),
         };
         Ok(context.output.answer(&json!({ "partitions": partitions }), text)?)
     }

@@ -5,23 +5,24 @@ use serde_json::json;
 
 use crate::{confirm::confirm, context::Context, failure::Result};
 
-/// Set partition time back to the present, after clocks were ahead.
+/// Set partition time back to the present, after clocks ran ahead.
 ///
-/// Rows expire and windows end by partition time, which never goes back by itself. Set the clocks right first. Where no
-/// majority of clocks decides, the clock of the node that is asked counts, unless it is ahead of a cluster time that is
-/// known; that also helps a node which does not know the time because the others are gone. Rows and events keep the times that they were given meanwhile.
+/// Partition time drives row expiry and rolling windows, and never moves back on its own. Correct the clocks first.
+/// If no majority of clocks agrees, the clock of the contacted node is used, unless it is ahead of a known cluster time.
+/// This also recovers a node that does not know the time because the other nodes are gone. Rows and events keep the
+/// timestamps that they were given meanwhile.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster reset-time --yes")]
 pub(super) struct ResetTime {
-    /// Confirms that the clock of the node that is asked is right.
+    /// Confirm that the clock of the contacted node is correct.
     #[arg(long)]
     yes: bool,
 }
 
 impl ResetTime {
     pub(super) async fn run(self, context: &Context) -> Result {
-        confirm(context.output, self.yes, "rows will expire by the clock of the node that is asked")?;
+        confirm(context.output, self.yes, "rows will expire by the clock of the contacted node")?;
         let time = context.connect().await?.reset_time().await?.to_string();
-        Ok(context.output.answer(&json!({ "time": time }), format!("partition time goes on from {time}"))?)
+        Ok(context.output.answer(&json!({ "time": time }), format!("partition time was reset to {time}"))?)
     }
 }

@@ -5,18 +5,18 @@ use serde_json::json;
 
 use crate::{confirm::confirm, context::Context, failure::Result};
 
-/// Decide between partitions and the copies of them that have returned with more.
+/// Resolve diverged partitions: keep either their current rows or the copies of a node that has returned.
 ///
-/// Partitions have diverged if they went on from a disk that was behind, while the node with the newer copy was silent. Each
-/// side may have writes that the other lacks. To keep both, export the maps, resolve with `--keep returned`, and load
-/// only the rows that were written since: the rest of the export is old, and would overwrite what has returned.
+/// A partition diverges if it recovers from a stale disk while the node with the newer copy is unreachable. Each side may
+/// then have writes that the other lacks. To keep both, export the maps, resolve with `--keep returned`, and load only the
+/// rows that were written since the divergence: the rest of the export is stale, and would overwrite the returned rows.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid cluster resolve --keep returned --yes")]
 pub(super) struct Resolve {
-    /// The side to go on with.
+    /// The side to keep.
     #[arg(long, value_enum)]
     keep: Keep,
-    /// Confirms that the writes of the other side are to be given up.
+    /// Confirm the loss of the other side's writes.
     #[arg(long)]
     yes: bool,
 }
@@ -32,17 +32,18 @@ enum Keep {
 impl Resolve {
     pub(super) async fn run(self, context: &Context) -> Result {
         let (loss, kept) = match self.keep {
-            Keep::Current => ("this gives up the writes that only the returned copies have", "as they are"),
-            Keep::Returned => (
-                "this gives up the writes to these partitions since they diverged",
-                "from the returned copies",
-            ),
+            Keep::Current => {
+                ("this discards the writes that only the returned copies have", "their current rows")
+            }
+            Keep::Returned => {
+                ("this discards the writes to these partitions since they diverged", "the returned copies")
+            }
         };
         confirm(context.output, self.yes, loss)?;
         let partitions = context.connect().await?.resolve(self.keep == Keep::Returned).await?;
         let text = match partitions {
             0 => "no partition has diverged".to_owned(),
-            _ => format!("{partitions} diverged partitions go on {kept}"),
+            _ => format!("resolved {partitions} diverged partitions, keeping {kept}"),
         };
         Ok(context.output.answer(&json!({ "partitions": partitions }), text)?)
     }

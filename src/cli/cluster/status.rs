@@ -44,7 +44,7 @@ fn text(status: &StatusReply, totals: &PartitionTotals) -> String {
     text
 }
 
-/// The partitions in numbers, and what is to be done or waited for.
+/// The partition counts, followed by one line for each problem.
 fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     let PartitionTotals { total, healthy, under_replicated, unavailable, lost, sharing_a_zone } = totals;
     let mut text = format!(
@@ -57,23 +57,23 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     );
     if status.leader.is_empty() {
         text.push_str(
-            "\nno control leader is known to the node that was asked: it is cut off, or too few nodes are up; nobody takes \
-             over for nodes that fail, and nothing can be created",
+            "\nno control leader is known to the contacted node: it is cut off, or too few nodes are up; there is no \
+             failover, and definitions cannot be changed",
         );
     }
     let learners: u32 = status.nodes.iter().map(|node| node.learners).sum();
     if learners > 0 {
-        text.push_str(&format!("\n{learners} learners are being filled; each is then a backup"));
+        text.push_str(&format!("\n{learners} learners are being filled; each then becomes a backup"));
     }
     for model in &status.unavailable_models {
         text.push_str(&format!(
-            "\nthe model {model} cannot be loaded by the node that was asked, and scores nothing: deploy the same file again"
+            "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: deploy the same file again"
         ));
     }
     if status.restoring {
         text.push_str(
             "\na backup is being restored, and no row can be read or written; if `embergrid restore` was interrupted, run it \
-             again, or give it up with `embergrid restore --abort`",
+             again, or abort it with `embergrid restore --abort`",
         );
     } else if *unavailable > 0 {
         text.push_str(&format!(
@@ -84,17 +84,17 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     if *lost > 0 {
         text.push_str(&format!(
             "\n{lost} partitions are lost: every node that had their rows has restarted without all of them; `embergrid cluster \
-             reset-lost --yes` goes on with what is left"
+             reset-lost --yes` resets them to the rows that remain"
         ));
     }
     if *sharing_a_zone > 0 {
         text.push_str(&format!(
-            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with room, or replicas \
-             are still moving; `--partitions` names them"
+            "\n{sharing_a_zone} partitions have several replicas in one zone: too few zones have a node with free memory, or replicas \
+             are still moving; `--partitions` lists them"
         ));
     }
     text.extend(status.nodes.iter().map(clock::notices));
-    text.push_str(&room(status, *under_replicated));
+    text.push_str(&memory_notices(status, *under_replicated));
     text.extend(status.nodes.iter().filter_map(restart_notice));
     text.extend(status.nodes.iter().filter_map(disk_notice));
     text
@@ -104,13 +104,13 @@ fn restart_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { id, name, state, .. } = node;
     (state == "restarting").then(|| {
         format!(
-            "\n{name} is restarting: its partitions have a copy fewer until it is back, for `node.restart_wait_s` at most; \
+            "\n{name} is restarting: its partitions are under-replicated until it returns, for at most `node.restart_wait_s`; \
              `embergrid cluster drain {id}` ends the wait"
         )
     })
 }
 
-/// What waits for a node's disk.
+/// A warning about a node's disk or the copies on it.
 fn disk_notice(node: &NodeStatus) -> Option<String> {
     let NodeStatus { name, awaited_by, .. } = node;
     if node.diverged > 0 {
@@ -122,28 +122,28 @@ fn disk_notice(node: &NodeStatus) -> Option<String> {
     }
     if *awaited_by > 0 {
         return Some(format!(
-            "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or go on \
-             without it by `embergrid cluster reset-lost --unavailable --yes`"
+            "\nthe recovery of {awaited_by} partitions waits for {name}, which may have the newest copy: start it, or continue \
+             without it with `embergrid cluster reset-lost --unavailable --yes`"
         ));
     }
     if node.state == "disk_fault" {
         return Some(format!(
-            "\nthe disk of {name} was full or hung: the other nodes take over until it is well"
+            "\nthe disk of {name} was full or hung: other nodes serve its partitions until the disk recovers"
         ));
     }
     node.disk_full.then(|| format!("\nthe disk of {name} is full or has failed: writes of rows are refused"))
 }
 
-/// What the memory limits of nodes keep from being done.
-fn room(status: &StatusReply, under_replicated: u32) -> String {
-    let without = |rooms: &[&str]| {
-        let has_none = |node: &&NodeStatus| {
-            node.memory.as_ref().is_some_and(|memory| rooms.contains(&memory.headroom.as_str()))
+/// Warnings about nodes that are at or near their memory limit.
+fn memory_notices(status: &StatusReply, under_replicated: u32) -> String {
+    let nodes_with = |headrooms: &[&str]| {
+        let is_listed = |node: &&NodeStatus| {
+            node.memory.as_ref().is_some_and(|memory| headrooms.contains(&memory.headroom.as_str()))
         };
-        let names: Vec<&str> = status.nodes.iter().filter(has_none).map(|node| node.name.as_str()).collect();
+        let names: Vec<&str> = status.nodes.iter().filter(is_listed).map(|node| node.name.as_str()).collect();
         names.join(", ")
     };
-    let (full, crowded) = (without(&["nothing"]), without(&["nothing", "rows"]));
+    let (full, nearly_full) = (nodes_with(&["nothing"]), nodes_with(&["nothing", "rows"]));
     let mut text = String::new();
     if !full.is_empty() {
         text.push_str(&format!(
@@ -151,9 +151,9 @@ fn room(status: &StatusReply, under_replicated: u32) -> String {
              idle entities (`embergrid map forget`), add a node or raise `node.memory_limit`"
         ));
     }
-    if under_replicated > 0 && !crowded.is_empty() {
+    if under_replicated > 0 && !nearly_full.is_empty() {
         text.push_str(&format!(
-            "\nno memory for more replicas at {crowded}: missing ones are not placed there"
+            "\nno memory for more replicas at {nearly_full}: missing replicas are not placed there"
         ));
     }
     text
@@ -229,8 +229,8 @@ fn partitions(status: &StatusReply) -> Table {
             partition.partition.to_string(),
             partition.state.clone(),
             partition.primary.clone(),
-            each(&partition.backups, partition),
-            each(&partition.learners, partition),
+            replica_list(&partition.backups, partition),
+            replica_list(&partition.learners, partition),
             partition.epoch.to_string(),
             progress.map(|progress| progress.position.clone()).unwrap_or_default(),
             progress.map(|progress| count(progress.rows)).unwrap_or_default(),
@@ -240,10 +240,10 @@ fn partitions(status: &StatusReply) -> Table {
     partitions
 }
 
-/// The replicas by name; with each how far it is, where that is not all the way.
-fn each(names: &[String], partition: &PartitionStatus) -> String {
+/// The names of replicas, with the progress of those that lag or are being filled.
+fn replica_list(names: &[String], partition: &PartitionStatus) -> String {
     let progress = partition.progress.as_ref();
-    let of = |name: &String| {
+    let with_progress = |name: &String| {
         let found = progress?.replicas.iter().find(|replica| replica.node == *name)?;
         Some(match found.copied_rows {
             Some(copied) => format!("{name} ({} of {} rows)", count(copied), count(progress?.rows)),
@@ -251,7 +251,8 @@ fn each(names: &[String], partition: &PartitionStatus) -> String {
             None => name.clone(),
         })
     };
-    let named: Vec<String> = names.iter().map(|name| of(name).unwrap_or_else(|| name.clone())).collect();
+    let named: Vec<String> =
+        names.iter().map(|name| with_progress(name).unwrap_or_else(|| name.clone())).collect();
     named.join(", ")
 }
 
@@ -261,7 +262,7 @@ fn notice(partition: &PartitionStatus) -> String {
     } else if !partition.diverged.is_empty() {
         format!("diverged from the copy at {}", partition.diverged.join(", "))
     } else if !partition.successor.is_empty() {
-        format!("to be led by {}", partition.successor)
+        format!("handing over to {}", partition.successor)
     } else if !partition.shared_zone.is_empty() {
         format!("several replicas in the zone {}", partition.shared_zone)
     } else {
@@ -275,7 +276,7 @@ mod tests {
     use embergrid_client::wire::v1::{MapStatus, PartitionProgress, ReplicaProgress};
 
     #[test]
-    fn a_partition_shows_how_far_its_replicas_are() {
+    fn a_partition_shows_the_progress_of_its_replicas() {
         let replica = |node: &str, lag, copied_rows| ReplicaProgress { node: node.into(), lag, copied_rows };
         let progress = PartitionProgress {
             position: "1.3.42".into(),
@@ -290,15 +291,15 @@ mod tests {
             progress: Some(progress),
             ..Default::default()
         };
-        assert_eq!(each(&one.backups, &one), "b, c (7 behind)");
-        assert_eq!(each(&one.learners, &one), "d (4,000 of 12,000 rows)");
-        assert_eq!(notice(&one), "to be led by c");
+        assert_eq!(replica_list(&one.backups, &one), "b, c (7 behind)");
+        assert_eq!(replica_list(&one.learners, &one), "d (4,000 of 12,000 rows)");
+        assert_eq!(notice(&one), "handing over to c");
         one.progress = None;
-        assert_eq!(each(&one.learners, &one), "d");
+        assert_eq!(replica_list(&one.learners, &one), "d");
     }
 
     #[test]
-    fn what_is_not_well_is_said_in_a_line_each() {
+    fn each_problem_gets_a_line() {
         let node = |name: &str, learners| NodeStatus { name: name.into(), learners, ..Default::default() };
         let mut status = StatusReply {
             cluster: "c".into(),
@@ -323,13 +324,13 @@ mod tests {
         let totals = PartitionTotals { total: 9, under_replicated: 2, unavailable: 3, lost: 4, ..totals };
         let text = text(&status, &totals);
         let lines: Vec<&str> = text.lines().skip(2).take(3).collect();
-        assert_eq!(lines[0], "2 learners are being filled; each is then a backup");
+        assert_eq!(lines[0], "2 learners are being filled; each then becomes a backup");
         assert!(lines[1].starts_with("3 partitions are unavailable: "), "{text}");
         assert!(lines[2].starts_with("4 partitions are lost: "), "{text}");
     }
 
     #[test]
-    fn of_two_namesakes_one_is_the_leader() {
+    fn the_leader_is_identified_by_id_not_by_name() {
         let node = |id: &str| NodeStatus { id: id.into(), name: "a".into(), ..Default::default() };
         let namesakes = vec![node("1"), node("2")];
         let status =
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_memory_is_named_with_what_that_means() {
+    fn nodes_without_free_memory_are_named() {
         let node = |name: &str, headroom: &str| {
             let memory = MemoryStatus { used: 300 << 20, limit: Some(400 << 20), headroom: headroom.into() };
             NodeStatus { name: name.into(), memory: Some(memory), ..Default::default() }
@@ -351,10 +352,15 @@ mod tests {
         let status = StatusReply { leader: "a".into(), nodes, maps, ..Default::default() };
         let whole = PartitionTotals { total: 9, healthy: 9, ..Default::default() };
         let short = PartitionTotals { healthy: 7, under_replicated: 2, ..whole };
-        let told = |totals| health(&status, totals).lines().skip(1).map(str::to_owned).collect::<Vec<_>>();
-        assert_eq!(told(&whole).len(), 1);
-        assert!(told(&whole)[0].starts_with("no memory for more rows at a: "), "{:?}", told(&whole));
-        assert!(told(&short)[1].starts_with("no memory for more replicas at a, b: "), "{:?}", told(&short));
+        let warnings =
+            |totals| health(&status, totals).lines().skip(1).map(str::to_owned).collect::<Vec<_>>();
+        assert_eq!(warnings(&whole).len(), 1);
+        assert!(warnings(&whole)[0].starts_with("no memory for more rows at a: "), "{:?}", warnings(&whole));
+        assert!(
+            warnings(&short)[1].starts_with("no memory for more replicas at a, b: "),
+            "{:?}",
+            warnings(&short)
+        );
         let text = text(&status, &whole);
         for shown in ["300.00 MiB of 400.00 MiB", "payments  1.50 GiB", "5.00 MiB"] {
             assert!(text.contains(shown), "{shown} is not in\n{text}");

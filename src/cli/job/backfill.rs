@@ -5,15 +5,15 @@ use clap::Args;
 use super::progress::watch;
 use crate::{context::Context, failure::Result, interrupt::Interrupt};
 
-/// Compute the rolling features that were added to a map, from the rows that it has, while writes go on.
+/// Compute newly added rolling features from the stored rows of a map, without blocking writes.
 ///
-/// `map create` starts this job when its schema adds features. This command follows it, or starts it again if it is over.
+/// `map create` starts this job when a schema adds features. This command follows it, or starts it again if it has ended.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job backfill payments")]
 pub(super) struct Backfill {
     /// The map's name.
     map: String,
-    /// Start the job and leave it to itself.
+    /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
 }

@@ -5,11 +5,11 @@ use clap::Args;
 use super::answer;
 use crate::{context::Context, failure::Result};
 
-/// End a job; the scores that it stored stay.
+/// Cancel a job. The scores that it has stored are kept.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job cancel 1")]
 pub(super) struct Cancel {
-    /// The job's number.
+    /// The job's id.
     job: u32,
 }
 

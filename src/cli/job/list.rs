@@ -10,7 +10,7 @@ use crate::{
 };
 use embergrid_service::report::JobList;
 
-/// List the jobs, oldest first; those that are long over are forgotten.
+/// List recent jobs, oldest first.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job list")]
 pub(super) struct List {}

@@ -1,4 +1,4 @@
-//! `embergrid job`: long computations over a map, run where its rows are.
+//! `embergrid job`: background computations over a map, run on the nodes that hold its rows.
 
 use clap::{Args, Subcommand};
 
@@ -19,7 +19,7 @@ mod resume;
 mod score;
 mod show;
 
-/// Score or backfill the rows that are stored, and follow the jobs that do.
+/// Score or backfill stored rows in the background, and manage those jobs.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant")]
 pub(super) struct Job {
@@ -52,7 +52,7 @@ impl Job {
     }
 }
 
-/// A job in a sentence.
+/// A one-line summary of a job.
 fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
@@ -72,11 +72,11 @@ fn text(job: &JobDescription) -> String {
     format!("job {} {task}: {}{reason}{counts}, in {}", job.job, job.state, duration(job.seconds))
 }
 
-/// Prints a job; what a person should know beside it goes to stderr.
+/// Prints a job to stdout, and the error of its first refused row to stderr.
 fn answer(context: &Context, job: &JobDescription) -> Result {
     context.output.answer(&report::Job::from(job.clone()), text(job))?;
     if let Some(refusal) = &job.refusal {
-        context.output.note(format_args!("rows were refused, the first with: {refusal}"));
+        context.output.note(format_args!("some rows were refused; the first error was: {refusal}"));
     }
     Ok(())
 }

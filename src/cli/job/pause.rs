@@ -5,11 +5,11 @@ use clap::Args;
 use super::answer;
 use crate::{context::Context, failure::Result};
 
-/// Let a job rest until it is resumed.
+/// Pause a job.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job pause 1")]
 pub(super) struct Pause {
-    /// The job's number.
+    /// The job's id.
     job: u32,
 }
 

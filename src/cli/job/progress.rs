@@ -7,12 +7,12 @@ use crate::{context::Context, failure::Result, interrupt::Interrupt};
 use embergrid_base::types::Error;
 use embergrid_client::{Client, wire::v1::JobDescription};
 
-/// How often the job is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often in a row nobody may answer before the command gives up. The job does not.
-const MOST_UNANSWERED: u32 = 150;
+/// The interval at which the job is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Consecutive failed polls after which the command fails. The job keeps running.
+const MAX_FAILED_POLLS: u32 = 150;
 
-/// Follows a job until it is over or the user interrupts; without an interrupt to listen to, leaves it to itself.
+/// Follows a job until it ends or the user interrupts. Without `interrupt`, prints it and returns at once.
 pub(super) async fn watch(
     context: &Context,
     client: Client,
@@ -20,7 +20,7 @@ pub(super) async fn watch(
     interrupt: Option<Interrupt>,
 ) -> Result {
     let Some(interrupt) = interrupt else {
-        leave(context, &job);
+        note_detached(context, &job);
         return answer(context, &job);
     };
     let job = follow(context, client, job, interrupt).await?;
@@ -30,14 +30,14 @@ pub(super) async fn watch(
         "failed" => Err(Error::conflict(format!(
             "job {} failed: {}",
             job.job,
-            job.reason.as_deref().unwrap_or("no reason is known")
+            job.reason.as_deref().unwrap_or("unknown reason")
         ))
         .into()),
         _ => Ok(()),
     }
 }
 
-/// Shows how far the job is, until it is over or the user has seen enough.
+/// Shows a progress bar until the job ends or the user interrupts.
 async fn follow(
     context: &Context,
     mut client: Client,
@@ -45,31 +45,31 @@ async fn follow(
     mut interrupt: Interrupt,
 ) -> Result<JobDescription> {
     let progress = context.output.progress(Some(job.total), "rows");
-    let mut unanswered = 0;
-    while is_under_way(&job) {
+    let mut failed_polls = 0;
+    while is_active(&job) {
         progress.set_length(job.total);
         progress.set_position(job.done + job.refused);
         progress.set_message(if job.state == "paused" { "paused" } else { "" });
         tokio::select! {
             () = interrupt.wait() => {
                 progress.finish_and_clear();
-                leave(context, &job);
+                note_detached(context, &job);
                 return Ok(job);
             }
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         match client.job(job.job).await {
-            Ok(seen) => (job, unanswered) = (seen, 0),
-            Err(error) if error.is_transient() && unanswered < MOST_UNANSWERED => {
-                unanswered += 1;
-                // Another node may know.
+            Ok(seen) => (job, failed_polls) = (seen, 0),
+            Err(error) if error.is_transient() && failed_polls < MAX_FAILED_POLLS => {
+                failed_polls += 1;
+                // Reconnect, in case the node has failed.
                 if let Ok(other) = context.connect().await {
                     client = other;
                 }
             }
             Err(error) => {
                 progress.finish_and_clear();
-                leave(context, &job);
+                note_detached(context, &job);
                 return Err(error.into());
             }
         }
@@ -78,15 +78,15 @@ async fn follow(
     Ok(job)
 }
 
-fn is_under_way(job: &JobDescription) -> bool {
+fn is_active(job: &JobDescription) -> bool {
     matches!(job.state.as_str(), "running" | "paused")
 }
 
-/// What becomes of the job when nobody watches.
-fn leave(context: &Context, job: &JobDescription) {
+/// Tells the user how to manage a job that the command no longer follows.
+fn note_detached(context: &Context, job: &JobDescription) {
     let id = job.job;
     context.output.note(format_args!(
-        "job {id} goes on by itself; `embergrid job show {id}` shows it, `embergrid job pause {id}` and `embergrid job \
-         resume {id}` hold it, `embergrid job cancel {id}` ends it"
+        "job {id} continues in the background; manage it with `embergrid job show {id}`, `embergrid job pause {id}`, \
+         `embergrid job resume {id}` or `embergrid job cancel {id}`"
     ));
 }

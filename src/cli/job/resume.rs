@@ -5,11 +5,11 @@ use clap::Args;
 use super::answer;
 use crate::{context::Context, failure::Result};
 
-/// Let a paused job go on; rows that it has scored are passed over.
+/// Resume a paused job. Rows that it has already scored are skipped.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job resume 1")]
 pub(super) struct Resume {
-    /// The job's number.
+    /// The job's id.
     job: u32,
 }
 

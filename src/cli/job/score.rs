@@ -5,9 +5,9 @@ use clap::Args;
 use super::progress::watch;
 use crate::{context::Context, failure::Result, interrupt::Interrupt};
 
-/// Score the rows that a map has, at each partition's primary; a row that is written meanwhile keeps its own score.
+/// Score the stored rows of a map. A row that is written meanwhile keeps the score of that write.
 ///
-/// The job goes on whatever becomes of this command, and of the nodes: what it has scored is not scored again.
+/// The job runs on each partition's primary. It continues if this command ends or a node fails, and does not score a row again.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid job score screening --binding screening-malignant --where 'malignant is null'"
@@ -15,13 +15,13 @@ use crate::{context::Context, failure::Result, interrupt::Interrupt};
 pub(super) struct Score {
     /// The map's name.
     map: String,
-    /// The binding that the rows are scored under.
+    /// The binding that scores the rows.
     #[arg(long, value_name = "NAME")]
     binding: String,
     /// Only the rows that satisfy a SQL condition.
     #[arg(long = "where", value_name = "EXPR")]
     condition: Option<String>,
-    /// Start the job and leave it to itself.
+    /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
 }

@@ -5,11 +5,11 @@ use clap::Args;
 use super::answer;
 use crate::{context::Context, failure::Result};
 
-/// Show how a job stands.
+/// Show the state and progress of a job.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job show 1")]
 pub(super) struct Show {
-    /// The job's number.
+    /// The job's id.
     job: u32,
 }
 
