@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use super::{context::Context, failure::Result, figures::bytes};
 use embergrid_client::BackupSummary;
 
-/// Write the rows, rolling histories, maps, models and bindings of a running cluster into a folder.
+/// Back up the rows, rolling histories, maps, models and bindings of a running cluster to a directory.
 ///
-/// Writes go on meanwhile; each partition is as it was at one moment. Users are not part of it.
+/// Writes continue during the backup; each partition is a snapshot of one moment. Users are not backed up.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
-    /// A folder on this machine: new, empty, or left by a backup that failed.
+    /// A directory on this machine: new, empty, or left over from a failed backup.
     folder: PathBuf,
-    /// Leave out the partitions and model files that no running node has, instead of failing.
+    /// Skip the partitions and model files that no running node has, instead of failing.
     #[arg(long)]
     skip_lost: bool,
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use super::{context::Context, failure::Result, shape};
 use embergrid_base::types::Key;
 
-/// Update a row where it lives, atomically, with SQL assignments.
+/// Update a row atomically on its node, with SQL assignments.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid execute accounts c-17 \"SET balance = balance + 25, updates = updates + 1\""
@@ -19,7 +19,7 @@ pub(super) struct Execute {
     /// `SET column = expression, ..`
     #[arg(value_name = "UPDATE")]
     update: String,
-    /// The affinity that the row was put with; it is part of the key.
+    /// The affinity that the row was written with; it is part of the key.
     #[arg(long)]
     affinity: Option<String>,
 }

@@ -18,26 +18,26 @@ const PATIENCE: Duration = Duration::from_secs(4);
 /// The answers are a few words.
 const MOST_BYTES: u64 = 64 << 10;
 
-/// Ask a node how it is, as container engines and scripts do: exit code 0 says yes.
+/// Check the health of a node, for container engines and scripts. Exit code 0 means that the check passed.
 ///
-/// Asks the first address alone, over HTTP: a node that is up but not ready serves little else.
+/// Only the first address is checked. The check uses HTTP, because a node that is up but not ready serves little else.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid health safe-to-stop")]
 pub(super) struct Health {
-    /// What to ask.
+    /// The check to run.
     #[arg(value_enum, default_value_t = Question::Ready)]
     question: Question,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Question {
-    /// Does the process answer?
+    /// The process responds.
     Live,
-    /// Can any rows be read and written through it?
+    /// The node can serve reads and writes for at least some rows.
     Ready,
-    /// May a rollout go on? Its replicas are complete, and no partition lacks a copy that it could have.
+    /// A rollout may continue: the node's replicas are complete, and no partition lacks a replica that it could have.
     Started,
-    /// Can it be stopped? No row would be lost, and the other nodes would go on.
+    /// The node can be stopped: no row would be lost, and the other nodes would keep running.
     SafeToStop,
 }
 

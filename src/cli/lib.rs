@@ -72,10 +72,10 @@ pub struct Cli {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Options of every command")]
 struct Global {
-    /// Print JSON: one object, or one a line for streams; errors too, on stderr.
+    /// Print JSON: one object, or one per line for streams. Errors are JSON too, on stderr.
     #[arg(long, global = true)]
     json: bool,
-    /// The cluster's client addresses; the first that answers is used.
+    /// The cluster's client addresses; the first that responds is used.
     #[arg(
         long,
         global = true,
@@ -86,8 +86,8 @@ struct Global {
         default_value = "127.0.0.1:7700"
     )]
     addr: Vec<String>,
-    /// Encrypt connections, and trust the authorities in this file: `embergrid cluster ca` prints those of a cluster. `system`
-    /// trusts those of the operating system.
+    /// Use TLS and trust the CA certificates in this file (`embergrid cluster ca` prints a cluster's).
+    /// `system` uses the operating system's trust store.
     #[arg(long, global = true, value_name = "FILE", env = "EMBERGRID_CA", hide_env_values = true)]
     ca: Option<OsString>,
 }

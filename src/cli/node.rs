@@ -21,10 +21,10 @@ use embergrid_server::Server;
 /// Files that the node needs beside its clients' connections: for peers, threads, models, and connections on their way out.
 const OWN_FILES: usize = 128;
 
-/// Run a node until Ctrl-C or SIGTERM; a second signal ends it at once.
+/// Run a node until Ctrl-C or SIGTERM; a second signal stops it immediately.
 ///
-/// Settings come from the file, from `EMBERGRID_SECTION__KEY` in the environment and from the command line; the later
-/// ones win. Prints its address once it serves.
+/// Settings come from the file, from `EMBERGRID_SECTION__KEY` environment variables and from the command
+/// line; later sources override earlier ones. The node prints its address when it starts serving.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid node --data-dir ./data --listen 127.0.0.1:7700")]
 pub(super) struct Node {

@@ -8,17 +8,17 @@ use serde_json::json;
 use super::{backup::answer, context::Context, failure::Result, figures::count};
 use embergrid_client::Restored;
 
-/// Fill a new cluster of any size from a backup.
+/// Restore a backup into a new cluster of any size.
 ///
-/// Rows keep their versions, scores and expiry times. The cluster refuses reads and writes until the restore is done. If
-/// it is interrupted, run it again, or give it up with `--abort`.
+/// Rows keep their versions, scores and expiry times. The cluster refuses reads and writes until the restore
+/// is done. If it is interrupted, run it again, or cancel it with `--abort`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid restore ./backups/monday")]
 pub(super) struct Restore {
-    /// A folder that `embergrid backup` has written.
+    /// A directory written by `embergrid backup`.
     #[arg(required_unless_present = "abort")]
     folder: Option<PathBuf>,
-    /// Give up a restore that is not done: drops what it has brought, which leaves the cluster empty.
+    /// Abort an unfinished restore. This drops everything restored so far and leaves the cluster empty.
     #[arg(long, conflicts_with = "folder")]
     abort: bool,
 }

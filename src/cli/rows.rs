@@ -14,7 +14,7 @@ use embergrid_base::types::{Result, TimeUnit};
 pub(super) enum FormatArg {
     /// Comma-separated, with a header.
     Csv,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Jsonl,
 }
 
@@ -50,25 +50,25 @@ pub(super) fn is_stream(path: &Path) -> bool {
 /// How a CSV file is written.
 #[derive(Clone, Debug, Args)]
 pub(super) struct DialectArgs {
-    /// What separates the cells [default: one of `,`, `;`, `|` and tab, as the header has it].
+    /// The cell delimiter [default: `,`, `;`, `|` or tab, detected from the header].
     #[arg(long, value_name = "CHAR", value_parser = character)]
     delimiter: Option<char>,
-    /// What marks decimals [default: `.`].
+    /// The decimal separator [default: `.`].
     #[arg(long, value_name = "CHAR")]
     decimal: Option<char>,
-    /// Words that stand for a missing value, as an empty cell does. A text in quotes is none of them.
+    /// Words that mean a missing value, like an empty cell. Quoted text never matches them.
     #[arg(long = "null", value_name = "WORD,..", value_delimiter = ',', allow_hyphen_values = true)]
     nulls: Vec<String>,
-    /// Columns of text in which these words mean themselves, as `NA` does for Namibia.
+    /// Text columns in which the `--null` words are ordinary values, such as `NA` for Namibia.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     verbatim: Vec<String>,
-    /// The time zone of times that do not say theirs, as `Europe/Paris`.
+    /// The time zone for times that have none, such as `Europe/Paris`.
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
-    /// The unit of times that are numbers since 1970: `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
+    /// The unit of numeric Unix timestamps: `s`, `ms`, `us` or `ns` [default: `ms`, if that is plausible].
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
-    /// The file's encoding, as `windows-1252` [default: UTF-8, or UTF-16 if the file says so].
+    /// The file's encoding, such as `windows-1252` [default: UTF-8, or UTF-16 if the file has a byte order mark].
     #[arg(long, value_name = "NAME")]
     encoding: Option<String>,
 }

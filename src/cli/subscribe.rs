@@ -18,25 +18,26 @@ use embergrid_client::{Event, EventKind};
 /// How long an event may take to be printed when the subscription is to end. If nobody reads what is printed, it would take for ever.
 const LAST_EVENT: Duration = Duration::from_secs(1);
 
-/// Print a map's rows that match, then every change, one a line, in order and with no gap.
+/// Print a map's matching rows, then every change: one event per line, in order and without gaps.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid subscribe screening --where \"malignant > 0.9\"")]
 pub(super) struct Subscribe {
     /// The map's name.
     map: String,
-    /// An SQL condition over the columns and `__key`; without it, every row.
+    /// An SQL condition over the columns and `__key` [default: all rows].
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
-    /// Only these kinds of events: `snapshot`, `added` (a row begins to match), `updated`, `removed` [default: all].
+    /// Print only these kinds of events: `snapshot`, `added` (a row starts to match), `updated`, `removed`
+    /// [default: all].
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     kinds: Vec<EventKind>,
-    /// Resume after this token: `--json` prints one with the last of the events that came together.
+    /// Resume after this token. `--json` prints a token with the last event of each batch.
     #[arg(long, value_name = "TOKEN")]
     from: Option<String>,
-    /// Only changes from now on, no snapshot first.
+    /// Skip the initial snapshot and print only new changes.
     #[arg(long, conflicts_with = "from")]
     no_snapshot: bool,
-    /// Stop after this many events of rows; markers are not counted.
+    /// Stop after this many row events; markers are not counted.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Stop after this many seconds.

@@ -13,11 +13,11 @@ use crate::{context::Context, failure::Result};
 use embergrid_base::types::{self, Error};
 use embergrid_client::{Map, Row};
 
-/// Read the values of the plain map `bench`; what is missing is written first.
+/// Benchmark reads from the plain map `bench`. Missing values are written first.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid bench get --callers 50 --requests 1000000 --batch 16")]
 pub(super) struct Get {
-    /// Bytes a value, where it is written first.
+    /// Size of each value that has to be written first.
     #[arg(long, value_name = "BYTES", default_value_t = 128)]
     value_size: usize,
     #[command(flatten)]

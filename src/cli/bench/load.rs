@@ -8,22 +8,23 @@ use embergrid_base::types::Error;
 /// How much load, and how it arrives.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Load {
-    /// Callers at work at the same time; each waits for its answer.
+    /// Number of concurrent callers. Each waits for a reply before its next call.
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub(super) callers: usize,
-    /// Connections that the callers share.
+    /// Number of connections, shared by the callers.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(super) connections: usize,
-    /// Threads that the callers share. More than one pays only where one has no time left.
+    /// Number of client threads. More than one helps only if a single thread is saturated.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(super) threads: usize,
-    /// Rows a call.
+    /// Rows per call.
     #[arg(long, value_name = "ROWS", default_value_t = 1)]
     pub(super) batch: usize,
-    /// Rows in all.
+    /// Total number of rows.
     #[arg(long, value_name = "ROWS", default_value_t = 100_000)]
     pub(super) requests: u64,
-    /// Open loop: rows a second, whether or not answers come. Latency then counts from when a call was due.
+    /// Send this many rows per second regardless of replies (open loop). Latency is then measured from each
+    /// call's scheduled time.
     #[arg(long, value_name = "ROWS/S")]
     pub(super) rate: Option<f64>,
 }

@@ -17,7 +17,7 @@ mod report;
 mod score;
 mod set;
 
-/// Put load on a cluster and measure it.
+/// Measure the throughput and latency of a cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid bench set --callers 50 --requests 1000000")]
 pub(super) struct Bench {

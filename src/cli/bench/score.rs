@@ -19,22 +19,23 @@ use embergrid_base::row::Writer;
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::{Map, Put};
 
-/// Write rows of a file to a bound map, each scored before it is acknowledged, also if the map has it already.
+/// Benchmark scored writes with rows from a file. Every row is scored before it is acknowledged, even if the
+/// map already has it.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid bench score --map payments --rows payments.csv --key id --requests 100000 --batch 64"
 )]
 pub(super) struct Score {
-    /// The bound map.
+    /// A map with a binding.
     #[arg(long)]
     map: String,
-    /// The rows (CSV or JSONL), written over and over.
+    /// A CSV or JSONL file. Its rows are written repeatedly.
     #[arg(long, value_name = "FILE")]
     rows: PathBuf,
-    /// The column that is the key.
+    /// The key column.
     #[arg(long, value_name = "COLUMN")]
     key: String,
-    /// Columns of the file that the map does not have.
+    /// Columns of the file to ignore because the map does not have them.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     ignore_columns: Vec<String>,
     #[command(flatten)]

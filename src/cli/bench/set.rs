@@ -13,11 +13,12 @@ use super::{
 use crate::{context::Context, failure::Result};
 use embergrid_client::Map;
 
-/// Write opaque values to the plain map `bench`, which is created if it is missing and stays.
+/// Benchmark writes of opaque values to the plain map `bench`. The map is created if needed, and is not
+/// dropped afterwards.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid bench set --callers 50 --requests 1000000 --value-size 128")]
 pub(super) struct Set {
-    /// Bytes a value.
+    /// Size of each value.
     #[arg(long, value_name = "BYTES", default_value_t = 128)]
     value_size: usize,
     #[command(flatten)]

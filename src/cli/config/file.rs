@@ -11,104 +11,109 @@ use embergrid_node::{runtime, telemetry};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The node's identity, its addresses and its cluster.
+    /// The node's identity, addresses and cluster membership.
     pub node: NodeSection,
-    /// Encryption of clients' connections.
+    /// TLS for client connections.
     pub tls: TlsSection,
-    /// Rows on disk.
+    /// Persistence of rows.
     pub storage: StorageSection,
-    /// Limits of one partition.
+    /// Per-partition limits.
     pub partition: PartitionSection,
-    /// How models run.
+    /// Model execution.
     pub scoring: ScoringSection,
-    /// Limits of models. A larger one is refused when it is deployed. The same on all nodes.
+    /// Model limits. A model that exceeds one is refused at deployment. Use the same values on all nodes.
     pub models: ModelsSection,
-    /// Limits of clients, and the names by which they call the node.
+    /// Client limits, and the host names that the node accepts.
     pub server: ServerSection,
     /// Logging to stderr.
     pub telemetry: telemetry::Options,
 }
 
-/// The node's identity, its addresses and its cluster.
+/// The node's identity, addresses and cluster membership.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSection {
-    /// Folder for rows, maps, models, bindings and the node's id. Without it they end with the process.
+    /// Data directory for rows, maps, models, bindings and the node's id. Without one they are lost when the
+    /// process exits.
     pub data_dir: Option<PathBuf>,
     /// Name of the node; by default it is derived from the id.
     pub name: Option<String>,
-    /// Zone of the node: a rack, a host or a data centre. The replicas of a partition lie in different zones where there are
-    /// enough.
+    /// Zone of the node: a rack, a host or a data centre. The replicas of a partition are placed in different
+    /// zones if there are enough zones.
     pub zone: Option<String>,
     /// Address to listen on for clients.
     pub listen: String,
     /// Address to listen on for peers (UDP).
     pub peer_listen: String,
-    /// Whether clients beyond this machine may be served though the cluster has no users.
+    /// Whether to serve clients on other machines even if the cluster has no users.
     pub insecure: bool,
-    /// Address that clients are told; by default `listen`.
+    /// Address advertised to clients; by default `listen`.
     pub advertise: Option<String>,
-    /// Address that peers are told; by default `peer_listen`.
+    /// Address advertised to peers; by default `peer_listen`.
     pub peer_advertise: Option<String>,
-    /// Peer addresses of nodes of the cluster.
+    /// Peer addresses of the nodes to contact in order to join the cluster.
     pub seeds: Addresses,
-    /// Number of nodes that found the cluster together. A cluster that exists ignores it.
+    /// Number of nodes that bootstrap the cluster together. Ignored if the cluster already exists.
     pub expect: Option<u32>,
-    /// Number of partitions. Fixed when the cluster is founded.
+    /// Number of partitions. Fixed at bootstrap.
     pub partitions: u16,
-    /// Copies of each partition beside its primary. Fixed when the cluster is founded.
+    /// Number of replicas of each partition in addition to its primary. Fixed at bootstrap.
     pub backup_count: u8,
-    /// Replicas in sync, the primary included, without which a partition refuses writes; at most `backup_count` + 1.
-    /// Fixed when the cluster is founded.
+    /// Minimum number of in-sync replicas, including the primary, for a partition to accept writes; at most
+    /// `backup_count` + 1. Fixed at bootstrap.
     pub min_in_sync: u8,
-    /// Silence after which a node is considered dead and others take over. The same on all nodes.
+    /// Time without a message after which a node is considered dead and others take over. Use the same value
+    /// on all nodes.
     pub failure_timeout_ms: u32,
-    /// Time that a node which is told to end has for handing its partitions over; 0 ends it at once.
+    /// Time limit for handing partitions over at shutdown; 0 stops the node at once.
     pub drain_timeout_s: u32,
-    /// Time for which the cluster waits for a node with rows on disk that is told to end, before it copies its replicas
-    /// elsewhere. 0: the node hands them all over before it ends.
+    /// Time that the cluster waits for a node with rows on disk to return after a shutdown, before it copies
+    /// that node's replicas elsewhere. With 0, the node hands them all over before it stops.
     pub restart_wait_s: u32,
-    /// Whether `/health/started` waits until partitions have all their copies. Without it a rollout goes on at the risk of
-    /// losing rows.
+    /// Whether `/health/started` waits until all partitions are fully replicated. If not, a rollout continues
+    /// at the risk of losing rows.
     pub hold_rollout: bool,
-    /// Memory at which the node refuses writes that add bytes: `2 GiB`, or a share of the least of the machine's memory, the
-    /// limits of its control groups and `ulimit -v`.
+    /// Memory use at which the node refuses writes that add bytes: a size such as `2 GiB`, or a percentage of
+    /// the available memory (the smallest of physical memory, cgroup limits and `ulimit -v`).
     pub memory_limit: runtime::MemoryLimit,
-    /// Workers that share the partitions; by default one for each core.
+    /// Number of workers that share the partitions; by default one per core.
     pub workers: Option<usize>,
-    /// File for the audit log; by default `audit.log` in `data_dir`. Without either there is none.
+    /// Path of the audit log; by default `audit.log` in `data_dir`. If neither is set, there is no audit log.
     pub audit_file: Option<PathBuf>,
 }
 
-/// Encryption of clients' connections.
+/// TLS for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsSection {
-    /// `required` refuses requests without TLS, but for health checks and those from the node's own machine; `optional` takes both.
-    /// By default it is required where clients beyond this machine are served, unless `node.insecure` is set.
+    /// `required` refuses requests without TLS, except health checks and requests from the node's own
+    /// machine; `optional` accepts both. The default is `required` if the node serves other machines and
+    /// `node.insecure` is not set.
     pub mode: Option<TlsMode>,
-    /// Certificate chain that clients are shown: a PEM file, read anew when it changes. By default the node issues a certificate
-    /// under the cluster's authority, which `embergrid cluster ca` prints.
+    /// Certificate chain presented to clients: a PEM file, reloaded when it changes. By default the node
+    /// issues itself a certificate signed by the cluster CA, which `embergrid cluster ca` prints.
     pub certificate: Option<PathBuf>,
     /// Private key of `certificate`, a PEM file.
     pub key: Option<PathBuf>,
-    /// Authorities of clients, a PEM file. With it a client that uses TLS must show a certificate that one of them has signed.
+    /// CA certificates for client authentication, a PEM file. If set, a TLS client must present a certificate
+    /// signed by one of these CAs.
     pub client_ca: Option<PathBuf>,
 }
 
-/// Rows on disk.
+/// Persistence of rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StorageSection {
-    /// What an acknowledged write survives. `off`: no restart of all its nodes. `async`: any crash of processes; a loss of power
-    /// may take the last second. `sync`: a loss of power too. By default `async` with a `node.data_dir`, and `off` without.
+    /// The failures that an acknowledged write survives. `off`: it is lost if all its nodes restart. `async`:
+    /// it survives any process crash, but a power loss may lose the last second. `sync`: it also survives a
+    /// power loss. By default `async` with a `node.data_dir`, and `off` without.
     pub durability: Option<runtime::Durability>,
-    /// How far back the token of a subscription reaches, also across restarts: `90s`, `1h`, `7d`.
+    /// Maximum age of a token from which a subscription can resume, also across restarts: `90s`, `1h`, `7d`.
     pub retain: String,
-    /// Length of the log beyond which nothing is kept for subscriptions.
+    /// Maximum size of the log that is retained for subscriptions.
     pub retain_bytes: usize,
-    /// Seconds that a restarted node waits for silent nodes which may have a newer copy, first of the metadata, then of each
-    /// partition. After that it goes on with its own.
+    /// Time that a restarted node waits for unreachable nodes that may have a newer copy, first of the
+    /// metadata, then of each partition. After that it continues with its own copy.
     pub wait_for_copies_s: u64,
 }
 
@@ -127,13 +132,13 @@ impl Default for StorageSection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// Requests without it are taken, too.
+    /// Accept requests with or without TLS.
     Optional,
-    /// Requests without it are refused, but for health checks and those from the node's own machine.
+    /// Refuse requests without TLS, except health checks and requests from the node's own machine.
     Required,
 }
 
-/// Limits of one partition.
+/// Per-partition limits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PartitionSection {
@@ -145,24 +150,24 @@ pub struct PartitionSection {
     pub sessions: usize,
     /// Log entries kept in memory for subscriptions that resume.
     pub retained_entries: usize,
-    /// Bytes of the log entries kept for subscriptions that resume. Those of all partitions take an eighth of the memory limit
-    /// at most.
+    /// Bytes of the log entries kept for subscriptions that resume. All partitions together use at most an
+    /// eighth of the memory limit.
     pub retained_bytes: usize,
 }
 
-/// How models run.
+/// Model execution.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScoringSection {
     /// The tensor backend: `flex`; with the features of these names also `ndarray`, and with `gpu` `wgpu`.
     pub backend: String,
-    /// Threads of the pool for large batches; by default one less than there are cores.
+    /// Size of the thread pool for large batches; by default the number of cores minus one.
     pub threads: Option<usize>,
-    /// Expected time above which a batch runs in the pool instead of beside other operations.
+    /// Estimated run time above which a batch runs in the thread pool instead of inline with other operations.
     pub inline_us: u64,
 }
 
-/// Limits of models. A larger one is refused when it is deployed. The same on all nodes.
+/// Model limits. A model that exceeds one is refused at deployment. Use the same values on all nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ModelsSection {
@@ -176,37 +181,41 @@ pub struct ModelsSection {
     pub elements: usize,
     /// Iterations of all loops in one run.
     pub steps: usize,
-    /// Memory for the tensors of one run, within a quarter of `node.memory_limit`. A loaded model may take as much, and four times its files.
+    /// Memory for the tensors of one run, capped at a quarter of `node.memory_limit`. A loaded model may use
+    /// this much plus four times the size of its files.
     pub memory_bytes: usize,
     /// Elementary operations of one run, each about a nanosecond.
     pub work: usize,
 }
 
-/// Limits of clients, and the names by which they call the node.
+/// Client limits, and the host names that the node accepts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServerSection {
-    /// Length of a gRPC message, and of the body of an HTTP request.
+    /// Size of a gRPC message, or of the body of an HTTP request.
     pub frame_bytes: usize,
-    /// Length of the body of an HTTP request that holds a batch of rows, or tensors.
+    /// Size of the body of an HTTP request that holds a batch of rows, or tensors.
     pub batch_bytes: usize,
-    /// Operations of one session in progress.
+    /// Operations in progress per session.
     pub session_operations: usize,
-    /// Bytes of the operations of one session in progress.
+    /// Bytes of the operations in progress per session.
     pub session_bytes: usize,
-    /// Time for which a thread polls for the next request of a session before it sleeps, while requests come that fast. 0: never.
+    /// Time for which a thread busy-polls for a session's next request before it sleeps, as long as requests
+    /// arrive that fast. 0 disables polling.
     pub busy_poll_us: u32,
     /// Size of the files of one model.
     pub model_bytes: usize,
     /// Concurrent calls on one connection.
     pub calls: u32,
-    /// Connections of all clients. When there are so many, the one that has been idle for longest is closed for the next.
+    /// Total number of client connections. At the limit, the connection that has been idle longest is closed
+    /// to admit a new one.
     pub connections: usize,
-    /// Bytes that are being received from all clients: models, and the part over 16 KiB of each other request.
+    /// Total bytes being received from all clients. Models count in full, other requests only beyond their
+    /// first 16 KiB.
     pub receive_bytes: usize,
-    /// Names by which clients call the node, beside addresses, `localhost` and what the nodes advertise.
+    /// Host names that the node accepts, in addition to IP addresses, `localhost` and the nodes' advertised names.
     pub hosts: Addresses,
-    /// Credits of a subscriber in each partition. One pays for 256 bytes of rows that wait for it.
+    /// Flow-control credits per subscriber and partition. One credit covers 256 bytes of queued rows.
     pub subscriber_credits: u32,
 }
 

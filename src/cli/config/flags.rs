@@ -13,43 +13,45 @@ pub struct Flags {
     /// A TOML file with the node's settings.
     #[arg(long, value_name = "FILE", env = "EMBERGRID_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// Keeps rows, maps, models, bindings and the node's id here; without it they go with the process.
+    /// Store rows, maps, models, bindings and the node's id in this directory; without it they are lost on exit.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// When a write is acknowledged: at once, when the system has it, or when the disk has it [default: async with a data folder].
+    /// When to acknowledge a write: at once (off), after write() (async), or after fsync (sync) [default:
+    /// async with a data directory].
     #[arg(long, value_name = "MODE", value_parser = ["off", "async", "sync"])]
     pub durability: Option<String>,
-    /// Listens for clients here [default: 127.0.0.1:7700].
+    /// Address to listen on for clients [default: 127.0.0.1:7700].
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
-    /// Listens for peers here [default: 127.0.0.1:7701].
+    /// Address to listen on for peers [default: 127.0.0.1:7701].
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_listen: Option<String>,
-    /// Serves clients beyond this machine although the cluster has no users: whoever reaches the node can do everything.
+    /// Serve clients on other machines even if the cluster has no users. Anyone who can reach the node then
+    /// has full access.
     #[arg(long)]
     pub insecure: bool,
-    /// Whether clients must use TLS [default: where they come from other machines, unless `--insecure`].
+    /// Whether clients must use TLS [default: required for clients on other machines, unless `--insecure`].
     #[arg(long, value_name = "MODE")]
     pub tls: Option<TlsMode>,
-    /// Shows clients the certificate in this file instead of one of the cluster's authority.
+    /// Present the certificate in this file to clients, instead of one signed by the cluster CA.
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
     /// The certificate's private key.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Where clients are told to go [default: where it listens].
+    /// Address advertised to clients [default: the `--listen` address].
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Where peers are told to go [default: where it listens for them].
+    /// Address advertised to peers [default: the `--peer-listen` address].
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_advertise: Option<String>,
-    /// Nodes of the cluster to join.
+    /// Peer addresses of the cluster to join.
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
     pub seeds: Option<Vec<String>>,
-    /// Founds the cluster when this many nodes have met.
+    /// Bootstrap a new cluster once this many nodes have found each other.
     #[arg(long, value_name = "N")]
     pub expect: Option<u32>,
-    /// Prints the settings that result, as a TOML file, and ends.
+    /// Print the effective settings as TOML and exit.
     #[arg(long)]
     pub print_config: bool,
 }

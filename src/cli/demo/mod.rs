@@ -38,30 +38,31 @@ const LONGEST_S: u64 = 24 * 60 * 60;
 /// The most nodes of a demo: they share this machine.
 const MOST_NODES: i64 = 9;
 
-/// Score simulated card payments on a cluster inside this process, kill one of its nodes, and prove that nothing was lost.
+/// Score simulated card payments on a cluster inside this process, kill one of its nodes, and verify that
+/// nothing was lost.
 ///
-/// Payments are first written as fast as the nodes take them, which gives the throughput; then at half that rate, which
-/// gives the latency. While that load goes on, the busiest node is killed and the others take over. In the end a new client
-/// reads back every acknowledged payment, and its rolling features and its score are computed again, offline.
+/// The demo first writes payments as fast as possible to measure throughput, then at half that rate to
+/// measure latency. Under that load it kills the busiest node, and the others take over. Finally a new client
+/// reads back every acknowledged payment, and the demo recomputes its rolling features and its score offline.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid demo --seconds 10")]
 pub(super) struct Demo {
-    /// How long payments are streamed.
+    /// Duration of the payment stream, in seconds.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=LONGEST_S))]
     seconds: u64,
-    /// How many nodes; with one there is nothing to fail over to, and none is killed.
+    /// Number of nodes. With a single node there is no failover, so none is killed.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MOST_NODES))]
     nodes: u32,
-    /// Do not run the demo: write simulated payments to this CSV file.
+    /// Write simulated payments to this CSV file instead of running the demo.
     #[arg(long, value_name = "FILE")]
     write_payments: Option<PathBuf>,
-    /// How many payments are written.
+    /// Number of payments to write.
     #[arg(long, value_name = "N", default_value_t = 100_000, requires = "write_payments")]
     rows: u64,
-    /// Write the 30 inputs of the model, for a map without rolling features, instead of what a terminal knows.
+    /// Write the model's 30 inputs instead of the raw payment fields, for a map without rolling features.
     #[arg(long, requires = "write_payments")]
     precomputed: bool,
-    /// What the simulation is drawn from: the same seed gives the same payments.
+    /// Random seed of the simulation. The same seed gives the same payments.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
 }

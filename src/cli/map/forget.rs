@@ -8,9 +8,10 @@ use serde_json::json;
 use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
-/// Drop what rolling features keep of one entity, or of all that are idle. Rows stay.
+/// Delete the rolling history of one entity, or of all idle entities. Rows are not removed.
 ///
-/// The next event of a forgotten entity is its first. With `--idle` it asks first; if it is interrupted, run it again.
+/// The next event of a forgotten entity counts as its first. With `--idle` the command asks for confirmation;
+/// if it is interrupted, run it again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map forget payments card-17")]
 pub(super) struct Forget {
@@ -19,10 +20,10 @@ pub(super) struct Forget {
     /// The entity: a value of the map's affinity column.
     #[arg(allow_hyphen_values = true, required_unless_present = "idle", conflicts_with = "idle")]
     entity: Option<String>,
-    /// All entities whose newest event is at least so old, such as `30d`.
+    /// Forget all entities whose newest event is at least this old, such as `30d`.
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     idle: Option<Duration>,
-    /// Confirms that the histories of the idle entities are to be given up.
+    /// Do not ask for confirmation before deleting the histories of idle entities.
     #[arg(long)]
     yes: bool,
 }

@@ -31,13 +31,15 @@ const EXISTED: &str = "they keep the features of their first write, or its nulls
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load the corrected file into a new map";
 
-/// Load a CSV or JSONL file into a map; every row is acknowledged, with its scores where the map is bound.
+/// Load a CSV or JSONL file into a map. Every row is acknowledged, with its scores if the map has a binding.
 ///
-/// A file is checked whole before its first row is sent; stdin stops at the broken line. Of a file that `map export` wrote,
-/// scores and versions are passed over: the map's bindings score the rows, unless the map has them already with the same inputs.
+/// A file is validated in full before its first row is sent; a load from stdin stops at the first invalid
+/// line. Scores and versions in a file from `map export` are ignored: the map's bindings score the rows,
+/// unless the map already has them with the same inputs.
 ///
-/// For a map with rolling features, a file is sorted by event time, then key: in TMPDIR if it is large. Stdin is written in its
-/// own order. Rows that are too late to get features are stored and counted, and the command then fails.
+/// For a map with rolling features, a file is sorted by event time, then key; a large file is sorted in
+/// TMPDIR. Stdin is not sorted. Rows that are too late to get features are stored and counted, and the
+/// command then fails.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map load screening models/breast-cancer/data.csv --key id")]
 pub(super) struct Load {
@@ -45,7 +47,7 @@ pub(super) struct Load {
     map: String,
     #[command(flatten)]
     input: Input,
-    /// Leave broken lines and refused rows out, and count them, instead of stopping. A stray quote, a missing column
+    /// Skip and count invalid lines and refused rows instead of stopping. A stray quote, a missing column
     /// that a model reads, or a full node still stops the load.
     #[arg(long)]
     skip_errors: bool,

@@ -19,7 +19,7 @@ mod remove;
 mod size;
 mod update;
 
-/// Create maps, put rows, read, load and query them.
+/// Create maps, and write, read, load and query their rows.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map create screening --schema cluster/screening.schema.toml")]
 pub(super) struct Map {

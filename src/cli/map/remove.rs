@@ -8,10 +8,10 @@ use crate::{confirm::confirm, context::Context, failure::Result, figures::count,
 use embergrid_base::types::Key;
 use embergrid_client::{Map, Removal};
 
-/// Remove one row and print what it was, or remove all rows that match a condition.
+/// Remove one row and print its old version, or remove all rows that match a condition.
 ///
-/// With `--where` it asks first. A row that changes after it has matched is skipped. If the command is interrupted, some rows are
-/// gone: run it again.
+/// With `--where` the command asks for confirmation. A row that changes after it matched is skipped. If the
+/// command is interrupted, only some rows are removed: run it again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map remove screening 842302")]
 pub(super) struct Remove {
@@ -20,13 +20,13 @@ pub(super) struct Remove {
     /// The row's key.
     #[arg(allow_hyphen_values = true, required_unless_present = "predicate", conflicts_with = "predicate")]
     key: Option<String>,
-    /// The affinity that the row was put with; it is part of the key.
+    /// The affinity that the row was written with; it is part of the key.
     #[arg(long, conflicts_with = "predicate")]
     affinity: Option<String>,
     /// An SQL condition over the columns and `__key`, such as `time < now() - interval '30 days'`.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: Option<String>,
-    /// Confirms that the matching rows are to be given up.
+    /// Do not ask for confirmation before removing the matching rows.
     #[arg(long)]
     yes: bool,
 }

@@ -24,13 +24,15 @@ const LISTED_KEYS: usize = 1_000;
 
 /// Set some columns of existing rows from a CSV or JSONL file; no row is created.
 ///
-/// A line sets the columns that the header or its JSON object names; an empty cell sets null. Other columns, rolling features and
-/// the row's expiry stay. Of equal keys the last wins. Keys that no row has are reported, and are no failure. A file is checked
-/// whole before its first row is sent; stdin stops at the broken line. A refused update stops the command after its batch.
+/// Each line sets the columns named in the header or in its JSON object; an empty cell sets null. Other
+/// columns, rolling features and the row's expiry do not change. If a key occurs more than once, the last
+/// line wins. Keys that match no row are reported, but do not fail the command. A file is validated in full
+/// before its first row is sent; an update from stdin stops at the first invalid line. A refused update stops
+/// the command after its batch.
 ///
-/// The file may lack the map's affinity column. Its lines are then held in memory while the map's keys are scanned: once, and
-/// again for each further GiB. A key that several rows have is reported, and changes none. Where the affinity is no column, only
-/// the keys that are absent as they stand are looked up so.
+/// The file may omit the map's affinity column. Its lines are then held in memory while the map's keys are
+/// scanned, once per GiB of lines. A key that matches several rows is reported, and none of them changes. If
+/// the affinity is not a column, the scan looks only for keys that were not found as given.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map update payments labels.csv")]
 pub(super) struct Update {
@@ -38,7 +40,7 @@ pub(super) struct Update {
     map: String,
     #[command(flatten)]
     input: Input,
-    /// Leave broken lines and refused updates out, and count them, instead of stopping.
+    /// Skip and count invalid lines and refused updates instead of stopping.
     #[arg(long)]
     skip_errors: bool,
 }
