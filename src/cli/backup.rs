@@ -38,7 +38,7 @@ impl Backup {
     }
 }
 
-/// Prints the result of a backup or a restore, with what the backup lacks.
+/// Prints the result of a backup or a restore, and lists anything missing from the backup.
 pub(super) async fn answer(context: &Context, folder: &Path, mut object: Value, mut text: String) -> Result {
     let summary = BackupSummary::read(folder).await?;
     if !summary.skipped_partitions.is_empty() {

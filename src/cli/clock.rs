@@ -1,4 +1,4 @@
-//! The clock by which commands measure: they run at the edge, where nothing is replayed.
+//! The clock for measurements in commands. Commands are never replayed, so they may read real time.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! A question before rows are lost.
+//! The confirmation prompt of destructive commands.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -8,7 +8,8 @@ use super::{
 };
 use embergrid_base::types::Error;
 
-/// Goes on if the user says so: by `--yes`, or by an answer. Where nobody can be asked, it is wrong usage.
+/// Succeeds if the user confirms, with `--yes` or at the prompt. Without a terminal, a missing `--yes` is a
+/// usage error.
 pub(super) fn confirm(output: Output, yes: bool, loss: &str) -> Result {
     if yes {
         return Ok(());

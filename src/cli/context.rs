@@ -1,4 +1,4 @@
-//! What every command is given: how to speak, whom to ask.
+//! The context that all commands share: output settings and cluster addresses.
 
 use std::{
     fs,
@@ -11,14 +11,14 @@ use crate::config::is_loopback;
 use embergrid_base::types::{self, Error};
 use embergrid_client::{Client, Map, Tls};
 
-/// What every command is given.
+/// The context passed to every command.
 #[derive(Clone, Debug)]
 pub(super) struct Context {
-    /// Where data, hints and progress go.
+    /// The destination of data, hints and progress.
     pub(super) output: Output,
     /// The addresses to connect to, in the order of preference.
     addresses: Arc<[String]>,
-    /// The file with the authorities to trust.
+    /// The file with the trusted CA certificates.
     ca: Option<PathBuf>,
 }
 
@@ -27,7 +27,7 @@ impl Context {
         Context { output, addresses: addresses.into(), ca }
     }
 
-    /// Connects to the first address that answers.
+    /// Connects to the first address that responds.
     pub(super) async fn connect(&self) -> Result<Client> {
         self.connect_by(1).await
     }
@@ -44,7 +44,7 @@ impl Context {
         trust::read(self.ca.as_deref(), |name| std::env::var_os(name))
     }
 
-    /// Whether only a node of the cluster can answer: it is known by its certificate, or runs on this machine.
+    /// Whether the server's identity is assured, either by TLS or because it runs on this machine.
     pub(super) fn is_verified(&self) -> types::Result<bool> {
         Ok(self.tls()?.is_some() || self.addresses.iter().all(|address| is_loopback(address)))
     }
@@ -54,7 +54,7 @@ impl Context {
         Ok(self.connect().await?.map(name).await?)
     }
 
-    /// The address that is preferred.
+    /// The preferred address.
     pub(super) fn first_address(&self) -> &str {
         self.addresses.first().map_or("", String::as_str)
     }
@@ -64,7 +64,7 @@ impl Context {
         run(tokio::runtime::Builder::new_multi_thread(), command)
     }
 
-    /// The same on so many threads: with one, tasks need no waking across processors.
+    /// Runs a command on `threads` threads. A single thread avoids cross-core wakeups.
     pub(super) fn block_on_threads<T>(
         &self,
         threads: usize,

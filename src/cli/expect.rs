@@ -1,7 +1,7 @@
-//! `--expect`: a model's outputs, compared with columns that hold the predictions of its own library.
+//! `--expect`: compares a model's outputs with columns that hold predictions from the library that trained it.
 //!
-//! The columns hold numbers, as of `predict_proba`, or one column holds classes, as of `predict`. Which it is shows only after
-//! the last row, so both are counted.
+//! Either the columns hold numbers, as from `predict_proba`, or one column holds classes, as from `predict`.
+//! The two cases can be told apart only after the last row, so both comparisons run.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -11,23 +11,23 @@ use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::{ElementKind, OutputSignature};
 use embergrid_engine::golden::Tolerance;
 
-/// For numbers that went through 32-bit floats and a file's decimals.
+/// Allows for rounding to 32-bit floats and to the decimals in a file.
 pub(super) const TOLERANCE: Tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
-/// The most rows in a report.
+/// The maximum number of rows in a report.
 const SHOWN: usize = 10;
 
-/// A comparison under way. Places count the elements of all outputs of a row, in the model's order.
+/// A comparison in progress. Indices refer to the concatenated elements of a row's outputs, in the model's order.
 pub(super) struct Comparison {
     columns: Vec<String>,
     tolerance: Tolerance,
-    /// The place and the labels of the output of numbers; no labels if there is none.
+    /// The start index and the labels of the first float output; no labels if there is no such output.
     first: usize,
     labels: Vec<String>,
-    /// The place of the output that names the class.
+    /// The index of the output that holds the predicted class.
     class: Option<usize>,
-    /// With the place of each column; none if the columns do not fit the output.
+    /// The numeric comparison, with the index for each column; `None` if the columns do not fit the output.
     as_numbers: Option<(Vec<usize>, Report)>,
-    /// None once a cell was no class.
+    /// The class comparison; `None` once a cell was not a valid class.
     as_classes: Option<Report>,
 }
 
@@ -89,7 +89,7 @@ impl Comparison {
         }
     }
 
-    /// Compares one row: `scores` by place, `expected` by column. `row` names it in the report.
+    /// Compares one row. `scores` is in index order, `expected` in column order; `row` names the row in the report.
     pub(super) fn add(&mut self, row: &str, scores: &[Value], expected: &[Value]) {
         let scores: Vec<String> = scores.iter().map(text).collect();
         let expected: Vec<String> = expected.iter().map(text).collect();
@@ -116,7 +116,7 @@ impl Comparison {
         }
     }
 
-    /// The class that the model predicts; none if `expected` cannot be a class of it.
+    /// The predicted class; `None` if `expected` cannot be one of the model's classes.
     fn predicted_class(&self, scores: &[String], expected: &str) -> Option<String> {
         if let Some(at) = self.class {
             return scores
@@ -159,7 +159,7 @@ impl Report {
         self.worst.truncate(SHOWN);
     }
 
-    /// For people: that all rows agree, or those that differ most.
+    /// Formats the result: a confirmation that all rows agree, or a table of the worst rows.
     pub(super) fn text(&self) -> String {
         if self.worst.is_empty() {
             let what = if self.classes { "classes" } else { "scores" };
@@ -185,7 +185,7 @@ impl Report {
     }
 }
 
-/// The longest label that a column is named after, as `setosa` or `p_setosa`.
+/// Finds the longest label that a column is named after, such as `setosa` or `p_setosa`.
 fn named_label(column: &str, labels: &[String]) -> Option<usize> {
     let is_named = |label: &str| {
         column.strip_suffix(label).is_some_and(|rest| rest.is_empty() || rest.ends_with(['_', '.']))
@@ -197,7 +197,7 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A missing number is NaN, a bool 0 or 1.
+/// Parses a number. A missing value is NaN, and a bool is 0 or 1.
 fn number(text: &str) -> Option<f64> {
     match text.trim().to_lowercase().as_str() {
         "" | "null" => Some(f64::NAN),
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
     use embergrid_core::catalog::OutputRole;
 
-    /// By how much one row of three classes differs.
+    /// Compares one row of a three-class model, and returns the differences.
     fn differences(columns: &str, expected: &str) -> Result<Vec<f64>> {
         let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
         let output = OutputSignature::new("p", ElementKind::F32, OutputRole::Probabilities, split("a,b,c"));

@@ -1,29 +1,29 @@
-//! How a command failed, and the exit code that says so.
+//! Command failures and their exit codes.
 
 use std::{io, process::ExitCode};
 
 use super::output::Output;
 use embergrid_base::types::{Class, Error};
 
-/// What a command returns.
+/// The result of a command.
 pub(super) type Result<T = ()> = std::result::Result<T, Failure>;
 
-/// Why a command did not finish.
+/// The reason a command failed.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The cluster, a file or a check refused.
+    /// An error from the cluster, a file or a check.
     Refused(Error),
-    /// The arguments contradict each other in a way that only the command can see.
+    /// Invalid arguments that clap cannot detect.
     Usage(Error),
-    /// Nobody reads our output any more (`embergrid .. | head`): no news to anyone.
+    /// Stdout was closed (`embergrid .. | head`). This is not reported as an error.
     Closed,
-    /// The data printed says what is wrong; there is nothing to add (`model verify`).
+    /// The command's output already describes the problem (`model verify`).
     Told,
 }
 
 impl Failure {
-    /// Tells the user and gives the exit code: 0 done, 1 refused, 2 wrong usage, 3 unreachable, unavailable or
-    /// deadline.
+    /// Prints the error and returns the exit code: 0 done, 1 refused, 2 wrong usage, 3 unreachable,
+    /// unavailable or deadline.
     pub(super) fn report(self, output: Output) -> ExitCode {
         match self {
             Failure::Refused(error) => {
@@ -53,7 +53,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Errors of stdout. Files name themselves: see [`read_file`](super::context::read_file).
+/// Converts errors of stdout. File errors must include the path instead: see [`read_text`](super::context::read_text).
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {

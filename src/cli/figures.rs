@@ -1,4 +1,4 @@
-//! Figures for people: thousands separators and units. `--json` prints plain numbers.
+//! Human-readable numbers, with thousands separators and units. `--json` prints plain numbers.
 
 use indicatif::{BinaryBytes, HumanCount, HumanFloatCount};
 
@@ -22,9 +22,9 @@ pub(super) fn latency(us: f64) -> String {
     format!("{} ms", significant(us / 1e3))
 }
 
-/// How long something took, in seconds: `0.35 s`, `12.3 s`, `3 min 20 s`, `2 h 5 min`.
+/// A duration given in seconds: `0.35 s`, `12.3 s`, `3 min 20 s`, `2 h 5 min`.
 pub(super) fn duration(seconds: f64) -> String {
-    // What rounds to a minute is one.
+    // A value that would round to 60 s is shown as a minute.
     if seconds < 59.95 {
         return format!("{} s", significant(seconds));
     }
@@ -35,7 +35,7 @@ pub(super) fn duration(seconds: f64) -> String {
     }
 }
 
-/// Three significant digits, at most three of them behind the point: `1,240`, `12.3`, `0.142`.
+/// Three significant digits, with at most three decimals: `1,240`, `12.3`, `0.142`.
 pub(super) fn significant(number: f64) -> String {
     let decimals = match number.abs() {
         0.0..1.0 => 3,

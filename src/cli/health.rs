@@ -13,9 +13,9 @@ use tokio::{
 use super::{context::Context, failure::Result};
 use embergrid_base::types::{self, Error};
 
-/// An orchestrator asks often, and soon asks again.
+/// The timeout is short, because an orchestrator probes often.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// The answers are a few words.
+/// The maximum response size. Real responses are a few words long.
 const MOST_BYTES: u64 = 64 << 10;
 
 /// Check the health of a node, for container engines and scripts. Exit code 0 means that the check passed.
@@ -74,7 +74,8 @@ impl Question {
         }
     }
 
-    /// A no is a failure. That stopping is not safe is the answer of a node that is well: another exit code.
+    /// Converts a negative response into an error. "Not safe to stop" comes from a healthy node, so it gets a
+    /// different exit code.
     fn judge(self, answer: &Value) -> types::Result<()> {
         if answer[self.name().replace(' ', "_")] == json!(true) {
             return Ok(());
@@ -88,7 +89,7 @@ impl Question {
     }
 }
 
-/// One request on a connection of its own; gives all that was answered.
+/// Sends one request on a new connection, and returns the whole response.
 async fn exchange(address: &str, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
@@ -98,7 +99,7 @@ async fn exchange(address: &str, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// The object that a node answers with, if it is one: the status line says nothing beyond it.
+/// Parses the JSON object in an HTTP response. The status code adds no information, so it is ignored.
 fn read(words: &str) -> Option<Value> {
     let (head, body) = words.split_once("\r\n\r\n")?;
     let object = serde_json::from_str::<Value>(body).ok()?;

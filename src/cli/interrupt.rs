@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM: the first asks the command to end cleanly, the second ends the process at once.
+//! Ctrl-C and SIGTERM: the first signal requests a clean stop, the second exits the process immediately.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use tokio::sync::watch;
 
 use embergrid_base::types::{Error, Result};
 
-/// Tells a command that the user wants it to end.
+/// Notifies a command that the user wants to stop it.
 #[derive(Clone, Debug)]
 pub(super) struct Interrupt(watch::Receiver<bool>);
 
 impl Interrupt {
-    /// Begins to listen; until then a signal ends the process as it always does.
+    /// Installs the signal handlers. Until then, a signal terminates the process as usual.
     pub(super) fn listen() -> Result<Self> {
         let mut signals = Signals::new()?;
         let (asked, interrupt) = watch::channel(false);
@@ -24,18 +24,18 @@ impl Interrupt {
         Ok(Interrupt(interrupt))
     }
 
-    /// Whether the user has asked.
+    /// Whether a signal has arrived.
     pub(super) fn is_asked(&self) -> bool {
         *self.0.borrow()
     }
 
-    /// Returns once the user asks.
+    /// Waits for a signal.
     pub(super) async fn wait(&mut self) {
         // The sender lives as long as the runtime.
         let _ = self.0.wait_for(|asked| *asked).await;
     }
 
-    /// Sleeps, for less long if the user asks.
+    /// Sleeps for `length`, or until a signal arrives.
     pub(super) async fn sleep(&self, length: Duration) {
         let _ = tokio::time::timeout(length, self.clone().wait()).await;
     }

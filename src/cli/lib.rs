@@ -1,7 +1,7 @@
-//! The command line: one file a subcommand.
+//! The command line, with one file per subcommand.
 //!
-//! stdout is data; progress, hints and logs go to stderr. A command returns what it prints through [`Output`] and
-//! how it failed as a [`Failure`], which decides the exit code.
+//! stdout is data; progress, hints and logs go to stderr. A command prints through [`Output`] and returns
+//! errors as a [`Failure`], which determines the exit code.
 
 // The futures of the server nest deeper than the default limit.
 #![recursion_limit = "256"]
@@ -68,7 +68,7 @@ pub struct Cli {
     command: Command,
 }
 
-/// What every command understands.
+/// The options that every command accepts.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Options of every command")]
 struct Global {
@@ -118,7 +118,7 @@ impl Cli {
         Self::try_parse_from(&arguments).map_err(|error| Usage::new(error, &arguments))
     }
 
-    /// Runs the command to its end and reports how it went.
+    /// Runs the command, prints any error, and returns the exit code.
     pub fn run(self) -> ExitCode {
         let output = Output::new(self.global.json);
         let context = Context::new(output, self.global.addr, self.global.ca.map(PathBuf::from));

@@ -18,7 +18,7 @@ use embergrid_node::{
 };
 use embergrid_server::Server;
 
-/// Files that the node needs beside its clients' connections: for peers, threads, models, and connections on their way out.
+/// File descriptors reserved for peers, threads, models and closing connections. The rest are for clients.
 const OWN_FILES: usize = 128;
 
 /// Run a node until Ctrl-C or SIGTERM; a second signal stops it immediately.
@@ -45,7 +45,7 @@ impl Node {
 
 async fn serve(context: &Context, mut settings: Settings) -> Result {
     let mut interrupt = Interrupt::listen()?;
-    // The port comes first: whether it is free is known at once.
+    // Bind first, so that a port in use is reported at once.
     let server = Server::bind(&settings.listen).await?.called(settings.config.server.hosts.0.clone());
     let mut server = server.encrypted(settings.tls.clone())?;
     if let Some(file) = settings.audit_file.take() {
@@ -74,7 +74,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     let object =
         json!({ "addr": address.to_string(), "cluster": format!("{cluster:016x}"), "data_dir": data_dir });
     match context.output.answer(&object, text).map_err(Failure::from) {
-        // Nobody reads what a node prints: it serves all the same.
+        // Keep serving even if stdout is closed.
         Ok(()) | Err(Failure::Closed) => {}
         Err(failure) => return Err(failure),
     }

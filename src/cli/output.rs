@@ -1,4 +1,4 @@
-//! Where a command's words go: data to stdout, everything else to stderr.
+//! Command output: data goes to stdout, everything else to stderr.
 
 use std::{
     fmt::Display,
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use embergrid_base::types::{Error, visible};
 
-/// How this invocation speaks.
+/// The output mode of this invocation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Output {
     json: bool,
@@ -23,32 +23,33 @@ impl Output {
         Output { json }
     }
 
-    /// Whether data are printed as JSON.
+    /// Whether data is printed as JSON.
     pub(super) fn json(self) -> bool {
         self.json
     }
 
-    /// Whether a person sees stderr as it changes.
+    /// Whether output is interactive: stderr is a terminal and `--json` is off.
     pub(super) fn is_watched(self) -> bool {
         !self.json && io::stderr().is_terminal()
     }
 
-    /// Prints one answer: the object with `--json`, else the text. Flushed, so that a stream is read line by line.
+    /// Prints one result: the object with `--json`, otherwise the text. Flushes, so that a stream can be read
+    /// line by line.
     pub(super) fn answer(self, object: &impl Serialize, text: impl Display) -> io::Result<()> {
         let text = if self.json { serde_json::to_string(object)? } else { text.to_string() };
         let mut stdout = io::stdout().lock();
-        // Names and values may come from anybody.
+        // Names and values are untrusted, so escape control characters.
         writeln!(stdout, "{}", visible(&text))?;
         stdout.flush()
     }
 
-    /// Says something beside the data.
+    /// Prints a message on stderr.
     pub(super) fn note(self, text: impl Display) {
-        // A closed stderr leaves nobody to tell.
+        // If stderr is closed, there is nowhere to report the error.
         let _ = writeln!(io::stderr().lock(), "{}", visible(&text.to_string()));
     }
 
-    /// Says what went wrong and what to do about it.
+    /// Prints an error and its hint.
     pub(super) fn error(self, error: &Error) {
         if self.json {
             let Error { class, message, hint } = error;
@@ -61,8 +62,8 @@ impl Output {
         }
     }
 
-    /// A progress bar over `total` things, or a counting spinner where the total is unknown. Hidden where nobody
-    /// watches: with `--json`, or when stderr is no terminal.
+    /// Creates a progress bar for `total` items, or a counting spinner if the total is unknown. It is hidden
+    /// with `--json`, or if stderr is not a terminal.
     pub(super) fn progress(self, total: Option<u64>, what: &'static str) -> ProgressBar {
         let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
         if !self.is_watched() {

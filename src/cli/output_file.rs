@@ -1,7 +1,7 @@
 //! Atomic replacement of a file: it is written under a temporary name, and renamed when it is complete.
 //!
-//! A file that cannot be renamed over (a mount point, a hard link, one in a read-only folder) is overwritten from the complete
-//! temporary file. Pipes, devices and open descriptors are written directly.
+//! A file that cannot be renamed over (a mount point, a hard link, a file in a read-only directory) is
+//! overwritten from the complete temporary file. Pipes, devices and open descriptors are written directly.
 
 use std::{
     fs::{self, File, Metadata},
@@ -11,20 +11,20 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-/// As many symbolic links as Linux follows.
+/// The maximum length of a chain of symbolic links, as in Linux.
 const MAX_LINKS: usize = 40;
 
 /// A file that a command writes. Dropping it without [`commit`](Self::commit) leaves the earlier file as it was.
 #[derive(Debug)]
 pub(super) enum OutputFile {
-    /// Has no contents to keep.
+    /// A pipe, device or descriptor, which is written directly.
     Stream(File),
-    /// `target` is no symbolic link.
+    /// A temporary file that will replace `target`, which is not a symbolic link.
     Staged { temporary: NamedTempFile, target: PathBuf },
 }
 
 impl OutputFile {
-    /// Fails where `File::create` would.
+    /// Opens `path` for writing. Fails in the same cases as `File::create`.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let is_special = fs::metadata(path).is_ok_and(|file| !file.is_file());
         let Some(target) = follow_links(path).filter(|_| !is_special) else {
@@ -48,7 +48,7 @@ impl OutputFile {
         Ok(OutputFile::Staged { temporary, target })
     }
 
-    /// Where to write.
+    /// The file to write to.
     pub(super) fn file(&self) -> &File {
         match self {
             OutputFile::Stream(file) => file,
@@ -56,7 +56,7 @@ impl OutputFile {
         }
     }
 
-    /// Puts what was written in the place of the earlier file.
+    /// Replaces the earlier file with the new contents.
     pub(super) fn commit(self) -> io::Result<()> {
         let OutputFile::Staged { temporary, target } = self else { return Ok(()) };
         temporary.as_file().sync_all()?;
@@ -73,7 +73,8 @@ pub(super) fn is_stdout(path: &Path) -> bool {
     ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| path == Path::new(name))
 }
 
-/// The end of a chain of symbolic links, which need not exist. None if it leads through an open descriptor, or in a circle.
+/// Resolves a chain of symbolic links; the target need not exist. Returns `None` for a cycle, or for a chain
+/// through an open descriptor.
 fn follow_links(path: &Path) -> Option<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
@@ -92,7 +93,8 @@ fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Gives a new file the owner and the permissions of the earlier one. False if it cannot take that one's place.
+/// Copies the owner and permissions of the earlier file to the new one. Returns false if a rename cannot
+/// replace the earlier file.
 fn inherit(new: &File, earlier: &Metadata) -> bool {
     #[cfg(unix)]
     {
@@ -104,7 +106,8 @@ fn inherit(new: &File, earlier: &Metadata) -> bool {
     new.set_permissions(earlier.permissions()).is_ok()
 }
 
-/// Copies `source` over `target`. What makes the file longer comes first, so that a full disk leaves it as it was.
+/// Copies `source` over `target`. The part that extends the file is written first, so that a full disk leaves
+/// the old contents intact.
 fn overwrite(target: &Path, mut source: &File) -> io::Result<()> {
     let mut target = File::options().write(true).open(target)?;
     let (old_len, new_len) = (target.seek(SeekFrom::End(0))?, source.metadata()?.len());

@@ -1,4 +1,4 @@
-//! The reference of commands, written from clap's tree.
+//! Generates the command reference from clap's command tree.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -29,7 +29,7 @@ fn reference_of_commands() {
     expect_file!["../docs/reference/commands.md"].assert_eq(&page);
 }
 
-/// A section for each command that does something; groups have none.
+/// Writes a section for each leaf command. Command groups get none.
 fn describe(page: &mut String, command: &Command) -> fmt::Result {
     if command.has_subcommands() {
         let commands = command.get_subcommands().filter(|command| command.get_name() != "help");
@@ -45,7 +45,7 @@ fn describe(page: &mut String, command: &Command) -> fmt::Result {
     writeln!(page, "\n```sh\n{}\n```", example.trim_start_matches("Example:").trim())
 }
 
-/// The command's own arguments, or those that it shares with all others.
+/// Writes the table of the command's own arguments, or of the global ones if `shared`.
 fn arguments(page: &mut String, command: &Command, shared: bool) -> fmt::Result {
     let shown = command.get_arguments().filter(|argument| {
         argument.is_global_set() == shared
@@ -84,7 +84,7 @@ fn listed(values: impl IntoIterator<Item = impl Display>) -> String {
     values.into_iter().map(|value| format!("`{value}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// clap takes the last full stop off.
+/// Restores the final full stop, which clap removes.
 fn sentence(text: &str) -> String {
     match text.trim_end() {
         text if text.ends_with(['.', '?']) => text.to_owned(),

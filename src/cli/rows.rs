@@ -27,7 +27,7 @@ impl From<FormatArg> for Format {
     }
 }
 
-/// The `given` format, else what the name says. A [stream](is_stream) whose name says none is CSV.
+/// Returns the `given` format, or infers it from the file name. A [stream](is_stream) defaults to CSV.
 pub(super) fn choose_format(given: Option<FormatArg>, path: &Path) -> Result<Format> {
     match given.map_or_else(|| Format::of(path), |given| Ok(given.into())) {
         Err(_) if is_stream(path) => Ok(Format::Csv),
@@ -47,7 +47,7 @@ pub(super) fn is_stream(path: &Path) -> bool {
     is_stdin(path) || is_descriptor || fs::metadata(path).is_ok_and(|file| !file.is_file() && !file.is_dir())
 }
 
-/// How a CSV file is written.
+/// The options that describe a CSV dialect.
 #[derive(Clone, Debug, Args)]
 pub(super) struct DialectArgs {
     /// The cell delimiter [default: `,`, `;`, `|` or tab, detected from the header].
@@ -80,7 +80,7 @@ impl DialectArgs {
     }
 }
 
-/// One character, or a name of the tab, which is hard to type.
+/// Parses one character. `\t` and `tab` stand for a tab, which is hard to type.
 fn character(text: &str) -> std::result::Result<char, std::char::ParseCharError> {
     if matches!(text, "\\t" | "tab") { Ok('\t') } else { text.parse() }
 }

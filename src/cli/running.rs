@@ -1,4 +1,4 @@
-//! A node, and the server through which clients use it.
+//! A running node together with its client server.
 
 use tokio::{sync::oneshot, task::JoinHandle};
 
@@ -8,7 +8,7 @@ use embergrid_node::runtime::{self, Grid, Node};
 use embergrid_server::Server;
 use embergrid_service::Limits;
 
-/// A node that serves.
+/// A node that is serving clients.
 pub(super) struct Running {
     node: Node,
     stop: oneshot::Sender<()>,
@@ -16,8 +16,8 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Starts a node that clients reach through `server`, each within `limits`; not if anybody could take over the cluster that
-    /// it finds.
+    /// Starts a node and serves its clients through `server`, within `limits`. Fails if the cluster that it
+    /// joins would be open to anyone.
     pub(super) async fn start(
         server: Server,
         options: runtime::Options,
@@ -39,17 +39,17 @@ impl Running {
             }
         }
         let (stop, stopped) = oneshot::channel();
-        // A sender that is gone stops the server too.
+        // Dropping the sender also stops the server.
         let serving = server.serve(node.grid(), limits, async { drop(stopped.await) });
         Ok(Running { node, stop, serving: tokio::spawn(serving) })
     }
 
-    /// What the node holds.
+    /// The handle to the node's data.
     pub(super) fn grid(&self) -> Grid {
         self.node.grid()
     }
 
-    /// Returns only if the node or its server ends by itself.
+    /// Waits until the node or its server stops unexpectedly, and returns the error.
     pub(super) async fn failure(&mut self) -> Error {
         let served = tokio::select! {
             served = &mut self.serving => served,
@@ -62,9 +62,9 @@ impl Running {
         }
     }
 
-    /// Ends clients' streams, then the node.
+    /// Closes client streams, then shuts the node down.
     pub(super) async fn shutdown(self) {
-        // A server that is gone needs no telling.
+        // Sending fails if the server has already stopped.
         let _ = self.stop.send(());
         if !self.serving.is_finished()
             && let Ok(Err(error)) = self.serving.await

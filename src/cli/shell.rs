@@ -1,6 +1,6 @@
-//! Commands for people to paste into a shell.
+//! Shell quoting for commands that users copy and paste.
 
-/// As a shell takes it for one word.
+/// Quotes `word` if needed, so that a shell reads it as one word.
 pub(super) fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./,=+:@%".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

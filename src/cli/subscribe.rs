@@ -15,7 +15,8 @@ use super::{
 use embergrid_base::types::{Error, Key};
 use embergrid_client::{Event, EventKind};
 
-/// How long an event may take to be printed when the subscription is to end. If nobody reads what is printed, it would take for ever.
+/// The time allowed for printing the last event at shutdown. Without a limit, a write to an unread pipe would
+/// block forever.
 const LAST_EVENT: Duration = Duration::from_secs(1);
 
 /// Print a map's matching rows, then every change: one event per line, in order and without gaps.
@@ -66,7 +67,7 @@ impl Subscribe {
             sleep(LAST_EVENT).await;
             std::process::exit(0);
         });
-        // Being stopped is how a subscription ends: no failure.
+        // A signal or timeout is the normal end of a subscription, not a failure.
         tokio::select! {
             done = self.print(context) => done,
             _ = end => Ok(()),
@@ -102,7 +103,7 @@ fn print(context: &Context, event: &Event, is_plain: bool) -> Result {
         (Some(key), _) => {
             format!("{name} {key} {row}{}", event.row.as_ref().map(shape::origins).unwrap_or_default())
         }
-        // A bookmark has news for programs alone.
+        // Bookmarks are useful only to programs.
         (None, EventKind::Bookmark) if !context.output.json() => return Ok(()),
         (None, EventKind::Overrun) => {
             format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")

@@ -1,4 +1,5 @@
-//! The access token of a command: from the environment, as the command line is for everybody to see.
+//! Reads a command's access token from the environment. There is no flag, because other users can see a
+//! process's arguments.
 
 use std::{ffi::OsString, fs, io, path::Path};
 
@@ -8,13 +9,13 @@ use embergrid_client::AccessToken;
 
 const TOKEN: &str = "EMBERGRID_TOKEN";
 const FILE: &str = "EMBERGRID_TOKEN_FILE";
-/// What the operator has given to the node in the same container.
+/// The token file that the operator gave to the node in the same container.
 const GIVEN: &str = "EMBERGRID_ADMIN_TOKEN_FILE";
 
-/// The token in `EMBERGRID_TOKEN`, else in the file that `EMBERGRID_TOKEN_FILE` names.
+/// Reads the token from `EMBERGRID_TOKEN`, or else from the file named by `EMBERGRID_TOKEN_FILE`.
 ///
-/// A file that does not exist holds no token: a container names the place where its node would write one. The node writes none if
-/// the operator has given it one.
+/// A missing file is not an error: a container sets the variable to the path where its node would write a
+/// token, and the node writes none if the operator supplied one. The operator's token is used in that case.
 pub(super) fn read(variable: impl Fn(&str) -> Option<OsString>) -> Result<Option<AccessToken>> {
     let set = |name| variable(name).filter(|value| !value.is_empty());
     let parse = |name, text: &str| text.trim().parse().map(Some).map_err(|error: Error| error.within(name));

@@ -1,4 +1,4 @@
-//! Whom a command trusts, and what it shows: files that the command line or the environment names.
+//! Client TLS configuration: the trusted CAs and the client certificate, from flags and the environment.
 
 use std::{ffi::OsString, fs, path::Path};
 
@@ -8,10 +8,11 @@ use embergrid_client::Tls;
 
 const CERTIFICATE: &str = "EMBERGRID_CLIENT_CERT";
 const KEY: &str = "EMBERGRID_CLIENT_KEY";
-/// Stands for the authorities that the operating system trusts.
+/// The value of `--ca` that selects the operating system's trust store.
 const SYSTEM: &str = "system";
 
-/// Reads the authorities in the file `ca`, and the client's own certificate if one is named. No TLS without authorities.
+/// Reads the CA certificates in the file `ca`, and the client certificate if one is configured. Returns
+/// `None` (no TLS) without `ca`.
 pub(super) fn read(ca: Option<&Path>, variable: impl Fn(&str) -> Option<OsString>) -> Result<Option<Tls>> {
     let Some(ca) = ca.filter(|ca| !ca.as_os_str().is_empty()) else { return Ok(None) };
     let file = |path: &Path| fs::read(path).map_err(|error| unreadable(path, &error));

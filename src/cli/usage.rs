@@ -1,4 +1,4 @@
-//! Arguments that do not parse, and the help that was asked for.
+//! Reports argument errors and prints requested help.
 
 use std::{ffi::OsString, process::ExitCode};
 
@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use super::output::Output;
 use embergrid_base::types::Error;
 
-/// What there is to say instead of running a command.
+/// A usage error, or the help or version text, to print instead of running a command.
 #[derive(Debug)]
 pub struct Usage {
     error: clap::Error,
@@ -15,12 +15,12 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// `arguments` did not parse, so whether JSON was asked for is read off them as they are.
+    /// Parsing failed, so `--json` is looked up in the raw `arguments`.
     pub(super) fn new(error: clap::Error, arguments: &[OsString]) -> Self {
         Usage { error, json: arguments.iter().any(|argument| argument == "--json") }
     }
 
-    /// Prints the help on stdout, or what is wrong on stderr; gives the exit code, 0 or 2.
+    /// Prints the help on stdout or the error on stderr, and returns the exit code, 0 or 2.
     pub fn report(self) -> ExitCode {
         let asked = matches!(self.error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
         if self.json && !asked {
@@ -28,14 +28,14 @@ impl Usage {
             let (message, hint) = split(&text);
             Output::new(true).error(&Error::invalid(message.to_owned()).hint(hint.to_owned()));
         } else {
-            // A closed stdout or stderr leaves nobody to tell.
+            // If the stream is closed, there is nowhere to report the error.
             let _ = self.error.print();
         }
         if asked { ExitCode::SUCCESS } else { ExitCode::from(2) }
     }
 }
 
-/// What is wrong stands in clap's first paragraph; the usage and where to read more after it.
+/// Splits clap's text into the error (its first paragraph) and a hint (the usage and the pointer to `--help`).
 fn split(text: &str) -> (&str, &str) {
     let text = text.trim().trim_start_matches("error: ");
     text.split_once("\n\n").unwrap_or((text, "see --help"))

@@ -29,7 +29,7 @@ static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Finds the callers of requests.
+/// Identifies the callers of requests.
 #[derive(Clone)]
 pub(super) struct Authenticator {
     pub(super) service: Service,
@@ -38,7 +38,7 @@ pub(super) struct Authenticator {
 }
 
 impl Authenticator {
-    /// Finds the caller of a request. A refusal is written to the audit log.
+    /// Identifies the caller of a request. A refusal is written to the audit log.
     pub(super) async fn caller(&self, request: &Parts) -> Result<Caller> {
         let connection = request.extensions.get::<Connection>();
         let (call, address) = (call_at(request.uri.path()), connection.and_then(|it| it.address));
@@ -50,13 +50,14 @@ impl Authenticator {
     }
 }
 
-/// The name of the call at a path, for the audit log. HTTP has keys in its paths, which belong in no log.
+/// Maps a path to a call name for the audit log. HTTP paths contain keys, which must not be logged.
 fn call_at(path: &str) -> &'static str {
     let method = path.strip_prefix("/embergrid.v1.").or_else(|| path.strip_prefix("/inference."));
     method.and_then(|method| METHODS.get(method)).map_or("HTTP", String::as_str)
 }
 
-/// Middleware that gives a gRPC call its caller. Without one, the request is refused in its own protocol.
+/// Middleware that attaches the caller to a gRPC request. If authentication fails, it refuses the request in
+/// the request's protocol.
 pub(super) async fn identify(
     State(authenticator): State<Arc<Authenticator>>,
     request: Request,
@@ -70,7 +71,7 @@ pub(super) async fn identify(
     Ok(Request::from_parts(head, body))
 }
 
-/// Refuses a request that others on the network can read, or change.
+/// Refuses a request that others on the network could read or modify.
 fn check_private(connection: Option<&Connection>) -> Result<()> {
     match connection {
         Some(connection) if !connection.is_private() => {

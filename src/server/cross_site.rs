@@ -1,8 +1,9 @@
-//! Protection against cross-site requests and DNS rebinding: what a web page of another origin has a browser send is refused.
+//! Protection against cross-site requests and DNS rebinding: refuses browser requests from pages of another origin.
 //!
-//! A browser sends some requests to any address without asking first, gRPC over HTTP/1.1 among them. And a page can have its own
-//! name lead to an address that only its reader can reach (DNS rebinding): then the browser takes the node for the page's own
-//! server. Both show in headers that no page can change.
+//! A browser sends some requests to any address without a CORS preflight, including gRPC over HTTP/1.1. A
+//! page can also make its own host name resolve to an address that only the visitor can reach (DNS
+//! rebinding); the browser then treats the node as the page's own server. Both attacks are visible in headers
+//! that a page cannot change.
 
 use axum::http::{
     HeaderMap, HeaderValue, Uri,
@@ -13,11 +14,12 @@ use axum::http::{
 use super::http::is_grpc;
 use embergrid_base::types::{Class, Error, Result};
 
-/// What a browser says of the page that sends a request. `none`: its user typed the address.
+/// The header in which a browser reports the relation of the requesting page to the server. `none` means that
+/// the user typed the address.
 const FETCH_SITE: &str = "sec-fetch-site";
 const OWN_SITES: [&[u8]; 2] = [b"same-origin", b"none"];
 
-/// Refuses what comes from a page of another origin, or calls the node by a name that is not its own.
+/// Refuses a request from a page of another origin, or for a host name that is not the node's.
 pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> bool) -> Result<()> {
     let called = called(uri, headers)?;
     if let Some(foreign) = called.iter().map(Authority::host).find(|host| !is_own(host)) {
@@ -26,7 +28,8 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> boo
     }
     let is_own_site = |site: &HeaderValue| OWN_SITES.contains(&site.as_bytes());
     let is_own_origin = |origin: &HeaderValue| is_same(origin, called.first());
-    // A reverse proxy may call the node otherwise than the page does: what the browser says of the two counts first.
+    // A reverse proxy may use a different host name than the page does, so `sec-fetch-site` takes precedence
+    // over `origin`.
     let is_foreign = match headers.contains_key(FETCH_SITE) {
         true => !headers.get_all(FETCH_SITE).iter().all(is_own_site),
         false => !headers.get_all(ORIGIN).iter().all(is_own_origin),
@@ -46,7 +49,7 @@ fn denied(message: String) -> Error {
     Error::new(Class::Denied, message)
 }
 
-/// What the request calls the node: HTTP/1.1 has it in a header, HTTP/2 and proxies in the address.
+/// The hosts that the request addresses: HTTP/1.1 uses the `host` header, HTTP/2 and proxies use the URI.
 fn called(uri: &Uri, headers: &HeaderMap) -> Result<Vec<Authority>> {
     let named = headers.get_all(HOST).iter().map(|host| Authority::try_from(host.as_bytes()));
     let named = uri.authority().cloned().map(Ok).into_iter().chain(named);
@@ -82,10 +85,10 @@ mod tests {
     const DROP: &str = "/embergrid.v1.Admin/DropMap";
     const ROW: &str = "/v1/maps/m/rows/1";
 
-    /// An address, headers, and how the request is refused.
+    /// A URI, headers, and the expected error class.
     type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], Option<Class>);
 
-    /// What becomes of a request with these headers, at a node that is called `grid` and `127.0.0.1`.
+    /// Checks a request against a node with the host names `grid` and `127.0.0.1`.
     fn outcome(uri: &str, headers: &[(&str, &str)]) -> Option<Class> {
         let header = |(name, value): &(&str, &str)| -> (HeaderName, HeaderValue) {
             (name.parse().unwrap(), value.parse().unwrap())
@@ -115,7 +118,7 @@ mod tests {
             (ROW, &[("host", "grid"), ("origin", "https://GRID")], None),
             (ROW, &[("host", "grid:443"), ("origin", "https://grid")], None),
             ("/metrics", &[HERE, ("sec-fetch-site", "none")], None),
-            // Simple requests: no preflight asks whether they may be sent.
+            // Simple requests, which a browser sends without a preflight.
             (DROP, &[HERE, ("content-type", "text/plain")], invalid),
             (DROP, &[HERE], invalid),
             ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", &[HERE, FORM], invalid),
@@ -127,10 +130,10 @@ mod tests {
             (ROW, &[HERE, ("origin", "http://127.0.0.1:3000")], denied),
             (ROW, &[HERE, ("sec-fetch-site", "same-site")], denied),
             (ROW, &[("host", "grid:7700"), ("origin", "http://grid")], denied),
-            // What a page says twice counts twice.
+            // Every value of a repeated header is checked.
             (ROW, &[HERE, ("origin", "http://127.0.0.1:7700"), ("origin", "http://evil.example")], denied),
             (ROW, &[("origin", "http://127.0.0.1:7700")], denied),
-            // DNS rebinding: the page's own name leads to the node.
+            // DNS rebinding: the page's host name resolves to the node.
             (ROW, &[("host", "evil.example:7700")], denied),
             (ROW, &[("host", "evil.example:7700"), ("origin", "http://evil.example:7700")], denied),
             ("http://evil.example:7700/embergrid.v1.Admin/DropMap", &[GRPC], denied),

@@ -1,6 +1,7 @@
 //! Middleware in front of every route, gRPC and HTTP alike.
 //!
-//! It wraps the router and is no layer within it: axum clones a route with all its layers, once for each layer and request.
+//! It wraps the router instead of being a layer inside it, because axum clones a route with all its layers,
+//! once for each layer and request.
 
 use std::{
     convert::Infallible,
@@ -34,14 +35,14 @@ use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{Clock, ReceiveBudget};
 use embergrid_service::stream::fault;
 
-/// A session's client may be silent for as long as it likes, and the session reserves memory for each frame.
+/// Exempt from the body limits: a session may be idle indefinitely, and reserves memory for each frame itself.
 const SESSION: &str = "/embergrid.v1.Grid/Session";
-/// A restore is as long as its backup, and is read only as fast as it is stored.
+/// Exempt from the body limits: a restore is as large as its backup, and is read only as fast as it is stored.
 const RESTORE: &str = "/embergrid.v1.Admin/Restore";
-/// What a connection may ask for that is one too many.
+/// The path prefixes that are allowed on a connection beyond the limit.
 const HEALTH: [&str; 2] = ["/health/", "/v2/health/"];
 
-/// The routes of a port, behind the checks of every request.
+/// The routes of a port, wrapped in the checks that apply to every request.
 #[derive(Clone)]
 pub(super) struct Entry(Arc<Admission>);
 
@@ -60,7 +61,7 @@ impl Entry {
         messages: Arc<MessageAdmission>,
         routes: Router,
     ) -> Self {
-        // With their state, handlers become services once and not for each request.
+        // `with_state` converts the handlers into services once, instead of on each request.
         Entry(Arc::new(Admission {
             hosts,
             budget,
@@ -86,7 +87,7 @@ impl Service<Request<tonic::body::Body>> for Entry {
 }
 
 impl Admission {
-    /// Lets a request in, or refuses it in its own protocol.
+    /// Admits a request, or refuses it in its own protocol.
     async fn admit(self: Arc<Self>, request: Request) -> Response<ResponseBody> {
         let is_grpc = http::is_grpc(request.headers());
         let active = request.extensions().get::<Connection>().map(Connection::begin);
@@ -99,7 +100,7 @@ impl Admission {
     }
 
     fn check(&self, request: &Request, active: Option<&ActiveRequest>) -> Result<()> {
-        // A browser has verified the host by the certificate where it uses TLS, and speaks no HTTP/2 where it does not.
+        // With TLS, a browser has verified the host against the certificate. Without TLS, a browser never uses HTTP/2.
         let is_encrypted =
             request.extensions().get::<Connection>().is_some_and(|connection| connection.is_encrypted);
         let is_own =
@@ -113,7 +114,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Has the request answered, unless its body does not arrive as it should.
+    /// Routes the request. Fails if its body arrives too slowly or exceeds the memory budget.
     async fn answer(&self, request: Request) -> Result<Response> {
         let (refuse, refused) = oneshot::channel();
         let share = Arc::new(self.budget.share());
@@ -134,7 +135,7 @@ impl Admission {
     }
 }
 
-/// The body of a response. Its request is under way until all of it is sent.
+/// The body of a response. The request counts as in flight until the whole body is sent.
 pub(super) struct ResponseBody {
     body: Body,
     _active: Option<ActiveRequest>,
@@ -172,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    /// Routes behind an entry whose budget is so many bytes.
+    /// Test routes behind an entry with a receive budget of `budget` bytes.
     fn behind_entry(budget: usize) -> Entry {
         let routes = Router::new()
             .route("/fault", get(async || -> StatusCode { panic!("a fault in a handler") }))

@@ -1,4 +1,4 @@
-//! Host names that a node answers to.
+//! The host names that a node accepts.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,32 +6,32 @@ use axum::http::uri::Authority;
 
 use embergrid_node::runtime::Grid;
 
-/// Endings of names that public DNS does not know, so that no stranger can own one: private networks, mDNS, Kubernetes.
+/// Suffixes outside public DNS, which an attacker cannot register: private networks, mDNS, Kubernetes.
 const PRIVATE: [&str; 3] = [".internal", ".local", ".svc"];
 
-/// The names by which a node is called.
+/// The allowlist of host names for a node.
 #[derive(Clone)]
 pub(super) struct Hosts {
-    /// Beside those that the cluster advertises.
+    /// The configured names, in addition to those that the cluster advertises.
     listed: Vec<String>,
-    /// It is reached from its own machine only, by a few names.
+    /// Whether the node listens on loopback only, in which case private network names are not accepted.
     is_on_loopback: bool,
-    /// None before the node has started: then nothing that it answers is worth a check.
+    /// `None` before the node has started. It serves nothing sensitive then, so all names are accepted.
     grid: Option<Grid>,
 }
 
 impl Hosts {
-    /// Of a node that listens at `address`.
+    /// The allowlist for a node that listens on `address`.
     pub(super) fn of(grid: Grid, address: SocketAddr, listed: Vec<String>) -> Self {
         Hosts { listed, is_on_loopback: address.ip().is_loopback(), grid: Some(grid) }
     }
 
-    /// Of a node that has not started yet.
+    /// Accepts all names, for a node that has not started yet.
     pub(super) fn any() -> Self {
         Hosts { listed: Vec::new(), is_on_loopback: true, grid: None }
     }
 
-    /// Whether the node is called so. Addresses are: a name that leads here is what a stranger may own.
+    /// Whether the node accepts this host. IP addresses are always accepted, because DNS rebinding needs a name.
     pub(super) fn contain(&self, host: &str) -> bool {
         let Some(grid) = &self.grid else { return true };
         is_address(host)
@@ -50,12 +50,12 @@ fn is_address(host: &str) -> bool {
     is_named(host, "localhost") || inner.unwrap_or(host).parse::<IpAddr>().is_ok()
 }
 
-/// Whether two names are the same. The last dot of a full one is left out at times.
+/// Compares two host names, ignoring case and the trailing dot of a fully qualified name.
 fn is_named(host: &str, name: &str) -> bool {
     host.trim_end_matches('.').eq_ignore_ascii_case(name.trim_end_matches('.'))
 }
 
-/// Whether the name is one of a private network, as that of a container or a service.
+/// Whether the name belongs to a private network, such as a container or service name.
 fn is_private(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     !host.contains('.') || PRIVATE.iter().any(|ending| host.ends_with(ending))
@@ -85,7 +85,7 @@ mod tests {
             ("example.org", false, false),
             ("127.0.0.1.evil.example", false, false),
             ("localhost.evil.example", false, false),
-            // Containers and services are called so, but nobody on the node's own machine calls it so.
+            // Container and service names, which clients do not use for a node on loopback.
             ("embergrid-1", false, true),
             ("embergrid.default.svc.cluster.local", false, true),
             ("embergrid.default.svc", false, true),

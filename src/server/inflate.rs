@@ -11,10 +11,10 @@ use embergrid_node::runtime::ReceiveShare;
 
 /// The highest compression ratio of DEFLATE.
 const MAX_RATIO: usize = 1_032;
-/// Bytes that are decompressed between two requests to the budget.
+/// The number of bytes decompressed between two charges to the budget.
 const STEP_BYTES: u64 = 64 << 10;
 
-/// Undoes an encoding. Stops once the result is longer than `most`, which the caller refuses.
+/// Decompresses a body. Stops once the result exceeds `max_bytes`; the caller must refuse such a result.
 pub(super) async fn inflate(
     encoding: &[u8],
     compressed: Bytes,

@@ -48,25 +48,25 @@ use embergrid_service::{Limits, Options, Service};
 
 /// HTTP/2 flow control: the bytes that a client may send ahead on one stream.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The same for one connection.
+/// HTTP/2 flow control: the bytes that a client may send ahead on one connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// A connection is pinged after so long without traffic, and closed if the answer takes as long.
+/// The idle time before a connection is pinged, and the timeout for the reply.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// Graceful shutdown: the time limit for requests under way.
+/// Graceful shutdown: the time limit for requests in flight.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
 /// A port that listens for clients.
 #[derive(Debug)]
 pub struct Server {
     listener: TcpListener,
-    /// Names by which clients may call the node, beside those that it advertises.
+    /// The host names to accept, in addition to the advertised ones.
     hosts: Vec<String>,
     audit_file: Option<PathBuf>,
     tls: TlsOptions,
 }
 
 impl Server {
-    /// Listens at `address`, as `host:port`.
+    /// Listens on `address`, given as `host:port`.
     pub async fn bind(address: &str) -> Result<Self> {
         let listener = TcpListener::bind(address).await.map_err(|error| match error.kind() {
             ErrorKind::AddrInUse => Error::conflict(format!("the address {address} is in use"))
@@ -77,19 +77,19 @@ impl Server {
         Ok(Server { listener, hosts: Vec::new(), audit_file: None, tls: TlsOptions::default() })
     }
 
-    /// Answers to these names too, beside addresses, `localhost` and what the nodes advertise.
+    /// Accepts these host names in addition to IP addresses, `localhost` and the nodes' advertised names.
     #[must_use]
     pub fn called(self, hosts: Vec<String>) -> Self {
         Server { hosts, ..self }
     }
 
-    /// Has administrative acts and refusals noted in this file.
+    /// Writes the audit log to this file.
     #[must_use]
     pub fn audited_in(self, file: PathBuf) -> Self {
         Server { audit_file: Some(file), ..self }
     }
 
-    /// Encrypts connections so. Refuses files that are missing or damaged.
+    /// Sets the TLS options. Fails if a file is missing or invalid.
     pub fn encrypted(self, tls: TlsOptions) -> Result<Self> {
         tls.check()?;
         Ok(Server { tls, ..self })
@@ -100,20 +100,20 @@ impl Server {
         self.tls.is_required
     }
 
-    /// The address where it listens.
+    /// The bound address.
     pub fn address(&self) -> Result<SocketAddr> {
         self.listener.local_addr().map_err(|error| Error::internal(format!("the listening socket: {error}")))
     }
 
-    /// The names and the address for the node's certificate, beside those that it knows itself.
+    /// The configured host names and the bound address, to be added to the node's certificate.
     fn names(&self) -> Result<Vec<String>> {
         let address = self.address()?.ip();
         let listening = Some(address).filter(|address| !address.is_unspecified());
         Ok(self.hosts.iter().cloned().chain(listening.map(|address| address.to_string())).collect())
     }
 
-    /// Serves a node until `stop` is ready. Then no connection is accepted, streams are ended, and requests under way may
-    /// finish within three seconds.
+    /// Serves a node until `stop` completes. Then it stops accepting connections, ends streams, and gives
+    /// requests in flight three seconds to finish.
     pub async fn serve(self, grid: Grid, limits: Limits, stop: impl Future<Output = ()>) -> Result<()> {
         let has_operators_certificate = self.tls.certificate.is_some();
         let options = Options { limits, audit_file: self.audit_file.clone(), has_operators_certificate };
@@ -130,7 +130,7 @@ impl Server {
         for runtime in lanes.runtimes() {
             let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
             let accepted = streams(accepted, tls.clone());
-            // Each thread has its own, so that threads do not contend for reference counts.
+            // Each thread has its own router, so that threads do not contend for reference counts.
             let routes = routes(grpc.clone(), Arc::new(authenticator.clone()));
             let messages = MessageAdmission::new(limits.frame_bytes)?;
             let entry = Entry::new(hosts.clone(), grid.receive_budget().clone(), messages, routes);
@@ -152,7 +152,7 @@ impl Server {
             () = stop => {
                 background.end_streams();
                 shutdown.cancel();
-                // Requests that have not finished by then end with their thread.
+                // Requests that have not finished by then are dropped with their thread.
                 let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving.join_all()).await;
                 Ok(())
             }

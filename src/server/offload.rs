@@ -10,11 +10,11 @@ use embergrid_service::stream::fault;
 /// A message up to this length is not worth a thread switch.
 const INLINE_BYTES: usize = 32 << 10;
 
-/// One long message for each core at a time: that bounds threads, and the memory that decoding takes.
+/// Allows one long message per core at a time, which bounds the threads and the memory used for decoding.
 static PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
 
-/// Does work on a message of about so many bytes: here if it is short, else on another thread.
+/// Runs `work` on a message of about `bytes` bytes: inline if it is short, otherwise on a blocking thread.
 pub(super) async fn offload<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T> + Send + 'static,

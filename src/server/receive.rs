@@ -1,4 +1,4 @@
-//! Protection against slow requests: bodies keep a minimum rate while they arrive, and share one memory budget.
+//! Protection against slow requests: bodies must arrive at a minimum rate, and share one memory budget.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -11,21 +11,21 @@ use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::{Clock, ReceiveShare};
 use embergrid_service::reservation::FREE_BYTES;
 
-/// The longest pause between two pieces of a body.
+/// The maximum pause between two chunks of a body.
 const PAUSE_US: u64 = 10_000_000;
-/// The slowest body. One that comes a byte at a time would hold its memory for ever.
+/// The minimum transfer rate. A body sent one byte at a time would hold its memory indefinitely.
 const LEAST_BYTES_PER_S: u64 = 8 << 10;
 
 /// The body of a request, while it arrives.
 pub(super) struct Receiving {
     pub(super) clock: Clock,
     pub(super) share: Arc<ReceiveShare>,
-    /// Ends the request, and tells the client why.
+    /// Aborts the request with an error for the client.
     pub(super) refuse: oneshot::Sender<Error>,
 }
 
 impl Receiving {
-    /// Passes the body on as it arrives.
+    /// Wraps the body, to enforce the rate and the budget as it arrives.
     pub(super) fn pass_on(self, body: Body) -> Body {
         let state = State { receiving: self, pieces: body.into_data_stream(), left_us: PAUSE_US, bytes: 0 };
         Body::from_stream(unfold(state, State::next))
@@ -35,7 +35,7 @@ impl Receiving {
 struct State {
     receiving: Receiving,
     pieces: BodyDataStream,
-    /// How long the client may pause now. Each piece earns it time, up to the longest pause.
+    /// The remaining pause allowance. Each chunk adds to it, up to the maximum pause.
     left_us: u64,
     bytes: usize,
 }
@@ -57,10 +57,10 @@ impl State {
                 .hint(format!("send at least {LEAST_BYTES_PER_S} bytes a second")),
         };
         if self.receiving.refuse.send(error).is_ok() {
-            // The request ends here, and this with it.
+            // The request is being aborted, which drops this future.
             pending::<()>().await;
         }
-        // It was answered before its body had arrived: nobody waits for the rest.
+        // The response was sent before the body had arrived, so the rest is not needed.
         None
     }
 

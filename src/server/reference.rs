@@ -1,4 +1,4 @@
-//! The references of routes, error classes, metrics and limits, written from the code.
+//! Generates the reference pages for routes, error classes, metrics and limits.
 
 use std::fmt::Write as _;
 
@@ -68,7 +68,7 @@ fn reference_of_metrics() {
         let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) else {
             continue;
         };
-        // The type stands in the line after it.
+        // The next line holds the type.
         let kind = lines.next().and_then(|line| line.rsplit(' ').next()).unwrap_or_default();
         writeln!(page, "| `{name}` | {kind} | {help} |").unwrap();
     }

@@ -40,7 +40,7 @@ impl Server {
             () = accept(&self.listener, &connections, vec![sender]) => started.await,
         };
         shutdown.cancel();
-        // Clients connect again, and reach the node itself.
+        // Clients reconnect, and then reach the started node.
         if tokio::time::timeout(SHUTDOWN_GRACE, serving).await.is_err() {
             tracing::debug!("a request from before the start has not ended in time");
         }

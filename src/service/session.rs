@@ -1,8 +1,9 @@
-//! A session of the SDK: one stream of frames with operations in, one of frames with replies out.
+//! An SDK session: an incoming stream of operation frames, and an outgoing stream of reply frames.
 //!
-//! Only the framing is here, and the life of the stream; the operations go through a [`Pipeline`]. All of it runs in the task
-//! that writes the replies, which is polled only while the connection has room for one. So back-pressure reaches a client that
-//! does not read its replies: no frame is taken from its stream.
+//! This module handles only framing and the stream's lifecycle; a [`Pipeline`] executes the operations.
+//! Everything runs in the task that writes the replies, which is polled only while the connection can accept
+//! another reply. This gives backpressure: if a client does not read its replies, no more frames are read
+//! from it.
 
 use std::{
     future::Future,
@@ -29,20 +30,21 @@ use embergrid_node::runtime::Grid;
 
 /// Timeout for the client's `hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a session does before other tasks of its thread have their turn, in bytes of updates that are parsed: some milliseconds.
+/// The work that a session does before it yields to other tasks, in bytes of parsed update text. This takes a
+/// few milliseconds.
 const TURN: usize = 4 << 10;
-/// What an operation counts beside the text of its update.
+/// The fixed cost of an operation in a turn, in addition to its update text.
 const OPERATION: usize = 4;
-/// About the memory of an operation under way, beside its key and value.
+/// The approximate memory of an operation in flight, excluding its key and value.
 const OPERATION_BYTES: usize = 256;
-/// Operations under way that take no more memory than this do not count against the budget.
+/// Operations in flight do not count against the memory budget while their total is at most this.
 const FREE_BYTES: usize = 256 << 10;
 
-/// The frames that a client sends, each with the memory that it has reserved.
+/// The frames that a client sends, each with its memory reservation.
 pub type Frames = BoxStream<'static, Result<(ClientFrame, Option<Reservation>)>>;
 
 impl Service {
-    /// Opens a session, or resumes one. `reserver` accounts for the operations that are under way.
+    /// Opens a session, or resumes one. `reserver` accounts for the operations in flight.
     ///
     /// # Errors
     /// `invalid` if the first frame has no `hello`, or does not arrive in time.
@@ -100,7 +102,7 @@ impl Service {
     }
 }
 
-/// One stream of a client's session: the frames of replies. Polling it executes the client's operations.
+/// The stream of reply frames of a client's session. Polling it executes the client's operations.
 pub struct Session {
     id: SessionId,
     grid: Grid,
@@ -111,17 +113,17 @@ pub struct Session {
     /// The operations of the last frame that wait for credit.
     ops: Elements,
     reserver: Reserver,
-    /// The memory of the operations that were under way before the last frame, and of that frame.
+    /// The memory reservations for the last frame, and for the operations in flight before it.
     reservations: Vec<Reservation>,
-    /// Whether a frame was taken since the operations under way were reserved for.
+    /// Whether a frame has arrived since memory was last reserved for the operations in flight.
     has_new_frame: bool,
-    /// What was done in this turn.
+    /// The work done in the current turn.
     spent: usize,
     pause: Pause,
     busy_poll: BusyPoll,
     has_said_goodbye: bool,
     caller: Caller,
-    /// Ready when the stream has to end, with the reason; `None` from then on.
+    /// Completes with the reason when the stream must end; `None` afterwards.
     stop: Option<Pin<Box<dyn Future<Output = Error> + Send>>>,
 }
 
@@ -134,7 +136,7 @@ impl Stream for Session {
             return Poll::Ready(Some(Ok(ServerFrame { welcome: Some(welcome), ..Default::default() })));
         }
         if !this.caller.is_valid() {
-            // What it has sent is not answered any more. The reason comes next.
+            // Discard the client's remaining operations. `stop` reports the reason below.
             this.ops = Elements::default();
             this.frames = None;
         }
@@ -192,14 +194,14 @@ impl Stream for Session {
 
 impl Session {
     fn wait_for_frame(&mut self) {
-        // Operations under way may need the processor, on another thread.
+        // Busy-poll only when idle: operations in flight may need the CPU on another thread.
         if self.pipeline.under_way() == 0 {
             self.busy_poll.begin_wait();
         }
     }
 
-    /// Moves the reservation from a frame that is used up to the operations under way. False if there is no memory for them:
-    /// the next frame has to wait for their answers.
+    /// Moves the reservation from a consumed frame to the operations in flight. Returns false if there is no
+    /// memory for them: the next frame must then wait for their answers.
     fn reserve_under_way(&mut self) -> bool {
         self.ops = Elements::default();
         let bytes = self.pipeline.bytes() + self.pipeline.under_way() * OPERATION_BYTES;
@@ -230,7 +232,7 @@ impl Session {
         !self.ops.is_empty() || self.pipeline.has_backlog()
     }
 
-    /// Executes operations of the last frame for as long as there is credit, and room for replies.
+    /// Executes operations of the last frame while there is credit, and buffer space for replies.
     fn execute(&mut self) -> std::result::Result<(), DecodeError> {
         if !self.has_operations() {
             return Ok(());

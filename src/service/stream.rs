@@ -1,4 +1,4 @@
-//! Streaming responses, of any protocol.
+//! Streaming responses, for any protocol.
 
 use std::panic::AssertUnwindSafe;
 
@@ -9,13 +9,13 @@ use futures_util::{
 
 use embergrid_base::types::{Error, Result};
 
-/// The messages of a response, until `ended` says why no more may come. An error is the last. Each is made when the
-/// connection asks for it: but for that one, nothing waits for a client that does not read.
+/// Streams `messages` until `ended` completes with an error. Any error ends the stream. Messages are produced
+/// on demand, so at most one is buffered for a client that does not read.
 pub fn until<T: Send + 'static>(
     messages: impl Stream<Item = Result<T>> + Send + 'static,
     ended: impl Future<Output = Error> + Send + 'static,
 ) -> BoxStream<'static, Result<T>> {
-    // The client is told of a panic: a stream that just ended would pass for a complete one.
+    // Report a panic as an error: a stream that simply ended would look complete.
     let messages =
         AssertUnwindSafe(messages).catch_unwind().map(|next| next.unwrap_or_else(|_| Err(fault())));
     let state = Some((Box::pin(messages), Box::pin(ended)));
@@ -30,7 +30,7 @@ pub fn until<T: Send + 'static>(
     }))
 }
 
-/// The error of a request that a panic has ended.
+/// The error for a request that panicked.
 pub fn fault() -> Error {
     Error::internal("a fault in the node has ended the request")
         .hint("the node's log has more; please report it")

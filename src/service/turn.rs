@@ -1,4 +1,5 @@
-//! Cooperative scheduling: a scan works for about a millisecond, then the other tasks of its thread have their turn.
+//! Cooperative scheduling: a scan works for about a millisecond (one turn), then yields to the other tasks of
+//! its thread.
 
 use std::{
     pin::Pin,
@@ -14,17 +15,17 @@ use tokio::{
 use embergrid_core::expr::{StepBudget, TURN_STEPS};
 
 thread_local! {
-    /// Held by the scan that is at work on this thread. Other tasks wait for one scan at a time, however many there are.
+    /// Held by the scan that is running on this thread, so that other tasks wait for only one scan at a time.
     static AT_WORK: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
-/// The pause of a stream between two turns: until the thread has read its sockets and run its other tasks. One `Pending` would not
-/// do: tonic sends what it has buffered then, and is polled again at once.
+/// A stream's pause between two turns. It lasts until the thread has polled its sockets and run its other
+/// tasks. A single `Pending` is not enough: tonic then flushes its buffer and polls again immediately.
 #[derive(Debug, Default)]
 pub(super) struct Pause(Option<JoinHandle<()>>);
 
 impl Pause {
-    /// Begins a pause, or looks whether it is over.
+    /// Starts a pause, or polls the current one.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let pause = self.0.get_or_insert_with(|| tokio::spawn(yield_now()));
         Pin::new(pause).poll(cx).map(|_| self.0 = None)
@@ -34,9 +35,9 @@ impl Pause {
 /// The turns of a scan.
 #[derive(Debug)]
 pub(super) struct Turns {
-    /// What is left of the present one.
+    /// The remaining budget of the current turn.
     steps: StepBudget,
-    /// None between two turns.
+    /// `None` between turns.
     permit: Option<OwnedSemaphorePermit>,
     begun: usize,
 }
@@ -49,12 +50,12 @@ impl Turns {
         turns
     }
 
-    /// The number of turns so far, about as many milliseconds of work.
+    /// The number of turns so far, which is roughly the work done in milliseconds.
     pub(super) fn count(&self) -> usize {
         self.begun
     }
 
-    /// Counts work that was done. Where that ends the turn, it returns in the next one; the scan may be dropped meanwhile.
+    /// Records work done. If that exhausts the turn, waits for the next one; the scan may be dropped while it waits.
     pub(super) async fn spend(&mut self, steps: u64) {
         self.steps.spend(steps);
         if self.steps.is_exhausted() {
@@ -64,9 +65,9 @@ impl Turns {
 
     async fn next(&mut self) {
         self.permit = None;
-        // Nobody closes the semaphore.
+        // The semaphore is never closed.
         self.permit = AT_WORK.with(Arc::clone).acquire_owned().await.ok();
-        // After the permit: whoever is given it would follow the last scan at once.
+        // Yield after acquiring the permit: otherwise this scan would run directly after the previous one.
         yield_now().await;
         self.steps = StepBudget::new(TURN_STEPS);
         self.begun += 1;

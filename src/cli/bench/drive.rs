@@ -1,8 +1,8 @@
-//! Callers that put load on a cluster, and what they measure.
+//! The load driver: concurrent callers and their measurements.
 //!
-//! Closed loop: a caller makes its next call when the last is answered. Open loop: calls fall due at a rate, whether
-//! or not answers come; latency counts from when a call was due, so a stall shows in every call it delayed (no
-//! coordinated omission).
+//! Closed loop: a caller makes its next call when the previous one returns. Open loop: calls are scheduled at
+//! a fixed rate regardless of replies. Latency is then measured from the scheduled time, so a stall affects
+//! every call that it delayed (no coordinated omission).
 
 use std::{
     ops::Range,
@@ -22,29 +22,29 @@ use crate::{clock::now, interrupt::Interrupt};
 use embergrid_base::types::{Error, Result};
 use embergrid_node::telemetry::cpu_us;
 
-/// What a caller does over and over.
+/// The operation that each caller repeats.
 pub(super) trait Work: Send + Sync + 'static {
-    /// Makes one call, over these rows of the run.
+    /// Makes one call for the given row numbers.
     fn call(&self, rows: Range<u64>) -> impl Future<Output = Answer> + Send;
 }
 
-/// How a call ended.
+/// The outcome of a call.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
-    /// Rows that were refused.
+    /// The number of refused rows.
     pub(super) refused: u64,
-    /// Why the first of them was.
+    /// The error of the first refused row.
     pub(super) refusal: Option<Error>,
 }
 
 impl Answer {
-    /// Of a call over one row.
+    /// The outcome of a single-row call.
     pub(super) fn of<T>(done: Result<T>) -> Self {
         let refusal = done.err();
         Answer { refused: refusal.is_some().into(), refusal }
     }
 
-    /// Of a call over `asked` rows, each with its own answer.
+    /// The outcome of a call with `asked` rows, each with its own result.
     pub(super) fn of_all<T>(asked: u64, done: Result<Vec<Result<T>>>) -> Self {
         match done {
             Err(refusal) => Answer { refused: asked, refusal: Some(refusal) },
@@ -58,23 +58,23 @@ impl Answer {
     }
 }
 
-/// What was measured.
+/// The measurements of a run.
 #[derive(Debug)]
 pub(super) struct Measured {
-    /// A call each, in nanoseconds.
+    /// Latency per call, in nanoseconds.
     pub(super) latency: Histogram<u64>,
-    /// Rows answered as asked.
+    /// The number of successful rows.
     pub(super) rows: u64,
-    /// Rows refused.
+    /// The number of refused rows.
     pub(super) refused: u64,
-    /// Why the first of them was.
+    /// The error of the first refused row.
     pub(super) refusal: Option<Error>,
     pub(super) elapsed: Duration,
-    /// Processor time of this process.
+    /// CPU time of this process.
     pub(super) cpu_us: u64,
 }
 
-/// The rows of a run, handed out call by call.
+/// Hands out the row numbers of a run, one batch per call.
 #[derive(Debug)]
 struct Tickets {
     next: AtomicU64,
@@ -88,19 +88,19 @@ impl Tickets {
         (first < self.rows).then(|| first..self.rows.min(first + self.batch))
     }
 
-    /// No more calls.
+    /// Stops handing out rows.
     fn stop(&self) {
-        // Far above any number of rows, and far from the end of u64.
+        // Larger than any row count, and too small to overflow.
         self.next.store(1 << 62, Relaxed);
     }
 }
 
-/// When the calls of an open loop fall due.
+/// The call schedule of an open loop.
 #[derive(Debug)]
 struct Pace {
     start: Instant,
     rows_per_s: f64,
-    /// One permit for each call that has fallen due and was not made yet.
+    /// One permit for each call that is due and has not started.
     due: Semaphore,
 }
 
@@ -109,8 +109,8 @@ impl Pace {
         self.start + Duration::from_secs_f64(row as f64 / self.rows_per_s)
     }
 
-    /// Gives out permits until the last row is due or the calls were stopped. On a thread of its own: the runtime's
-    /// timer is a millisecond coarse.
+    /// Releases permits until the last row is due or the run is stopped. Needs its own thread, because the
+    /// runtime's timer has a resolution of one millisecond.
     fn run(&self, tickets: &Tickets) {
         for first in (0..tickets.rows).step_by(tickets.batch as usize) {
             while let Some(wait) = self.at(first).checked_duration_since(now()).filter(|wait| !wait.is_zero())
@@ -125,7 +125,7 @@ impl Pace {
     }
 }
 
-/// Runs the load to its end, or until the user asks to stop.
+/// Runs the load until it is complete or interrupted.
 pub(super) async fn drive<W: Work>(
     work: Arc<W>,
     load: &Load,
@@ -165,7 +165,7 @@ pub(super) async fn drive<W: Work>(
     Measured::of(all, start.elapsed(), cpu_us() - cpu_before)
 }
 
-/// What one caller measured.
+/// The measurements of one caller.
 #[derive(Debug)]
 struct Tally {
     latency: Histogram<u64>,
@@ -186,7 +186,7 @@ impl<W: Work> Caller<W> {
         let mut tally = Tally { latency: empty(), rows: 0, refused: 0, refusal: None };
         loop {
             if let Some(pace) = &self.pace {
-                // Closed: stopped.
+                // The semaphore is closed when the run stops.
                 let Ok(permit) = pace.due.acquire().await else { return tally };
                 permit.forget();
             }
@@ -208,7 +208,7 @@ impl Tally {
         self.rows += asked - answer.refused;
         self.refused += answer.refused;
         self.refusal = self.refusal.take().or(answer.refusal);
-        // A call that was refused whole would flatter the figures: refusing is quick.
+        // Skip fully refused calls: refusals are fast and would make the latency look better.
         if answer.refused < asked {
             self.latency.saturating_record(took.as_nanos().try_into().unwrap_or(u64::MAX));
         }
@@ -229,7 +229,7 @@ impl Measured {
     }
 }
 
-/// Nanoseconds up to a minute, to a thousandth.
+/// An empty histogram of nanoseconds, up to one minute, with three significant digits.
 fn empty() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("constant bounds that fit each other")
 }

@@ -51,7 +51,7 @@ impl Work for Reads {
     }
 }
 
-/// A row that is not there was lost: it has been written.
+/// Treats a missing row as an error, because every key was written before the run.
 fn there(row: Option<Row>) -> types::Result<Row> {
     row.ok_or_else(|| {
         Error::not_found("a value that was written is not there").hint("was the map dropped meanwhile?")

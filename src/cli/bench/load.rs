@@ -1,11 +1,11 @@
-//! How much load, and how it arrives.
+//! The load options that all benchmarks share.
 
 use clap::Args;
 
 use crate::failure::{Failure, Result};
 use embergrid_base::types::Error;
 
-/// How much load, and how it arrives.
+/// The size, concurrency and rate of a load.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Load {
     /// Number of concurrent callers. Each waits for a reply before its next call.
@@ -30,7 +30,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// How many threads it needs. Refuses a load that is none.
+    /// Validates the options and returns the number of threads.
     pub(super) fn threads(&self) -> Result<usize> {
         let zero = [
             ("--callers", self.callers == 0),

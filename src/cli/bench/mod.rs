@@ -44,7 +44,7 @@ impl Bench {
     }
 }
 
-/// Runs a load, shows how it goes and prints what it came to.
+/// Runs a load with a progress bar, and prints the report.
 async fn measure<W: Work>(context: &Context, load: &Load, work: W) -> Result {
     let progress = context.output.progress(Some(load.requests), "rows");
     let measured = drive(Arc::new(work), load, Interrupt::listen()?, &progress).await;

@@ -9,27 +9,27 @@ use embergrid_client::Map;
 
 /// The map's name.
 pub(super) const MAP: &str = "bench";
-/// The most keys of a run: more rows than this write them again.
+/// The maximum number of distinct keys. A run with more rows reuses them.
 const MOST_KEYS: u64 = 1_000_000;
-/// Rows written together before the measurement.
+/// The batch size for filling the map before the measurement.
 const BATCH: u64 = 2048;
 
-/// The longest value, in bytes.
+/// The maximum value size, in bytes.
 const MOST_BYTES: usize = embergrid_base::row::MAX_ROW_BYTES;
 
-/// Opens the map, creating it where it is missing.
+/// Opens the map, and creates it if needed.
 pub(super) async fn open(context: &Context, load: &Load) -> Result<Map> {
     let client = context.connect_by(load.connections).await?;
     client.create_map(MAP, None).await?;
     Ok(client.map(MAP).await?)
 }
 
-/// How many different keys a run has.
+/// The number of distinct keys in a run.
 pub(super) fn keys(load: &Load) -> u64 {
     load.requests.min(MOST_KEYS)
 }
 
-/// A value of `bytes` bytes that does not compress to nothing.
+/// Builds a value of `bytes` bytes that is not trivially compressible.
 pub(super) fn value(bytes: usize) -> Result<Bytes> {
     if bytes > MOST_BYTES {
         return Err(

@@ -1,4 +1,4 @@
-//! What a run of the load generator came to.
+//! The report of a benchmark run.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{drive::Measured, load::Load};
 use crate::figures::{count, latency, whole};
 
-/// Rows a second, and a caller's call in percentiles.
+/// Throughput in rows per second, and call latency percentiles.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Report {
     ops_per_s: f64,
@@ -48,7 +48,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A percentile of nanoseconds, in microseconds.
+/// Reads a percentile from a histogram of nanoseconds, and converts it to microseconds.
 fn percentile(latency: &Histogram<u64>, share: f64) -> f64 {
     tenths(latency.value_at_quantile(share) as f64 / 1e3)
 }

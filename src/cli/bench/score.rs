@@ -91,7 +91,7 @@ impl Work for Scores {
     }
 }
 
-/// A row without a score is not what is measured here.
+/// Treats an unscored row as an error, because the benchmark measures scored writes.
 fn scored(put: Put) -> types::Result<Put> {
     if put.is_scored() {
         return Ok(put);

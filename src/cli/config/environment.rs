@@ -12,7 +12,7 @@ const PREFIX: &str = "EMBERGRID_";
 /// The environment of a process: names and values.
 pub(super) type Environment = Vec<(OsString, OsString)>;
 
-/// Puts what the environment says over what was there.
+/// Overrides `settings` with the values from the environment.
 pub(super) fn lay_over(environment: &Environment, settings: &mut Table) -> Result<()> {
     for (name, value) in environment {
         let Some((name, section, key)) = name.to_str().and_then(split) else { continue };
@@ -24,7 +24,7 @@ pub(super) fn lay_over(environment: &Environment, settings: &mut Table) -> Resul
     Ok(())
 }
 
-/// `EMBERGRID_NODE__DATA_DIR`: the whole, `node` and `data_dir`.
+/// Splits `EMBERGRID_NODE__DATA_DIR` into the full name, `node` and `data_dir`.
 fn split(name: &str) -> Option<(&str, String, String)> {
     let (section, key) = name.strip_prefix(PREFIX)?.split_once("__")?;
     let plain = |part: &str| {
@@ -33,7 +33,7 @@ fn split(name: &str) -> Option<(&str, String, String)> {
     (plain(section) && plain(key)).then(|| (name, section.to_lowercase(), key.to_lowercase()))
 }
 
-/// The value as the setting takes it: as text if it takes text, else as TOML.
+/// Parses a value: as a string if the setting accepts one, otherwise as TOML.
 fn read(name: &str, section: &str, key: &str, value: &str) -> Result<Value> {
     let document = |written: &str| format!("[{section}]\n{key} = {written}\n");
     let text = Value::String(value.to_owned());
@@ -49,7 +49,7 @@ fn read(name: &str, section: &str, key: &str, value: &str) -> Result<Value> {
     }
 }
 
-/// Refuses a setting that is none. The line is left out: it is one of a file that does not exist.
+/// Validates one setting. The error omits the line number, because the document is synthetic.
 fn check(name: &str, document: &str) -> Result<()> {
     let place = format!("the environment variable {name}");
     read_toml::<Config>(&place, document).map(|_| ()).map_err(|mut error| {

@@ -1,4 +1,4 @@
-//! The settings as users write them.
+//! The schema of the settings file.
 
 use std::path::PathBuf;
 
@@ -219,7 +219,7 @@ pub struct ServerSection {
     pub subscriber_credits: u32,
 }
 
-/// Addresses: a list, or text with commas.
+/// A list of addresses, written as an array or as a comma-separated string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Written")]
 pub struct Addresses(pub Vec<String>);

@@ -1,4 +1,4 @@
-//! The settings that the command line takes.
+//! The settings that have command-line flags.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use super::file::TlsMode;
 
-/// How a node runs: the command line's part of it.
+/// The flags of `embergrid node`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Flags {
     /// A TOML file with the node's settings.
@@ -57,7 +57,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Puts what was given over what was there.
+    /// Overrides `settings` with the flags that were given.
     pub(super) fn lay_over(&self, settings: &mut Table) {
         let text = |text: &String| Value::String(text.clone());
         let path = |path: &PathBuf| Value::String(path.to_string_lossy().into_owned());

@@ -1,7 +1,8 @@
-//! A node's settings: one section a component, read by the command line alone.
+//! Node settings, with one section per component. Only the command line crate reads them.
 //!
-//! What counts, from least to most: the defaults, the TOML file, `EMBERGRID_SECTION__KEY` in the environment, the
-//! command line. An unknown key is refused wherever it stands. The result is [`Settings`]: each component's options.
+//! Precedence, from lowest to highest: the defaults, the TOML file, `EMBERGRID_SECTION__KEY` environment
+//! variables, flags. An unknown key is an error in every source. The result is [`Settings`], which holds each
+//! component's options.
 
 mod environment;
 mod file;

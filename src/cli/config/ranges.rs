@@ -1,14 +1,14 @@
-//! The least and the greatest value of each numeric setting.
+//! The allowed range of each numeric setting.
 
 use std::fmt;
 
 use super::Config;
 use embergrid_base::types::{Error, Result};
 
-/// Stands for no upper limit: no machine has as much of anything.
+/// Stands for "no upper limit": larger than any real machine's resources.
 const UNLIMITED: usize = 1 << 40;
 
-/// A numeric setting, and between which values it lies.
+/// A numeric setting and its allowed range.
 #[derive(Debug)]
 pub(super) struct Range {
     /// `section.key`
@@ -69,7 +69,7 @@ pub(super) fn check(config: &Config) -> Result<()> {
     }
 }
 
-/// As the reference shows it.
+/// Formats the range for the settings reference.
 impl fmt::Display for Range {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.most {

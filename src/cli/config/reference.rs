@@ -1,4 +1,4 @@
-//! The reference of settings, written from their declarations, defaults and ranges.
+//! Generates the settings reference from the declarations, defaults and ranges.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use super::{Config, ranges::ranges};
 
-/// Where the sections are declared.
+/// The source files that declare the sections.
 const SOURCES: &[&str] = &[include_str!("file.rs"), include_str!("../../node/telemetry/logging.rs")];
 
 const HEAD: &str = "\
@@ -29,7 +29,7 @@ struct Field {
     says: String,
 }
 
-/// The fields of a struct. The source is laid out by rustfmt, and every field is documented: lints see to both.
+/// Parses the fields of a struct. Relies on rustfmt's layout and on a doc comment for every field; lints enforce both.
 fn fields(of: &str) -> Vec<Field> {
     let head = format!("pub struct {of} {{");
     let (_, body) = SOURCES.iter().find_map(|source| source.split_once(&head)).unwrap();
@@ -46,7 +46,7 @@ fn fields(of: &str) -> Vec<Field> {
     fields
 }
 
-/// A value with its unit, which the name ends with.
+/// Formats a value with the unit from its name's suffix.
 fn shown(name: &str, value: &Value) -> String {
     let number = value.as_integer().unwrap_or_default();
     match name.rsplit('_').next() {

@@ -1,4 +1,4 @@
-//! What a node must not do without a secret, without users, or without being told to.
+//! Safety checks: refuses configurations that need a cluster secret, users or an explicit `--insecure`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,14 +9,14 @@ use embergrid_node::control::FirstAdministrator;
 const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node is \
                            alone and listens on loopback only";
 
-/// Who can reach the client port, and what the node asks for because of it.
+/// The reachability of the client port, which determines the protection that the node requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exposure {
-    /// This machine alone. Clients need an access token once the cluster has users.
+    /// Reachable from this machine only. Clients need an access token once the cluster has users.
     Loopback,
-    /// Other machines. The cluster must have users.
+    /// Reachable from other machines. The cluster must have users.
     Network,
-    /// Other machines, and the operator asks for no protection: `--insecure`.
+    /// Reachable from other machines, with protection turned off by `--insecure`.
     Insecure,
 }
 
@@ -29,7 +29,7 @@ impl Exposure {
         }
     }
 
-    /// Who manages the users of a cluster that this node founds.
+    /// Chooses the first administrator of a cluster that this node bootstraps.
     pub(super) fn first_administrator(self, token: Option<AccessToken>) -> FirstAdministrator {
         match (token, self) {
             (Some(token), _) => FirstAdministrator::Given(token),
@@ -38,12 +38,12 @@ impl Exposure {
         }
     }
 
-    /// Whether clients must use TLS, unless the operator says otherwise.
+    /// Whether clients must use TLS by default.
     pub(super) fn requires_tls(self) -> bool {
         self == Exposure::Network
     }
 
-    /// Refuses to serve a cluster that anybody could take over. Otherwise says what is at risk, if anything.
+    /// Refuses to serve a cluster that anyone could take over. Otherwise returns a warning, if there is a risk.
     pub fn check(self, has_users: bool, requires_tls: bool) -> Result<Option<&'static str>> {
         match (self, has_users) {
             (Exposure::Loopback, _) => Ok(None),
@@ -68,7 +68,7 @@ impl Exposure {
     }
 }
 
-/// Refuses addresses that are none, and whatever needs a secret and has none.
+/// Refuses malformed addresses, and settings that need a cluster secret if there is none.
 pub(super) fn check(node: &NodeSection, has_secret: bool) -> Result<()> {
     let advertised = [("advertise", &node.advertise), ("peer_advertise", &node.peer_advertise)];
     let advertised = advertised.into_iter().filter_map(|(key, address)| Some((key, address.as_deref()?)));
@@ -100,7 +100,7 @@ fn check_alone(node: &NodeSection, listening: [(&str, &str); 2]) -> Result<()> {
     Ok(())
 }
 
-/// An address that stands for all of a machine's is no place to send clients to.
+/// Refuses to advertise a wildcard address, because nobody can connect to it.
 fn check_reachable(node: &NodeSection) -> Result<()> {
     let everywhere =
         |address: &str| address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified());
@@ -118,7 +118,7 @@ fn check_reachable(node: &NodeSection) -> Result<()> {
     Ok(())
 }
 
-/// Whether the host of `host:port` is this machine, whatever the network.
+/// Whether the host of `host:port` is `localhost` or a loopback address.
 pub(crate) fn is_loopback(address: &str) -> bool {
     let Some(host) = host(address) else { return false };
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

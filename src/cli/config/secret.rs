@@ -1,4 +1,4 @@
-//! Secrets from the environment: the cluster's, and the first administrator's.
+//! Secrets from the environment: the cluster secret and the first administrator's token.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -9,17 +9,18 @@ use std::{
 use super::environment::Environment;
 use embergrid_base::types::{AccessToken, Error, Result};
 
-/// The cluster's secret, and the variable that names its file.
+/// The variables for the cluster secret: its value, and the path of its file.
 pub(super) const SECRET: [&str; 2] = ["EMBERGRID_CLUSTER_SECRET", "EMBERGRID_CLUSTER_SECRET_FILE"];
-/// The secret before, while it is being changed.
+/// The variables for the previous secret, which is used during a rotation.
 pub(super) const PREVIOUS: [&str; 2] = ["EMBERGRID_PREVIOUS_SECRET", "EMBERGRID_PREVIOUS_SECRET_FILE"];
 const ADMIN_FILE: &str = "EMBERGRID_ADMIN_TOKEN_FILE";
 
-/// Below this a secret can be guessed.
+/// A shorter secret could be guessed.
 const LEAST_BYTES: usize = 16;
 const MOST_BYTES: usize = 4096;
 
-/// What every node of a cluster knows and nobody else, in one of two variables; none if none is set.
+/// Reads a cluster secret from the variable `plain`, or from the file named by the variable `file`. Returns
+/// `None` if neither is set.
 pub(super) fn read(environment: &Environment, [plain, file]: [&str; 2]) -> Result<Option<Vec<u8>>> {
     let secret = match (value(environment, plain), value(environment, file)) {
         (None, None) => return Ok(None),
@@ -37,7 +38,7 @@ pub(super) fn read(environment: &Environment, [plain, file]: [&str; 2]) -> Resul
     Ok(Some(secret.to_vec()))
 }
 
-/// The access token of the administrator that the cluster is founded with: the same on all nodes.
+/// Reads the first administrator's access token for bootstrap. It must be the same on all nodes.
 pub(super) fn administrator(environment: &Environment) -> Result<Option<AccessToken>> {
     let Some(path) = value(environment, ADMIN_FILE) else { return Ok(None) };
     let text = read_file(ADMIN_FILE, Path::new(path))?;

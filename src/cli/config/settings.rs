@@ -1,4 +1,4 @@
-//! Each component's options, composed.
+//! Builds each component's options from the configuration.
 
 use std::{
     ffi::OsString,
@@ -20,32 +20,32 @@ use embergrid_node::{runtime, telemetry};
 use embergrid_server::TlsOptions;
 use embergrid_service::Limits;
 
-/// Each component's options, and where to listen.
+/// The options of each component, and the listen address.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The settings they come from.
+    /// The configuration that the options were built from.
     pub config: Config,
-    /// Where clients are listened to.
+    /// The address of the client port.
     pub listen: String,
-    /// Who reaches them there.
+    /// The reachability of the client port.
     pub exposure: Exposure,
-    /// How clients' connections are encrypted.
+    /// TLS for client connections.
     pub tls: TlsOptions,
-    /// Where administrative acts and refusals are noted; none: nowhere.
+    /// The path of the audit log; `None` disables it.
     pub audit_file: Option<PathBuf>,
-    /// What the node is told.
+    /// The options of the node runtime.
     pub node: runtime::Options,
-    /// What one client may take up.
+    /// The limits on clients.
     pub server: Limits,
-    /// What is logged.
+    /// The logging options.
     pub telemetry: telemetry::Options,
 }
 
 impl Settings {
-    /// Composes the settings of a process: file, environment, command line.
+    /// Loads the settings from the file, the environment and the flags.
     ///
-    /// Refuses an unknown key with the nearest one and its place, values out of range, and what is not safe without a
-    /// cluster secret.
+    /// Refuses unknown keys (the error gives the location and the closest known key), values out of range,
+    /// and settings that are unsafe without a cluster secret.
     pub fn load(flags: &Flags, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self> {
         let environment = environment.into_iter().collect();
         let mut table = match &flags.config {
@@ -135,14 +135,14 @@ impl Settings {
         })
     }
 
-    /// Takes note of the address that is listened at: with port 0 only the system knows it.
+    /// Records the bound address. With port 0 it is known only after binding.
     pub fn listening_at(&mut self, address: SocketAddr) {
         if self.config.node.advertise.is_none() {
             self.node.advertise = address.to_string();
         }
     }
 
-    /// The settings as a TOML file. The secret is none of them.
+    /// Serializes the settings as TOML. Secrets are not included.
     pub fn to_toml(&self) -> Result<String> {
         toml::to_string(&self.config).map_err(|error| Error::internal(format!("the settings: {error}")))
     }
@@ -158,7 +158,7 @@ fn durability(config: &Config) -> Result<runtime::Durability> {
     }
 }
 
-/// An empty zone is none, as a template leaves it where a machine has no label.
+/// Validates a zone name. An empty one means no zone: templates produce it for machines without a label.
 fn zone(zone: Option<&str>) -> Result<Option<String>> {
     const MAX_BYTES: usize = 128;
     match zone {
@@ -200,7 +200,7 @@ fn read_file(path: &Path) -> Result<Table> {
     let place = path.display().to_string();
     let text = fs::read_to_string(path)
         .map_err(|error| Error::invalid(format!("the settings file `{place}` cannot be read: {error}")))?;
-    // Checked alone first: only here has a key a line.
+    // Check the file before merging, while errors can still give line numbers.
     read_toml::<Config>(&place, &text)?;
     read_toml(&place, &text)
 }

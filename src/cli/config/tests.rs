@@ -143,7 +143,7 @@ fn without_a_secret_a_node_is_alone_on_loopback() {
 #[test]
 fn a_node_is_told_of_the_others_and_of_the_copies() {
     let environment = [SECRET, ("EMBERGRID_NODE__BACKUP_COUNT", "2"), ("EMBERGRID_NODE__MIN_IN_SYNC", "3")];
-    // A node may be a seed of its own: all nodes can have the same settings.
+    // A node may list itself as a seed, so that all nodes can share their settings.
     let seeds = vec!["127.0.0.1:7701".to_owned(), "127.0.0.1:7711".to_owned()];
     let flags = Flags { seeds: Some(seeds.clone()), expect: Some(3), ..Flags::default() };
     let node = load(None, &environment, flags).unwrap().node;
@@ -253,7 +253,7 @@ fn a_node_that_others_reach_asks_for_users() {
         (Exposure::Network, None, Some(true), Some(false)),
         (Exposure::Insecure, Some(true), Some(true), Some(false)),
     ] {
-        // None: refused. Else whether something is at risk.
+        // `None` if refused, otherwise whether there is a warning.
         let checked =
             |has_users, requires_tls| exposure.check(has_users, requires_tls).ok().map(|risk| risk.is_some());
         let all = (checked(false, true), checked(true, false), checked(true, true));

@@ -1,4 +1,4 @@
-//! A subscriber to what looks like fraud.
+//! The demo's subscriber, which receives fraud alerts.
 
 use std::{
     sync::{
@@ -16,21 +16,21 @@ use embergrid_base::{
 };
 use embergrid_client::{Event, EventKind, Map, Row, Subscribe, Subscription};
 
-/// A payment above this is an alert.
+/// A payment with a score above this is an alert.
 pub(super) const THRESHOLD: f64 = 0.9;
-/// Alerts are shown no more often than this.
+/// The minimum interval between printed alerts.
 const SHOWN_EVERY: Duration = Duration::from_secs(1);
 
-/// The alerts that a subscription brought.
+/// The alerts received through the subscription.
 #[derive(Debug)]
 pub(super) struct Alerts {
     pub(super) seen: Marks,
-    /// Alerts that came again.
+    /// The number of duplicate alerts.
     pub(super) repeated: AtomicU64,
 }
 
 impl Alerts {
-    /// Subscribes, and listens in the background as long as the runtime lives.
+    /// Subscribes, and receives alerts in the background until the runtime shuts down.
     pub(super) async fn listen(map: &Map, live: Live) -> Result<Arc<Self>> {
         let what = Subscribe {
             predicate: Some(format!("{SCORE} > {THRESHOLD}")),
@@ -63,13 +63,13 @@ impl Alerts {
 
     fn count(&self, event: &Event) {
         let Some(id) = event.key.as_ref().map(id) else { return };
-        // After an overrun a snapshot brings alerts again: that is no alert twice.
+        // The snapshot after an overrun repeats alerts. Those do not count as duplicates.
         if !self.seen.mark(id) && event.kind == EventKind::Added {
             self.repeated.fetch_add(1, Relaxed);
         }
     }
 
-    /// Waits until all of `expected` alerts are there, or none has come for a while.
+    /// Waits until `expected` alerts have arrived, or until none has arrived for three seconds.
     pub(super) async fn settle(&self, expected: u64) {
         const PATIENCE: Duration = Duration::from_secs(3);
         let (mut seen, mut since) = (self.seen.count(), now());
@@ -96,7 +96,7 @@ fn describe(row: &Row) -> String {
     format!("{} pays {} in {}, {percent:.0} % fraud", text("card"), whole(number("amount")), text("country"))
 }
 
-/// The payment's id; every key is one.
+/// Extracts the payment id from a key. All keys of the demo are ids.
 fn id(key: &Key) -> i64 {
     match key.payload() {
         KeyRef::I64(id) => id,

@@ -1,4 +1,4 @@
-//! What the demo deploys, inside the binary: the payments model, its map and its binding.
+//! The payments model, schema and binding that the demo deploys, embedded in the binary.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use embergrid_base::types::Result;
 use embergrid_client::{Client, Deployment, Map};
 use embergrid_core::catalog::Manifest;
 
-/// A file of the version folder, by its path within it.
+/// Embeds a file, given its path within the model's version directory.
 macro_rules! version_file {
     ($path:literal) => {
         ($path, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../models/payments/1/", $path)))
@@ -25,11 +25,11 @@ const SAMPLES: [(&str, &[u8]); 3] = [
     version_file!("test_data_set_0/output_1.pb"),
 ];
 
-/// The map that payments go to.
+/// The map that stores the payments.
 pub(super) const MAP: &str = "payments";
 /// The score column that the binding fills.
 pub(super) const SCORE: &str = "fraud";
-/// The output of the model, and its element, that the score is.
+/// The model output, and the element of it, that holds the score.
 pub(super) const OUTPUT: (&str, &str) = ("probabilities", "fraud");
 
 /// The model's file.

@@ -1,4 +1,5 @@
-//! The proof: a fresh client reads back every acknowledged payment, and its features and its score are computed again, offline.
+//! The final check: a new client reads back every acknowledged payment, and its features and score are
+//! recomputed offline.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -20,34 +21,34 @@ use embergrid_client::{Map, Row};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Data, Format, Model, Options, Tensor};
 
-/// Whole cards are read back and scored together, until they have so many payments.
+/// The target number of payments per batch. A batch always holds all payments of its cards.
 const BATCH: usize = 1024;
-/// A score may differ from its recomputation by the last digits: sums are made in another order.
+/// A recomputed score may differ in the last digits, because sums are evaluated in a different order.
 const TOLERANCE: f32 = 1e-6;
-/// How long the scores of rows that were stored without one are waited for.
+/// The time limit for rows that were stored unscored to get their scores.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a new client found.
+/// The result of the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
-    /// Rows that are missing, or not as they were written.
+    /// Rows that are missing or differ from the payment sent.
     pub(super) lost: u64,
-    /// Rows with a rolling feature that does not follow from the card's payments before it.
+    /// Rows with a rolling feature that does not match the card's earlier payments.
     pub(super) wrong_features: u64,
-    /// Rows whose score is not the model's for their features.
+    /// Rows whose score differs from the model's output for their features.
     pub(super) wrong_scores: u64,
-    /// Payments that a subscription brought as alerts.
+    /// Payments that the subscription delivered as alerts.
     pub(super) alerts: u64,
-    /// Alerts that it did not bring.
+    /// Expected alerts that were not delivered.
     missed: u64,
-    /// Alerts of payments that are none.
+    /// Alerts for payments whose score is not above the threshold.
     false_alarms: u64,
-    /// Alerts that it brought again.
+    /// Alerts that were delivered more than once.
     repeated: u64,
 }
 
 impl Proof {
-    /// Compares the payments of whole cards with their rows, and marks those that are `alerts`.
+    /// Compares all payments of some cards with their rows, and adds the expected alerts to `alerts`.
     fn compare(
         &mut self,
         sent: &[Payment],
@@ -75,7 +76,7 @@ impl Proof {
         Ok(())
     }
 
-    /// Fails unless all is as it should be.
+    /// Fails if the check found any discrepancy.
     pub(super) fn verdict(&self) -> Result<()> {
         let Proof { lost, wrong_features, wrong_scores, alerts, missed, false_alarms, repeated } = self;
         if lost + wrong_features + wrong_scores + missed + false_alarms + repeated == 0 {
@@ -88,7 +89,7 @@ impl Proof {
     }
 }
 
-/// Reads back every payment of the seed that was acknowledged, and compares the alerts that came with their scores.
+/// Reads back every acknowledged payment, and checks the received alerts against the scores.
 pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
     let expected = Marks::below(MOST_PAYMENTS + 1);
@@ -97,7 +98,7 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {
-            // One wrong score fails the check: no more are waited for.
+            // One wrong score already fails the check, so stop waiting for more scores.
             let patience = if proof.wrong_scores == 0 { PATIENCE } else { Duration::ZERO };
             let rows = read_back(map, &batch, patience).await?;
             proof.compare(&batch, &rows, &scorer, &expected)?;
@@ -117,7 +118,7 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     Ok(proof)
 }
 
-/// The acknowledged payments, simulated again.
+/// Regenerates the acknowledged payments from the seed, grouped by card.
 fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
     let mut cards: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let payments = Simulator::new(seed).filter(|payment| acknowledged.has(payment.id));
@@ -127,7 +128,7 @@ fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
     cards
 }
 
-/// The rows of payments, once they all have scores or the patience is used up.
+/// Reads the rows of `payments`, and retries until all have scores or `patience` has elapsed.
 async fn read_back(map: &Map, payments: &[Payment], patience: Duration) -> Result<Vec<Option<Row>>> {
     let (keys, start) = (payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?, now());
     let is_unscored = |row: &Row| row.columns().is_ok_and(|row| value(row, bundle::SCORE) == Scalar::Null);
@@ -152,7 +153,8 @@ impl Stored<'_> {
     }
 }
 
-/// The number of one card's rows with a wrong feature. Retries reorder payments: the rows say in which order they were admitted.
+/// Counts one card's rows that have a wrong feature. Retries reorder payments, so the rows are first sorted
+/// by `__created`, their order of admission.
 fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     card.sort_by_cached_key(|one| {
         one.row.schema().column("__created").and_then(|column| one.row.i64(column))
@@ -165,15 +167,15 @@ fn wrong_features(card: &mut [Stored<'_>]) -> u64 {
     wrong
 }
 
-/// A column by its name; null if there is none.
+/// Reads a column by name; null if there is no such column.
 pub(super) fn value<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
     row.schema().column(name).map_or(Scalar::Null, |column| row.value(column))
 }
 
-/// The model, without the binding that feeds it in a node.
+/// Runs the model directly, without a node or a binding.
 struct Scorer {
     model: Model,
-    /// The place of the output among the model's, and of the element within it.
+    /// The index of the score's output, and of the element within that output.
     output: (usize, usize),
 }
 

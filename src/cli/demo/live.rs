@@ -1,4 +1,4 @@
-//! What a watcher sees while the demo runs, on stderr.
+//! The demo's progress display, on stderr.
 
 use std::{fmt::Display, time::Duration};
 
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::stream::Stream;
 use crate::{figures::whole, output::Output};
 
-/// The steps of the demo, and below them a line that follows the payments.
+/// Prints the demo's steps above a status line with the current payment rate.
 #[derive(Clone, Debug)]
 pub(super) struct Live {
     output: Output,
@@ -26,14 +26,14 @@ impl Live {
         Live { output, line }
     }
 
-    /// Says something above the line; nothing with `--json`.
+    /// Prints a message above the status line. Prints nothing with `--json`.
     pub(super) fn say(&self, what: &str, text: impl Display) {
         if !self.output.json() {
             self.line.suspend(|| self.output.note(format_args!("{what:12}  {text}")));
         }
     }
 
-    /// Follows the payments until dropped: a line that changes on a terminal, one a second elsewhere.
+    /// Reports the payment rate until dropped: in the status line on a terminal, otherwise as one line per second.
     pub(super) async fn follow(&self, stream: &Stream) -> ! {
         let every =
             if self.output.is_watched() { Duration::from_millis(250) } else { Duration::from_secs(1) };
@@ -55,7 +55,7 @@ impl Live {
         }
     }
 
-    /// Takes the line away.
+    /// Clears the status line.
     pub(super) fn finish(&self) {
         self.line.finish_and_clear();
     }

@@ -1,4 +1,4 @@
-//! Which payments something is true of: one bit each.
+//! An atomic bit set of payment ids.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub(super) struct Marks(Box<[AtomicU64]>);
 
 impl Marks {
-    /// No marks; ids below `bound` can be marked.
+    /// Creates an empty set for ids below `bound`.
     pub(super) fn below(bound: u64) -> Self {
         Marks((0..bound.div_ceil(64)).map(|_| AtomicU64::new(0)).collect())
     }
 
-    /// Marks an id; whether it was not marked before. Ids outside are never marked.
+    /// Marks an id, and returns true if it was not marked before. Ignores ids out of range.
     pub(super) fn mark(&self, id: i64) -> bool {
         self.word(id).is_some_and(|(word, bit)| word.fetch_or(bit, Relaxed) & bit == 0)
     }
@@ -22,7 +22,7 @@ impl Marks {
         self.word(id).is_some_and(|(word, bit)| word.load(Relaxed) & bit != 0)
     }
 
-    /// How many are marked.
+    /// The number of marked ids.
     pub(super) fn count(&self) -> u64 {
         self.0.iter().map(|word| u64::from(word.load(Relaxed).count_ones())).sum()
     }

@@ -1,4 +1,5 @@
-//! `embergrid demo`: nodes in this process, simulated payments, a node that is killed, and the proof that nothing was lost.
+//! `embergrid demo`: streams simulated payments to an in-process cluster, kills a node, and verifies that
+//! nothing was lost.
 
 mod alerts;
 mod bundle;
@@ -33,9 +34,9 @@ use nodes::Nodes;
 use report::Report;
 use stream::Stream;
 
-/// The longest demo, in seconds.
+/// The maximum duration, in seconds.
 const LONGEST_S: u64 = 24 * 60 * 60;
-/// The most nodes of a demo: they share this machine.
+/// The maximum number of nodes. They all share this machine.
 const MOST_NODES: i64 = 9;
 
 /// Score simulated card payments on a cluster inside this process, kill one of its nodes, and verify that

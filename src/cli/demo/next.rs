@@ -1,10 +1,10 @@
-//! What to try after the demo: such payments in a node of one's own.
+//! The next steps printed after the demo: loading simulated payments into the user's own node.
 
 use std::{env, path::Path};
 
 use crate::shell::quoted;
 
-/// What a demo says at its end.
+/// The text that the demo prints at the end.
 pub(super) fn steps() -> String {
     let file = "payments.csv";
     let path = path().map(|path| format!("  {path}\n")).unwrap_or_default();
@@ -18,7 +18,8 @@ pub(super) fn steps() -> String {
     )
 }
 
-/// The commands that load a file of payments into a running node, a line each. `stem` names its schema and binding.
+/// The commands that load a payments file into a running node, one per line. `stem` selects the schema and
+/// binding files.
 pub(super) fn load(file: &Path, stem: &str) -> String {
     let file = quoted(&file.to_string_lossy());
     format!(
@@ -30,7 +31,7 @@ pub(super) fn load(file: &Path, stem: &str) -> String {
     )
 }
 
-/// The command that lets a shell find `embergrid`, if this process was started by its path, as `cargo run` does.
+/// The shell command that adds `embergrid` to `PATH`, if this process was started by path, as with `cargo run`.
 fn path() -> Option<String> {
     let is_found = Path::new(&env::args_os().next()?).components().count() == 1;
     let program = env::current_exe().ok()?;

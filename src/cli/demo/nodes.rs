@@ -1,4 +1,4 @@
-//! The demo's nodes: in this process, each on a runtime of its own, with its own data folder and its own sockets.
+//! The demo's in-process nodes. Each has its own runtime, data directory and sockets.
 
 use std::{future::pending, io, net::UdpSocket, sync::Arc};
 
@@ -14,25 +14,25 @@ use embergrid_node::runtime::{self, Grid};
 use embergrid_server::Server;
 use embergrid_service::Limits;
 
-/// Random bytes of the secret by which the nodes of one demo know each other.
+/// The length of the demo cluster's random secret.
 const SECRET_BYTES: usize = 32;
 
 /// The cluster of the demo.
 pub(super) struct Nodes {
     nodes: Vec<DemoNode>,
-    /// Where they keep their definitions, until the demo is over.
+    /// The parent of the nodes' data directories, deleted when the demo ends.
     _folder: TempDir,
 }
 
 struct DemoNode {
     address: String,
     grid: Grid,
-    /// None once it was ended.
+    /// `None` after the node was killed.
     runtime: Option<Runtime>,
 }
 
 impl Nodes {
-    /// Starts `count` nodes, which found a cluster.
+    /// Starts `count` nodes and bootstraps a cluster.
     pub(super) async fn start(count: u32) -> Result<Self> {
         let folder = tempfile::tempdir().map_err(failed("a folder for the demo"))?;
         let ports =
@@ -59,29 +59,29 @@ impl Nodes {
         Ok(Nodes { nodes, _folder: folder })
     }
 
-    /// How many there are, those that were killed included.
+    /// The number of nodes, including killed ones.
     pub(super) fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Where clients reach the nodes that run.
+    /// The client addresses of the running nodes, separated by commas.
     pub(super) fn addresses(&self) -> String {
         let running = self.nodes.iter().filter(|node| node.runtime.is_some());
         running.map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns once every partition has a second copy that is up to date, if there are nodes for it. On a machine that is busy with
-    /// other things a node may be taken for dead, and then comes back with nothing.
+    /// Waits until every partition has an in-sync backup; returns at once with a single node. On a busy
+    /// machine a node may be declared dead, and it then rejoins empty.
     pub(super) async fn replicated(&self) {
         let [first, _, ..] = &self.nodes[..] else { return };
         let is_whole =
             |catalog: &Arc<Catalog>| catalog.configurations().iter().all(|held| held.sole_node().is_none());
-        // Fails if that node has ended, which the clients will notice.
+        // Fails if that node has stopped, which the clients will notice.
         let _ = first.grid.follow().wait_for(is_whole).await;
     }
 
-    /// Ends the node that is primary of the most partitions, its runtime and its sockets, without a word to anybody. None if
-    /// there is nobody to take over.
+    /// Kills the node that is primary for the most partitions: drops its runtime and sockets without
+    /// notifying its peers. Returns `None` if no other node could take over.
     pub(super) fn kill_busiest(&mut self) -> Option<Outage> {
         if self.nodes.len() < 2 {
             return None;
@@ -99,7 +99,7 @@ impl Nodes {
     }
 }
 
-/// A runtime must not be dropped within another: that would block.
+/// Dropping a runtime inside another would block, so it is shut down in the background.
 impl Drop for DemoNode {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
@@ -117,7 +117,7 @@ impl DemoNode {
             let options = runtime::Options { advertise: address.clone(), ..options };
             let running = Running::start(server, options, Limits::default(), Exposure::Loopback).await?;
             let grid = running.grid();
-            // It runs until its runtime ends.
+            // Keep the node alive until its runtime shuts down.
             tokio::spawn(async move {
                 let _running = running;
                 pending::<()>().await;
@@ -135,7 +135,7 @@ impl DemoNode {
         }
     }
 
-    /// The partitions that the node is the primary of.
+    /// The partitions for which this node is primary.
     fn led(&self) -> impl Iterator<Item = PartitionId> {
         self.grid.partitions().filter(|partition| self.grid.is_here(*partition))
     }
@@ -145,7 +145,7 @@ fn name(number: usize) -> String {
     format!("node-{}", number + 1)
 }
 
-/// What all nodes have in common, those of one cluster at these ports.
+/// The options shared by all nodes of a cluster with these peer addresses.
 fn options(ports: &[String]) -> Result<runtime::Options> {
     if ports.len() < 2 {
         return Ok(runtime::Options::default());
@@ -158,7 +158,7 @@ fn options(ports: &[String]) -> Result<runtime::Options> {
     Ok(runtime::Options { seeds: ports.to_vec(), expect, secret, ..runtime::Options::default() })
 }
 
-/// A port of this machine that nobody listens at. It is let go at once, so that a node can have it.
+/// Finds a free local UDP port. The socket is closed at once, so that a node can bind the port.
 fn free_port() -> io::Result<String> {
     Ok(UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }

@@ -1,4 +1,4 @@
-//! What one phase of the demo measured.
+//! The measurements of one phase of the demo.
 
 use std::{
     collections::BTreeSet,
@@ -13,41 +13,41 @@ use embergrid_base::{
 };
 use embergrid_client::Put;
 
-/// The answer to a payment.
+/// The result of writing a payment.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) key: Key,
-    /// When the payment was to be sent.
+    /// The scheduled send time.
     pub(super) due: Instant,
     pub(super) answered: Instant,
     pub(super) put: Result<Put>,
 }
 
-/// The death of a node.
+/// The failure of a killed node.
 #[derive(Debug)]
 pub(super) struct Outage {
-    /// Its name.
+    /// The node's name.
     pub(super) node: String,
     pub(super) since: Instant,
-    /// The partitions that the node was the primary of.
+    /// The partitions for which the node was primary.
     pub(super) partitions: BTreeSet<PartitionId>,
-    /// How many partitions there are.
+    /// The total number of partitions.
     pub(super) partition_count: u16,
 }
 
-/// What one phase measured.
+/// The measurements of one phase.
 #[derive(Debug)]
 pub(super) struct Phase {
     pub(super) sent: u64,
     pub(super) acknowledged: u64,
     pub(super) scored: u64,
-    /// Why the first payment that was refused was.
+    /// The error of the first refused payment.
     pub(super) refusal: Option<Error>,
-    /// From when a payment was due to its score, in microseconds.
+    /// Time from a payment's scheduled send to its score, in microseconds.
     pub(super) latency: Histogram<u64>,
-    /// The longest time without a write to the partitions of a node that died.
+    /// The longest gap between writes to the killed node's partitions.
     pub(super) failover: Option<Duration>,
-    /// The last write to those partitions.
+    /// The time of the last write to those partitions.
     last_hit: Option<Instant>,
     start: Instant,
     end: Instant,
@@ -90,7 +90,7 @@ impl Phase {
         }
     }
 
-    /// Payments scored in a second.
+    /// Scored payments per second.
     pub(super) fn scored_per_s(&self) -> f64 {
         let elapsed = self.end.saturating_duration_since(self.start);
         self.scored as f64 / elapsed.as_secs_f64().max(1e-6)
@@ -140,7 +140,7 @@ mod tests {
             partition_count: COUNT,
         };
         let mut phase = Phase::new(start);
-        // An answer that the node had sent may arrive after its death.
+        // A reply that the node has already sent may arrive after it is killed.
         for (key, answered) in [(hit, 90), (hit, 110), (spared, 300), (hit, 600), (hit, 610)] {
             phase.add(answer(start, key, [answered - 1, answered]), Some(&outage));
         }

@@ -1,4 +1,4 @@
-//! What the demo came to.
+//! The demo's final report.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{alerts::THRESHOLD, check::Proof, phase::Phase, script::Measured};
 use crate::figures::{count, latency, whole};
 
-/// What the demo came to, as `--json` gives it.
+/// The results of the demo, in the form that `--json` prints.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct Report {
     pub(super) sent: u64,
@@ -18,13 +18,13 @@ pub(super) struct Report {
     pub(super) lost: u64,
     pub(super) wrong_scores: u64,
     pub(super) wrong_features: u64,
-    /// At full speed.
+    /// Throughput at full speed.
     pub(super) scored_per_s: f64,
-    /// The steady load at which latency was measured, in payments a second.
+    /// The steady load at which latency was measured, in payments per second.
     pub(super) rate: f64,
     pub(super) p50_us: u64,
     pub(super) p99_us: u64,
-    /// From the death of a node until writes to its partitions went on; `None`: one node has nothing to fail over to.
+    /// Time from killing a node until writes to its partitions resumed; `None` with a single node.
     pub(super) failover_ms: Option<f64>,
 }
 

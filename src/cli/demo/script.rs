@@ -1,4 +1,4 @@
-//! The demo's script: payments at full speed, then a steady load, then a node that dies under it.
+//! The demo's phases: full speed, a steady load, then a node failure under that load.
 
 use std::time::Duration;
 
@@ -14,47 +14,48 @@ use crate::{
 };
 use embergrid_base::types::Result;
 
-/// The steady load, as a part of the throughput at full speed: little enough that calls do not queue.
+/// The steady load as a fraction of the full-speed throughput, low enough that calls do not queue.
 const STEADY: f64 = 0.5;
 
-/// How long each phase lasts.
+/// The duration of each phase.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Schedule {
     full_speed: Duration,
     steady: Duration,
-    /// Zero where no node can take over.
+    /// Zero with a single node.
     outage: Duration,
 }
 
 impl Schedule {
-    /// Only the steady load grows with a long demo: the payments have to last.
+    /// Splits `length` into phases. Only the steady phase grows in a long demo, because the number of
+    /// payments is limited.
     fn new(length: Duration, nodes: usize) -> Self {
         let full_speed = (length * 3 / 10).min(Duration::from_secs(5));
         let outage = if nodes > 1 { (length * 4 / 10).min(Duration::from_secs(10)) } else { Duration::ZERO };
         Schedule { full_speed, steady: length - full_speed - outage, outage }
     }
 
-    /// The steady load in payments a second: a part of the throughput, as far as the payments that are `left` last. Half of
-    /// them are kept for phases that take longer on a busy machine.
+    /// The steady load in payments per second: a fraction of the throughput, capped so that the `left`
+    /// remaining payments suffice. Half of them are reserved for phases that overrun on a busy machine.
     fn steady_rate(&self, throughput: f64, left: u64) -> f64 {
         let lasting = left as f64 / 2.0 / (self.steady + self.outage).as_secs_f64();
         (throughput * STEADY).min(lasting).max(1.0)
     }
 }
 
-/// What the phases measured.
+/// The measurements of all phases.
 #[derive(Debug)]
 pub(super) struct Measured {
     pub(super) full_speed: Phase,
     pub(super) steady: Phase,
-    /// The steady load, in payments a second.
+    /// The steady load, in payments per second.
     pub(super) rate: f64,
     /// None with a single node.
     pub(super) outage: Option<Phase>,
 }
 
 impl Measured {
-    /// The phases that took place.
+    /// The phases that ran.
     pub(super) fn phases(&self) -> impl Iterator<Item = &Phase> {
         [&self.full_speed, &self.steady].into_iter().chain(&self.outage)
     }
@@ -66,7 +67,7 @@ impl Measured {
     }
 }
 
-/// Plays the script. An interrupt cuts the phases short and leaves none out, so that there is something to report.
+/// Runs the phases. An interrupt shortens them but skips none, so that there is always a report.
 pub(super) async fn play(
     length: Duration,
     nodes: &mut Nodes,
@@ -113,7 +114,7 @@ fn kill(nodes: &mut Nodes, stream: &Stream, live: &Live) {
             outage.partition_count
         ),
     );
-    // There is one in a demo.
+    // A demo has only one outage, so this succeeds.
     let _ = stream.outage.set(outage);
 }
 

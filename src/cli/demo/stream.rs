@@ -1,7 +1,7 @@
-//! Load generator: simulated payments, put at full speed or at a fixed rate.
+//! Load generator: writes simulated payments at full speed or at a fixed rate.
 //!
-//! Each payment is a call of its own. Latency counts from when a payment is due, not from when it is sent: a stall
-//! shows in every payment that it delays (no coordinated omission).
+//! Each payment is a separate call. Latency is measured from a payment's scheduled time, not from when it is
+//! sent, so a stall affects every payment that it delays (no coordinated omission).
 
 use std::{
     sync::{
@@ -28,22 +28,22 @@ use embergrid_base::{
 };
 use embergrid_client::{Map, RetryingWriter};
 
-/// The most payments that wait for their answers at the same time.
+/// The maximum number of payments in flight.
 const IN_FLIGHT: usize = 128;
-/// The most payments of a demo: the nodes keep them in memory until its end.
+/// The maximum number of payments in a demo. The nodes keep them all in memory.
 pub(super) const MOST_PAYMENTS: u64 = 2_000_000;
 
-/// How payments arrive.
+/// The arrival process of payments.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Arrivals {
-    /// Closed loop: the next payment is sent when another is answered.
+    /// Closed loop: each reply triggers the next payment.
     FullSpeed,
-    /// Open loop: so many payments a second, whether or not answers come.
+    /// Open loop: this many payments per second, regardless of replies.
     PerSecond(f64),
 }
 
 impl Arrivals {
-    /// When a payment is due, by its number within the phase.
+    /// The scheduled time of a payment, given its number within the phase.
     fn due(self, start: Instant, number: u64) -> Instant {
         match self {
             Arrivals::FullSpeed => now(),
@@ -52,17 +52,17 @@ impl Arrivals {
     }
 }
 
-/// The payments of one seed on their way into a map, phase after phase.
+/// Writes the payments of one seed to a map, across all phases.
 pub(super) struct Stream {
     map: Map,
     simulator: Arc<Mutex<Simulator>>,
     /// The payments that were acknowledged.
     pub(super) acknowledged: Marks,
-    /// The death of a node, once there was one.
+    /// Set when a node is killed.
     pub(super) outage: OnceLock<Outage>,
 }
 
-/// A payment that is to be put.
+/// An encoded payment, ready to be written.
 struct Payment {
     id: i64,
     key: Key,
@@ -80,7 +80,7 @@ impl Stream {
         }
     }
 
-    /// Puts payments until `end` returns, at least one, and waits for all their answers.
+    /// Writes payments (at least one) until `end` completes, then waits for all replies.
     pub(super) async fn run(&self, arrivals: Arrivals, end: impl Future<Output = ()>) -> Result<Phase> {
         let schema = self.map.description().require_schema()?.clone();
         let (start, is_over) = (now(), Arc::new(AtomicBool::new(false)));
@@ -119,7 +119,8 @@ impl Stream {
     }
 }
 
-/// Hands payments out as they fall due. On a thread of its own: the runtime's timer is a millisecond coarse.
+/// Emits payments at their scheduled times. Needs its own thread, because the runtime's timer has a
+/// resolution of one millisecond.
 fn simulate(
     payments: &mut Simulator,
     schema: &Schema,

@@ -21,13 +21,14 @@ use crate::{
 use embergrid_base::types::{self, Class, Error, Key};
 use embergrid_client::RetryingWriter;
 
-/// The most rows sent together. They are answered before the next leave, so that a later line of the same key wins.
+/// The maximum number of rows per batch. Each batch is acknowledged before the next is sent, so that a later
+/// line with the same key wins.
 const BATCH: usize = 2048;
 
-/// What holds for rows that a map with rolling features had already.
+/// The note for rows that already existed in a map with rolling features.
 const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; a new map gives them new ones";
 
-/// The warning of a load that leaves a row out of a map with rolling features.
+/// The warning for a load that omits a row from a map with rolling features.
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
                         it is loaded; for exact features, load the corrected file into a new map";
 
@@ -56,7 +57,7 @@ pub(super) struct Load {
     allow_late: bool,
 }
 
-/// How far the load came.
+/// The counters of a load.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 struct Loaded {
     read: u64,
@@ -70,7 +71,7 @@ struct Loaded {
     late: u64,
     #[serde(skip)]
     first_late_line: Option<u64>,
-    /// Rows of a map with rolling features that were there already, and what that means for them.
+    /// The number of rows that already existed in a map with rolling features, and the note about them.
     existed: u64,
     existed_note: Option<&'static str>,
     /// The warning that rows which were skipped or refused are missing from the rolling features of the others.
@@ -152,7 +153,7 @@ impl Load {
     }
 }
 
-/// The refusal of a file with a broken line.
+/// Adds the file name and a hint to the error of an invalid line.
 fn broken(error: Error, file: &Path) -> Error {
     let error = error.within(file.display());
     match error.hint {
@@ -161,16 +162,15 @@ fn broken(error: Error, file: &Path) -> Error {
     }
 }
 
-/// The lines of a file, read ahead by a thread: a read that waits (of a terminal, of a pipe) must not keep Ctrl-C
-/// waiting too.
+/// The lines of a file, read ahead on a separate thread, so that a blocking read from a terminal or pipe does
+/// not delay Ctrl-C.
 pub(super) struct Batches<T = Parsed> {
     lines: mpsc::Receiver<T>,
     interrupt: Interrupt,
 }
 
 impl<L: Send + 'static> Batches<std::result::Result<L, Fault>> {
-    /// Reads the file to its end: a broken line is found before anything is sent. Gives the number of good lines, each of
-    /// which `inspect` has seen.
+    /// Validates the whole file before anything is sent. Calls `inspect` on each valid line, and returns their number.
     pub(super) async fn check(
         mut self,
         file: &Path,
@@ -201,12 +201,13 @@ impl<L: Send + 'static> Batches<std::result::Result<L, Fault>> {
 impl<T: Send + 'static> Batches<T> {
     pub(super) fn read(mut lines: Box<dyn Iterator<Item = T> + Send>, interrupt: Interrupt) -> Self {
         let (sender, receiver) = mpsc::channel(2 * BATCH);
-        // Detached: where it waits for input that never comes, the end of the process ends it.
+        // The thread is detached: if it blocks on input forever, it ends with the process.
         std::thread::spawn(move || lines.try_for_each(|line| sender.blocking_send(line)));
         Batches { lines: receiver, interrupt }
     }
 
-    /// What has been read by now: a slow source's rows do not wait for a full batch. Empty: the end.
+    /// Returns the lines read so far, without waiting for a slow source to fill a batch. An empty batch means
+    /// the end of the input.
     pub(super) async fn next(&mut self) -> Result<Vec<T>> {
         let mut batch = Vec::new();
         tokio::select! {
@@ -219,7 +220,7 @@ impl<T: Send + 'static> Batches<T> {
     }
 }
 
-/// A load under way.
+/// A load in progress.
 struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
@@ -243,7 +244,7 @@ impl Sending {
                 match line {
                     Ok(line) => rows.push(line),
                     Err(fault) => {
-                        // What came before the broken line is sent.
+                        // Send the rows that precede the invalid line.
                         self.send(std::mem::take(&mut rows)).await?;
                         match fault {
                             Fault::Line(error) => self.skip(error)?,
@@ -256,7 +257,7 @@ impl Sending {
         }
     }
 
-    /// Sends rows and waits for all their answers.
+    /// Sends rows and waits for all replies.
     async fn send(&mut self, rows: Vec<Line>) -> Result {
         let numbers: Vec<u64> = rows.iter().map(|line| line.number).collect();
         let entries: Vec<(Key, Bytes)> = rows.into_iter().map(|line| (line.key, line.row.into())).collect();
@@ -283,7 +284,7 @@ impl Sending {
                     }
                 }
                 Err(error) => {
-                    // Later rows of the batch may be stored, also if the load stops. An outage withholds those of the entity.
+                    // Later rows of the batch may be stored even if the load stops here.
                     if self.is_rolling && !error.is_transient() {
                         self.loaded.left_out_note = Some(LEFT_OUT);
                     }
@@ -292,11 +293,11 @@ impl Sending {
             }
         }
         self.progress.set_position(self.loaded.acknowledged);
-        // Every answer is counted before the first refusal stops the load.
+        // Count every reply before the first refusal stops the load.
         refusals.into_iter().try_for_each(|refusal| self.skip(refusal))
     }
 
-    /// Counts a row that is left out, or stops the load at it.
+    /// Counts a skipped row, or returns its error to stop the load.
     fn skip(&mut self, error: Error) -> Result {
         if !self.skip_errors || error.class == Class::Overloaded {
             return Err(error.into());

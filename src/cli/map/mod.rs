@@ -1,4 +1,4 @@
-//! `embergrid map`: maps and what is in them.
+//! `embergrid map`: commands for maps and their rows.
 
 use clap::{Args, Subcommand};
 

@@ -66,7 +66,7 @@ impl Remove {
     }
 }
 
-/// Counts the matching rows and has their removal confirmed. False if there are none.
+/// Counts the matching rows and asks the user to confirm their removal. Returns false if there are none.
 async fn ask(context: &Context, map: &Map, predicate: &str) -> Result<bool> {
     let (mut rows, mut matching) = (map.query(predicate, None).await?, 0_u64);
     while rows.next().await?.is_some() {

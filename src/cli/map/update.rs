@@ -19,7 +19,7 @@ use crate::{
 use embergrid_base::types::{self, Error, Key};
 use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
 
-/// The most keys of each kind in the JSON answer. All are named on stderr.
+/// The maximum number of keys of each kind in the JSON output. Stderr lists all of them.
 const LISTED_KEYS: usize = 1_000;
 
 /// Set some columns of existing rows from a CSV or JSONL file; no row is created.
@@ -45,7 +45,7 @@ pub(super) struct Update {
     skip_errors: bool,
 }
 
-/// How far the updates came. The other numbers add up to `read`.
+/// The counters of an update. The others add up to `read`.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     read: u64,
@@ -55,7 +55,7 @@ struct Report {
     skipped: u64,
     /// The lines whose errors stopped the command.
     failed: u64,
-    /// The updates that had no answer yet when it stopped.
+    /// The updates that had no reply when the command stopped.
     unsent: u64,
     absent_keys: Vec<Value>,
     ambiguous_keys: Vec<Value>,
@@ -118,9 +118,9 @@ impl Update {
     }
 }
 
-/// Updates under way.
+/// An update in progress.
 struct Sending {
-    /// Its tags are the numbers of lines.
+    /// Tags are line numbers.
     updater: Updater<u64>,
     interrupt: Interrupt,
     skip_errors: bool,
@@ -160,7 +160,7 @@ impl Sending {
                     }
                 };
                 if let Some(error) = fatal {
-                    // What came before the broken line is applied.
+                    // Apply the updates that precede the invalid line.
                     self.updater.close();
                     self.send().await?;
                     return Err(error.into());
@@ -170,7 +170,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Applies the updates that need not wait, batch by batch, until one fails or the user asks to stop.
+    /// Applies the updates that are ready, batch by batch, until one fails or the user interrupts.
     async fn send(&mut self) -> Result {
         while let Some(answers) = self.updater.next_batch().await? {
             self.record(answers)?;
@@ -183,7 +183,7 @@ impl Sending {
         Ok(())
     }
 
-    /// Counts every answer of a batch. Its first failure is the result, and the others are named on stderr.
+    /// Counts every reply of a batch. Returns the first failure, and prints the others on stderr.
     fn record(&mut self, answers: Vec<UpdateAnswer<u64>>) -> Result {
         let mut failures: Vec<Error> = Vec::new();
         for UpdateAnswer { tag: number, key, result } in answers {
@@ -219,7 +219,8 @@ impl Sending {
         self.progress.suspend(|| self.output.note(format_args!("line {number}: {what} the key {key}")));
     }
 
-    /// Counts a line that is left out, or gives its error back to stop at it. A transient error is no fault of its line.
+    /// Counts a skipped line, or returns its error to stop the command. A transient error is never skipped,
+    /// because the line did not cause it.
     fn skip(&mut self, error: Error) -> Option<Error> {
         if !self.skip_errors || error.is_transient() {
             self.report.failed += 1;

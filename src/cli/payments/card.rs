@@ -1,21 +1,21 @@
-//! A card and the habits of its owner: where they live, when they are awake, what they buy and how much they spend.
+//! A card and its owner's habits: home, waking hours, preferred shops and spending.
 
 use super::draw::Draw;
 use super::world::{CATEGORIES, COUNTRIES, Merchant, Place, World, kind};
 use super::{DAY_MS, HOUR_MS};
 
-/// A card, and what its owner is like.
+/// A card and its owner's profile.
 #[derive(Clone, Debug)]
 pub(super) struct Card {
     pub(super) country: usize,
     pub(super) home: Place,
     /// Multiplies every category's usual amount.
     pub(super) wealth: f64,
-    /// Milliseconds from one payment to the next, on average.
+    /// The mean time between payments, in milliseconds.
     pace: f64,
-    /// The local hour of getting up.
+    /// The local hour at which the owner gets up.
     rises: i64,
-    /// How much of each category they buy.
+    /// The owner's weight for each category.
     taste: [f64; CATEGORIES.len()],
     favourites: Vec<Merchant>,
     trip: Option<Trip>,
@@ -35,23 +35,24 @@ pub(super) struct Purchase {
     pub(super) merchant: Merchant,
     pub(super) cents: i64,
     pub(super) present: bool,
-    /// Where the card is, or the device that pays online.
+    /// The location of the card, or of the device for an online payment.
     pub(super) place: Place,
     /// The country of that place.
     pub(super) country: usize,
-    /// The device that pays online, unless it is the owner's usual one. Its number is the time at which it turned up.
+    /// The id of the device for an online payment, unless it is the owner's usual one. The id is the time of
+    /// the device's first use.
     pub(super) other_device: Option<i64>,
     pub(super) fraud: bool,
 }
 
-/// How the owner pays this time.
+/// The owner's spending pattern for one payment.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Mood {
-    /// As always.
+    /// Ordinary spending.
     Usual,
-    /// Shopping: shop after shop, spending more.
+    /// A shopping spree: several shops, with higher amounts.
     Spree,
-    /// Small things, one after the other: games, fares.
+    /// A series of small purchases, such as games or fares.
     Small,
 }
 
@@ -75,7 +76,7 @@ impl Card {
         }
     }
 
-    /// When the owner pays next: after a pause, and mostly while awake.
+    /// Draws the time of the owner's next payment, mostly within waking hours.
     pub(super) fn next(&self, now: i64, draw: &mut Draw) -> i64 {
         let pause = self.pace * (0.01 + 0.64 * draw.skewed());
         let then = now + pause as i64;
@@ -116,11 +117,11 @@ impl Card {
         }
     }
 
-    /// What a payment in this category costs the owner, times `factor`.
+    /// Draws the owner's price for a purchase in this category, multiplied by `factor`.
     pub(super) fn cents(&self, category: usize, factor: f64, draw: &mut Draw) -> i64 {
         let spread = 0.4 + 0.6 * draw.skewed();
         let cents = CATEGORIES[category].cents * self.wealth.sqrt() * spread * factor;
-        // Prices like to end in nines and zeroes.
+        // Many prices end in 99.
         let cents = cents as i64;
         if draw.chance(0.3) { (cents / 100 * 100 - 1).max(49) } else { cents.max(25) }
     }
@@ -149,7 +150,7 @@ impl Card {
     }
 }
 
-/// The hour of the day where the sun of a country shines.
+/// The local hour of the day in a country.
 pub(super) fn local_hour(time: i64, country: usize) -> usize {
     ((time.div_euclid(HOUR_MS) + COUNTRIES[country].utc_hours).rem_euclid(24)) as usize
 }

@@ -11,7 +11,7 @@ use embergrid_client::IntoKey;
 type Cell<'a> = (&'static str, Scalar<'a>);
 
 impl Payment {
-    /// What a terminal knows: the columns of `cluster/payments.schema.toml` but the label.
+    /// The raw payment fields: the columns of `cluster/payments.schema.toml` except the label.
     pub(crate) fn columns(&self) -> [Cell<'_>; 15] {
         [
             ("card", Scalar::Str(&self.card)),
@@ -67,8 +67,8 @@ impl Simulator {
     }
 }
 
-/// The key, the cells and the label, under a header if the payment is the first. No value holds a comma or a quote; floats are
-/// the shortest text that reads back the same.
+/// Writes the key, the cells and the label, after a header if this is the first payment. No value needs
+/// quoting. Floats use the shortest text that round-trips.
 fn write_line<'a>(
     payment: &Payment,
     cells: impl Iterator<Item = Cell<'a>> + Clone,

@@ -1,9 +1,9 @@
-//! Chance. Only `+ - * /` and square roots follow from it, so that a seed gives the same payments on every machine.
+//! Random sampling. It uses only `+ - * /` and square roots, so that a seed gives the same payments on every machine.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// A source of draws, the same for the same seed.
+/// A seeded random number generator.
 #[derive(Clone, Debug)]
 pub(super) struct Draw(ChaCha8Rng);
 
@@ -14,32 +14,32 @@ impl Draw {
         Draw(ChaCha8Rng::from_seed(bytes))
     }
 
-    /// Evenly from 0 up to but not including 1.
+    /// Uniform in `[0, 1)`.
     pub(super) fn unit(&mut self) -> f64 {
         (self.0.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// Evenly between two numbers.
+    /// Uniform in `[low, high)`.
     pub(super) fn between(&mut self, low: f64, high: f64) -> f64 {
         low + (high - low) * self.unit()
     }
 
-    /// A whole number below `count`.
+    /// A uniform integer below `count`.
     pub(super) fn below(&mut self, count: usize) -> usize {
         (self.unit() * count as f64) as usize
     }
 
-    /// One of several.
+    /// A uniformly chosen element.
     pub(super) fn one_of<T: Copy>(&mut self, several: &[T]) -> T {
         several[self.below(several.len())]
     }
 
-    /// True this often.
+    /// True with probability `share`.
     pub(super) fn chance(&mut self, share: f64) -> bool {
         self.unit() < share
     }
 
-    /// Around 1, half of the draws below it, now and then many times as much (log-logistic with shape 2), at most 20.
+    /// Log-logistic with median 1 and shape 2 (a heavy tail), capped at 20.
     pub(super) fn skewed(&mut self) -> f64 {
         let unit = self.unit();
         (unit / (1.0 - unit)).sqrt().min(20.0)

@@ -1,4 +1,4 @@
-//! How cards are abused. Thieves are not stupid: part of what they do looks like what owners do.
+//! Fraud schemes. Some fraudulent payments deliberately resemble the owner's.
 
 use super::card::{Card, Purchase};
 use super::draw::Draw;
@@ -6,25 +6,25 @@ use super::world::{COUNTRIES, Place, World, kind};
 
 const MINUTE_MS: f64 = 60_000.0;
 
-/// A card in the wrong hands, and what is still to come.
+/// An ongoing attack on a card.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attack {
     scheme: Scheme,
     left: u32,
-    /// Where the thief, or the thief's device, is.
+    /// The location of the thief, or of the thief's device.
     place: Place,
     country: usize,
-    /// None if the thief has the owner's.
+    /// `None` if the thief uses the owner's device.
     device: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Scheme {
-    /// The card was stolen: shop after shop near its home, before the owner notices.
+    /// A stolen card is used in shops near its home until the owner notices.
     Stolen,
-    /// A number from a leak is tried with tiny amounts online, then used once or twice.
+    /// A leaked card number is tested with tiny amounts online, then used once or twice.
     Testing,
-    /// The owner's account was taken over: dear things online, over days.
+    /// The owner's account is taken over, and used for expensive online purchases over several days.
     Takeover,
     /// A copy of the card is used in another country while the owner pays at home.
     Clone,
@@ -57,7 +57,7 @@ impl Attack {
         }
     }
 
-    /// When the thief pays next; none once it is over.
+    /// Draws the time of the thief's next payment; `None` when the attack is over.
     pub(super) fn next(&self, now: i64, draw: &mut Draw) -> Option<i64> {
         let minutes = match self.scheme {
             Scheme::Stolen => draw.between(2.0, 30.0),

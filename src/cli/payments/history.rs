@@ -1,21 +1,23 @@
-//! The rolling features of `cluster/payments.schema.toml`, computed plainly from a list of all of a card's payments.
+//! A reference implementation of the rolling features in `cluster/payments.schema.toml`, computed from a list
+//! of all of a card's payments.
 //!
-//! It follows `src/docs/rolling.md` and shares no code with the grid, whose values the demo checks against it.
+//! It follows `src/docs/rolling.md` and shares no code with the grid, so the demo can check the grid's values
+//! against it.
 
 use embergrid_base::{row::Scalar, types::Timestamp};
 
 use super::{DAY_MS, HOUR_MS, Payment};
 
-/// A payment that is older by more than this than the card's newest one gets no features.
+/// A payment gets no features if it is more than this much older than the card's newest one.
 const LATENESS_MS: i64 = HOUR_MS;
-/// The grid's windows are exact over so many of the newest payments.
+/// The grid's windows are exact for this many of the newest payments.
 const EXACT_EVENTS: usize = 64;
-/// Beyond them, the old edge may be off by this part of the window.
+/// Beyond those, the start of a window may be off by its length divided by this.
 const EDGE_STEPS: i64 = 48;
-/// Relative: sums are made in another order.
+/// The relative tolerance for sums, which the grid evaluates in a different order.
 const ROUNDING: f64 = 1e-9;
 
-/// How the grid may move the old edge of a window beyond [`EXACT_EVENTS`].
+/// The direction in which the grid may move the start of a window beyond [`EXACT_EVENTS`].
 #[derive(Clone, Copy)]
 enum Edge {
     Exact,
@@ -23,7 +25,7 @@ enum Edge {
     Later,
 }
 
-/// From the payments in a window, oldest first, and the payment at hand.
+/// Computes a feature from the payments in its window (oldest first) and the current payment.
 type Aggregate = fn(&[Payment], &Payment) -> Scalar<'static>;
 
 /// Each feature's column, window in milliseconds, edge and aggregate.
@@ -57,7 +59,7 @@ const FEATURES: [(&str, i64, Edge, Aggregate); 21] = [
     ("last_y", 30 * DAY_MS, Edge::Exact, |past, _| last(past, |one| Scalar::I64(one.place[1].into()))),
 ];
 
-/// The payments of one card by time, and those of equal times in the order in which they were added.
+/// The payments of one card, sorted by time. Payments with equal times stay in insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct History(Vec<Payment>);
 
@@ -76,7 +78,7 @@ impl History {
         }
     }
 
-    /// Whether the grid may have given the next payment the features that are `stored` in its columns.
+    /// Whether the `stored` features are valid for the next payment, within the grid's documented precision.
     pub(crate) fn allows<'a>(&self, payment: &Payment, stored: impl Fn(&str) -> Scalar<'a>) -> bool {
         FEATURES.iter().all(|&(name, window_ms, edge, aggregate)| {
             let (edge_ms, step_ms) = (payment.time - window_ms, window_ms / EDGE_STEPS);
@@ -92,7 +94,7 @@ impl History {
         })
     }
 
-    /// Over the payments from the index `start` up to this one's time.
+    /// Aggregates the payments from index `start` up to the time of `payment`.
     fn aggregate(&self, aggregate: Aggregate, start: usize, payment: &Payment) -> Scalar<'static> {
         match self.0.last().map(|newest| newest.time - payment.time) {
             Some(late_ms) if late_ms > LATENESS_MS => Scalar::Null,
@@ -128,7 +130,7 @@ fn amounts(past: &[Payment]) -> impl Iterator<Item = f64> {
     past.iter().map(|payment| payment.amount)
 }
 
-/// `Iterator::sum` of nothing would be -0.
+/// Uses `fold`, because `Iterator::sum` returns -0 for an empty input.
 fn sum(past: &[Payment]) -> f64 {
     amounts(past).fold(0.0, |sum, amount| sum + amount)
 }

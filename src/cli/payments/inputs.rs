@@ -1,4 +1,4 @@
-//! The inputs of the payments model: what `cluster/payments.binding.toml` says in SQL, computed without the grid.
+//! The inputs of the payments model: the SQL expressions of `cluster/payments.binding.toml`, computed without the grid.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use embergrid_base::row::Scalar::{self, Bool, F32, F64, I32, Null, Str};
 
 use super::{DAY_MS, HOUR_MS, History, Payment, Simulator};
 
-/// The seconds since a card's last payment, if it had none in 30 days.
+/// The value of `seconds_since_last` for a card without a payment in 30 days.
 const LONG_AGO: f64 = 2_592_000.0;
 /// The categories of merchants whose goods turn into cash easily.
 const RESALABLE: [i32; 8] = [4511, 4829, 5311, 5651, 5732, 5816, 5944, 6051];
@@ -17,7 +17,7 @@ pub type Inputs<'a> = [(&'static str, Scalar<'a>); 30];
 impl Payment {
     /// The model's inputs, given the payment's rolling features by column.
     pub(crate) fn inputs<'a>(&self, feature: impl Fn(&str) -> Scalar<'a>) -> Inputs<'a> {
-        // In arithmetic, NaN does as null does in SQL.
+        // NaN propagates through arithmetic like null in SQL.
         let number = |name| feature(name).as_f64().unwrap_or(f64::NAN);
         let coalesce = |value: f64, instead| if value.is_nan() { instead } else { value };
         let single = |name, value: f64| (name, F32(value as f32));
@@ -61,7 +61,7 @@ impl Payment {
         ]
     }
 
-    /// Kilometres to a place.
+    /// The distance to a point, in kilometres.
     fn distance(&self, [x, y]: [f64; 2]) -> f64 {
         let (dx, dy) = (f64::from(self.place[0]) - x, f64::from(self.place[1]) - y);
         (dx * dx + dy * dy).sqrt()
@@ -69,7 +69,7 @@ impl Payment {
 }
 
 impl Simulator {
-    /// Each payment with the model's inputs, as a client has them that keeps the cards' histories itself.
+    /// Yields each payment with the model's inputs, as computed by a client that keeps the card histories itself.
     pub fn precomputed(self) -> impl Iterator<Item = (Payment, Inputs<'static>)> {
         let mut histories: HashMap<String, History> = HashMap::new();
         self.map(move |payment| {

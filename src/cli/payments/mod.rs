@@ -1,8 +1,8 @@
-//! Simulated card payments: what `embergrid demo` streams, the payments model learnt from, and benches write.
+//! Simulated card payments for `embergrid demo`, the benchmarks, and the training of the payments model.
 //!
-//! Owners with habits (country, hours, shops, amounts), who travel, go shopping and buy trifles in a row; and thieves
-//! with four schemes. The same seed gives the same payments on every machine. None of it is real, and a model that
-//! learnt from it knows this simulation and nothing else.
+//! Owners have habits (country, hours, shops, amounts); they also travel, go on shopping sprees and make
+//! series of small purchases. Thieves use four fraud schemes. The same seed gives the same payments on every
+//! machine. The data is synthetic, so a model trained on it applies only to this simulation.
 
 mod card;
 mod columns;
@@ -24,40 +24,41 @@ pub(super) use history::History;
 pub use inputs::Inputs;
 use world::{CATEGORIES, COUNTRIES, World};
 
-/// Cards in use.
+/// The number of cards.
 const CARDS: usize = 4_000;
 
-/// 2024-01-01 in milliseconds since the Unix epoch. The grid refuses payments from the future; a million take ten weeks.
+/// 2024-01-01 in milliseconds since the Unix epoch. It lies in the past because the grid refuses future
+/// payments; a million payments span ten weeks.
 const START: i64 = 1_704_067_200_000;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// Payments made before the first that is handed out, so that thieves are at work and owners on their travels.
+/// The number of warm-up payments that are discarded, so that the stream starts with attacks and trips in progress.
 const BEFORE: usize = 20_000;
 
-/// One card payment as a terminal knows it, and in the end whether it was fraud.
+/// One card payment as a terminal reports it, with its fraud label.
 ///
-/// Times are milliseconds since the Unix epoch, and places are kilometres on a flat map.
+/// Times are milliseconds since the Unix epoch, and locations are kilometres on a flat map.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Payment {
-    /// 1, 2, 3 ..
+    /// Sequential, starting at 1.
     pub(super) id: i64,
     pub(super) card: String,
     issued: i64,
     home_country: &'static str,
     home: [i32; 2],
     time: i64,
-    /// By the local clock.
+    /// The local hour.
     hour: i32,
     amount: f64,
     merchant: i32,
     /// ISO 18245.
     merchant_category: i32,
     merchant_country: &'static str,
-    /// What pays online; none where the card is present.
+    /// The device of an online payment; `None` if the card is present.
     device: Option<i64>,
-    /// Where the card or the device is.
+    /// The location of the card or the device.
     country: &'static str,
     place: [i32; 2],
     is_fraud: bool,
@@ -74,7 +75,7 @@ pub struct Simulator {
     made: i64,
 }
 
-/// A payment to come: earlier ones first, then those scheduled earlier.
+/// A scheduled payment. Events are ordered by time, then by the order in which they were scheduled.
 #[derive(Clone, Debug)]
 struct Event {
     time: i64,
@@ -85,7 +86,7 @@ struct Event {
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
-    /// The owner pays, and will go on doing so.
+    /// The owner makes a regular payment, which schedules the next one.
     Owner,
     /// The owner pays this many times in a row.
     Row(Mood, u32),
@@ -114,7 +115,7 @@ impl Ord for Event {
 }
 
 impl Simulator {
-    /// The payments of this seed.
+    /// Creates the payment stream for a seed.
     pub fn new(seed: u64) -> Simulator {
         let mut draw = Draw::new(seed);
         let world = World::new(&mut draw);

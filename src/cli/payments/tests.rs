@@ -1,4 +1,4 @@
-//! The simulation is fixed by its seed, and what it says about a card is true.
+//! Tests that the simulation is deterministic and that its card histories are correct.
 
 use super::*;
 use embergrid_base::row::{Scalar, schema_file};
@@ -36,7 +36,7 @@ fn some_payments_are_fraud_of_every_scheme() {
     assert!(frauds.iter().any(|payment| payment.device.is_some() && payment.amount > 500.0));
 }
 
-/// A card that paid at these times, and its next payment, at the time 0.
+/// Builds a history with payments at these times, and a next payment at time 0.
 fn history(times: impl IntoIterator<Item = i64>) -> (History, Payment) {
     let (mut history, payment) =
         (History::default(), Payment { time: 0, ..Simulator::new(1).next().unwrap() });

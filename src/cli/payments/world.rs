@@ -1,4 +1,4 @@
-//! Where payments happen: countries on a flat map, kinds of business, merchants.
+//! The simulated world: countries on a flat map, merchant categories and merchants.
 
 use super::draw::Draw;
 
@@ -19,7 +19,7 @@ impl Place {
         [self.x.round() as i32, self.y.round() as i32]
     }
 
-    /// Somewhere within a square of twice `reach` around here.
+    /// Draws a point at most `reach` away along each axis.
     pub(super) fn near(self, reach: f64, draw: &mut Draw) -> Place {
         Place { x: self.x + draw.between(-reach, reach), y: self.y + draw.between(-reach, reach) }
     }
@@ -67,7 +67,7 @@ pub(super) const COUNTRIES: [Country; 20] = [
     country("ZA", 28.0, -28.0, 2, 2.0),
 ];
 
-/// A kind of business: merchant category code, usual amount in cents, how often it is paid, how often online.
+/// A merchant category: code, typical amount in cents, share of all payments, and fraction paid online.
 pub(super) struct Category {
     pub(super) code: i32,
     pub(super) cents: f64,
@@ -111,13 +111,13 @@ pub(super) const fn kind(code: i32) -> usize {
     index
 }
 
-/// Merchants of one category in one country.
+/// The number of merchants per category and country.
 const MERCHANTS: usize = 12;
 
 /// Half a country's width, in kilometres.
 const COUNTRY_REACH: f64 = 250.0;
 
-/// A merchant's number: its country, its category, and which of the merchants there.
+/// A merchant id, which encodes the country, the category and an index within them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Merchant(u16);
 
@@ -135,7 +135,7 @@ impl Merchant {
     }
 }
 
-/// Where each merchant is.
+/// The locations of all merchants.
 #[derive(Clone, Debug)]
 pub(super) struct World {
     places: Vec<Place>,
@@ -152,12 +152,12 @@ impl World {
         self.places[merchant.0 as usize]
     }
 
-    /// Any merchant of a category in a country.
+    /// Draws a merchant of a category in a country.
     pub(super) fn merchant(&self, country: usize, category: usize, draw: &mut Draw) -> Merchant {
         Merchant(((country * CATEGORIES.len() + category) * MERCHANTS + draw.below(MERCHANTS)) as u16)
     }
 
-    /// The closest to a place of a few merchants that come to mind.
+    /// Draws four merchants, and returns the one closest to `from`.
     pub(super) fn close(&self, from: Place, country: usize, category: usize, draw: &mut Draw) -> Merchant {
         let mut closest = self.merchant(country, category, draw);
         for _ in 0..3 {

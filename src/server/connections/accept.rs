@@ -11,21 +11,21 @@ use tokio::{
 use super::{Connections, Place};
 use embergrid_node::net::LogThrottle;
 
-/// Connections that were accepted and wait for their thread.
+/// The maximum number of accepted connections queued for one thread.
 pub(crate) const ACCEPT_BACKLOG: usize = 16;
-/// The pause after a connection could not be accepted, for example for want of file descriptors.
+/// The pause after a failed `accept`, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often idle connections are looked at.
+/// The interval between sweeps of idle connections.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// A connection on its way to its thread.
+/// An accepted connection, to be handed to its thread.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     pub(super) socket: std::net::TcpStream,
     pub(super) place: Place,
 }
 
-/// Accepts connections and hands them to the threads in turn; returns when one of the threads has ended.
+/// Accepts connections and distributes them round-robin. Returns when one of the threads has stopped.
 pub(crate) async fn accept(
     listener: &TcpListener,
     connections: &Connections,
@@ -33,7 +33,7 @@ pub(crate) async fn accept(
 ) {
     let mut sweeps = interval(SWEEP_EVERY);
     sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first tick comes at once.
+    // The first tick completes immediately.
     let now = sweeps.tick().await;
     let mut acceptor = Acceptor { listener, connections, sweeps, now, warnings: LogThrottle::new() };
     for number in 0.. {
@@ -45,8 +45,8 @@ pub(crate) async fn accept(
     }
 }
 
-/// The thread of a connection. One further in each round: the SDK opens two at a time, a busy and an idle one, and the busy ones of
-/// all clients would meet on every other thread.
+/// Chooses the thread for a connection: round-robin, shifted by one each round. The SDK opens a busy and an
+/// idle connection together, so without the shift all busy ones would land on every second thread.
 fn lane_of(number: usize, lanes: usize) -> usize {
     (number + number / lanes.max(1)) % lanes.max(1)
 }
@@ -57,11 +57,11 @@ struct Acceptor<'a> {
     sweeps: Interval,
     /// The time of the last sweep.
     now: Instant,
-    /// A client that connects again and again must not fill the log.
+    /// Keeps a client that reconnects in a loop from flooding the log.
     warnings: LogThrottle<Trouble>,
 }
 
-/// Why a connection is not served.
+/// The reason a connection is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Trouble {
     NoRoom,
@@ -69,7 +69,7 @@ enum Trouble {
 }
 
 impl Acceptor<'_> {
-    /// The next connection that there is room for.
+    /// Waits for the next connection that can be admitted.
     async fn next(&mut self) -> Accepted {
         loop {
             let socket = tokio::select! {
@@ -101,7 +101,7 @@ impl Acceptor<'_> {
         }
     }
 
-    /// Most often the process has no file left: an idle connection gives its own back.
+    /// Handles a failed `accept`. The usual cause is a lack of file descriptors, so this closes an idle connection.
     async fn recover(&mut self, error: &io::Error) {
         if self.warnings.allows(Trouble::NotAccepted, self.now) {
             tracing::warn!("a connection was not accepted: {error}");

@@ -1,4 +1,4 @@
-//! The requests of one connection, counted without the lock of the table.
+//! Counts the requests of one connection without locking the connection table.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
@@ -17,19 +17,19 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// A request begins.
+    /// Records the start of a request.
     pub(super) fn begin(&self) {
         self.requests.fetch_add(1, SeqCst);
         self.is_used.store(true, SeqCst);
     }
 
-    /// A request is over. True if the table has to queue the connection again.
+    /// Records the end of a request. Returns true if the table must queue the connection again.
     #[must_use]
     pub(super) fn end(&self) -> bool {
         self.requests.fetch_sub(1, SeqCst) == 1 && !self.is_queued.load(SeqCst)
     }
 
-    /// Clears the reference bit. True if the connection is idle, and counts as queued from now on.
+    /// Clears the reference bit. Returns true, and marks the connection as queued, if it is idle.
     pub(super) fn enqueue(&self) -> bool {
         self.is_used.store(false, SeqCst);
         self.is_queued.store(false, SeqCst);

@@ -1,4 +1,4 @@
-//! Client connections: how many there may be, and which of them make room for others.
+//! Client connections: the connection limit, and the eviction of idle connections.
 
 mod accept;
 mod activity;
@@ -31,12 +31,12 @@ use self::{
 pub(super) struct Connections(Arc<Mutex<ConnectionTable<oneshot::Sender<Infallible>>>>);
 
 impl Connections {
-    /// Room for `most` connections.
+    /// Creates a table with a limit of `max` connections.
     pub(super) fn new(most: usize) -> Self {
         Connections(Arc::new(Mutex::new(ConnectionTable::new(most))))
     }
 
-    /// Admits a connection; `None` if there is no room.
+    /// Admits a connection; `None` if the table is full.
     fn admit(&self) -> Option<Place> {
         let (closer, closed) = oneshot::channel();
         let activity = Arc::<Activity>::default();
@@ -47,7 +47,7 @@ impl Connections {
     }
 }
 
-/// A connection's handle of its entry in the table. Requests clone this, and so write nothing that other threads use.
+/// A connection's handle to its table entry. Requests clone it, so they write to no memory that other threads use.
 #[derive(Debug)]
 struct Slot {
     id: ConnectionId,
@@ -66,7 +66,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A request begins. Its connection is in use until the guard is dropped.
+    /// Starts a request. The connection is in use until the guard is dropped.
     pub(super) fn begin(&self) -> ActiveRequest {
         let Slot { id, all, activity } = &*self.slot;
         activity.begin();
@@ -74,22 +74,22 @@ impl Connection {
         ActiveRequest { slot: self.slot.clone(), has_room }
     }
 
-    /// Closes the connection, whatever is under way on it.
+    /// Closes the connection, even if requests are in flight.
     pub(super) fn close(&self) {
         self.slot.all.0.lock().close(self.slot.id);
     }
 
-    /// Whether nobody on the network can read what is sent: it is encrypted, or comes from the node's own machine.
+    /// Whether the connection is safe from eavesdropping: it is encrypted, or comes from the node's own machine.
     pub(super) fn is_private(&self) -> bool {
         self.is_encrypted || self.address.is_some_and(|address| address.is_loopback())
     }
 }
 
-/// A request that is under way.
+/// A guard for a request in flight.
 #[derive(Debug)]
 pub(super) struct ActiveRequest {
     slot: Arc<Slot>,
-    /// False on a connection too many, which may ask for the node's health alone.
+    /// False on a connection beyond the limit, which may only make health checks.
     pub(super) has_room: bool,
 }
 
@@ -101,21 +101,21 @@ impl Drop for ActiveRequest {
     }
 }
 
-/// A place among the connections, given back when it is dropped.
+/// A connection's entry in the table, released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     connection: Connection,
-    /// Its other end is dropped when the connection has to make room. None from then on.
+    /// Completes when the table evicts the connection by dropping the sender. `None` afterwards.
     closed: Option<oneshot::Receiver<Infallible>>,
 }
 
 impl Place {
-    /// Returns when the connection has to make room.
+    /// Waits until the connection is evicted.
     async fn closed(&mut self) {
         poll_fn(|cx| self.poll_closed(cx)).await;
     }
 
-    /// Ready when the connection has to make room.
+    /// Polls for the eviction of the connection.
     fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(closed) = &mut self.closed {
             if Pin::new(closed).poll(cx).is_pending() {
@@ -135,7 +135,7 @@ impl Drop for Place {
 
 #[cfg(test)]
 impl Connection {
-    /// The connection of a client at this address.
+    /// Creates a connection from a client at this address.
     pub(super) fn from(address: IpAddr, is_encrypted: bool) -> Self {
         let place = Connections::new(1).admit().expect("there is room");
         Connection { address: Some(address), is_encrypted, ..place.connection.clone() }

@@ -19,23 +19,24 @@ use tonic::transport::server::Connected;
 use super::{Accepted, Connection, Place};
 use crate::tls::{Tls, Transport};
 
-/// A client's connection, on the thread that serves it. Once it is to be closed, it fails instead of waiting.
+/// A client's connection, on the thread that serves it. After eviction, I/O fails instead of waiting.
 #[derive(Debug)]
 pub(crate) struct ClientStream {
     transport: Transport,
     place: Place,
 }
 
-/// The connections of one thread, once their clients have begun to speak. To be polled on the runtime that serves them.
+/// Yields one thread's connections after their first byte and any TLS handshake. Poll it on the runtime that
+/// serves them.
 pub(crate) fn streams(
     accepted: Receiver<Accepted>,
     tls: Tls,
 ) -> BoxStream<'static, io::Result<ClientStream>> {
-    // There are no more handshakes at a time than connections.
+    // The connection limit already bounds the number of concurrent handshakes.
     let opened = ReceiverStream::new(accepted)
         .map(move |accepted| ClientStream::open(accepted, tls.clone()))
         .buffer_unordered(usize::MAX);
-    // An error would end the server.
+    // Drop failed connections: an error in the stream would stop the server.
     let opened = opened.filter_map(async |opened| match opened {
         Ok(stream) => Some(Ok(stream)),
         Err(error) => {
@@ -47,7 +48,7 @@ pub(crate) fn streams(
 }
 
 impl ClientStream {
-    /// Waits for the client's first byte, and for the handshake that it may begin.
+    /// Waits for the client's first byte, and performs the TLS handshake if that byte starts one.
     async fn open(accepted: Accepted, tls: Tls) -> io::Result<Self> {
         let Accepted { socket, mut place } = accepted;
         place.connection.address = socket.peer_addr().ok().map(|address| address.ip().to_canonical());
@@ -60,7 +61,8 @@ impl ClientStream {
         Ok(ClientStream { transport, place })
     }
 
-    /// Ends the wait for the socket if the connection is to be closed. One that waits to write is not read.
+    /// Turns pending I/O into an error if the connection was evicted. Writes need this too, because a
+    /// connection that is blocked on a write is not read.
     fn unless_closed<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_pending() && self.place.poll_closed(cx).is_ready() {
             return Poll::Ready(Err(ErrorKind::ConnectionAborted.into()));

@@ -1,9 +1,11 @@
-//! PURE: connection table with idle eviction. At the limit the connection that has been idle for longest makes room for the next.
+//! PURE: connection table with idle eviction. At the limit, the connection that has been idle longest is
+//! closed to admit a new one.
 //!
-//! A connection is idle while no request is under way on it. Time is counted in sweeps.
+//! A connection is idle while it has no request in flight. Time is counted in sweeps.
 //!
-//! Requests do not touch the table. They set a reference bit in their connection's [`Activity`], and a sweep or an eviction
-//! that finds it moves the connection to the back of the queue (second chance). So the order is exact to one sweep.
+//! Requests do not touch the table. They set a reference bit in their connection's [`Activity`], and a sweep
+//! or an eviction that finds it moves the connection to the back of the queue (second chance). So the order
+//! is exact to one sweep.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,12 +14,13 @@ use std::{
 
 use super::activity::Activity;
 
-/// Connections past the limit. They are told that there is no room, and health checks are answered on them.
+/// The number of spare connections beyond the limit. They serve health checks, and get an overload error for
+/// other requests.
 const SPARE: usize = 32;
-/// Sweeps that a connection has for its first request.
+/// The time limit for a connection's first request, in sweeps.
 const FIRST_REQUEST_SWEEPS: u64 = 5;
 
-/// Names one connection of a port.
+/// Identifies one connection of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ConnectionId(u64);
 
@@ -25,12 +28,12 @@ pub(super) struct ConnectionId(u64);
 #[derive(Debug)]
 pub(super) struct ConnectionTable<H> {
     most: usize,
-    /// The open connections that are not spare.
+    /// The number of open connections that are not spare.
     regular: usize,
     open: HashMap<ConnectionId, Entry<H>>,
-    /// The eviction queue: those that were idle when they were last looked at, oldest first.
+    /// The eviction queue: the connections that were idle when last checked, oldest first.
     idle: BTreeMap<u64, ConnectionId>,
-    /// The next id, and the next place in that order.
+    /// The counter for both ids and queue positions.
     next: u64,
     sweeps: u64,
 }
@@ -39,20 +42,20 @@ pub(super) struct ConnectionTable<H> {
 struct Entry<H> {
     _closer: H,
     activity: Arc<Activity>,
-    /// Its place in the eviction queue.
+    /// The position in the eviction queue.
     idle: Option<u64>,
-    /// The number of sweeps when it became idle.
+    /// The sweep count at which the connection became idle.
     idle_since: u64,
     has_asked: bool,
 }
 
 impl<H> ConnectionTable<H> {
-    /// Room for `most` connections.
+    /// Creates a table with a limit of `max` connections.
     pub(super) fn new(most: usize) -> Self {
         ConnectionTable { most, regular: 0, open: HashMap::new(), idle: BTreeMap::new(), next: 0, sweeps: 0 }
     }
 
-    /// Admits a connection. Without room the one that has been idle for longest is closed; `None` if all are in use.
+    /// Admits a connection. At the limit, evicts the one that has been idle longest. Returns `None` if all are in use.
     pub(super) fn admit(&mut self, closer: H, activity: Arc<Activity>) -> Option<ConnectionId> {
         if self.open.len() >= self.most && !self.make_room() {
             return None;
@@ -69,8 +72,8 @@ impl<H> ConnectionTable<H> {
         Some(id)
     }
 
-    /// Makes room for one more, among the spare ones if need be. A connection that became idle a moment ago is left alone for
-    /// as long as there are spare ones: its next request may be on its way.
+    /// Frees a slot, or uses a spare one. A connection that became idle since the last sweep is not evicted
+    /// while spare slots remain, because its next request may be about to arrive.
     fn make_room(&mut self) -> bool {
         let has_spare = self.open.len() < self.most + SPARE;
         let oldest = self.oldest(|_| true).and_then(|id| self.open.get(&id));
@@ -86,7 +89,7 @@ impl<H> ConnectionTable<H> {
         oldest.inspect(|id| self.close(*id)).is_some()
     }
 
-    /// Forgets a connection, and closes it if it is open.
+    /// Removes a connection from the table, which closes it.
     pub(super) fn close(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.remove(&id) else { return };
         self.regular -= usize::from(entry.activity.is_regular());
@@ -95,11 +98,11 @@ impl<H> ConnectionTable<H> {
         }
     }
 
-    /// A request has begun on a spare connection. It becomes a regular one if there is room, or one that is idle makes room
-    /// for it. False if there is none: it may ask for the node's health alone.
+    /// Promotes a spare connection on which a request has started, evicting an idle one if necessary. Returns
+    /// false if no regular slot is available: the connection may then only make health checks.
     pub(super) fn make_regular(&mut self, id: ConnectionId) -> bool {
         let spare = self.open.get(&id).filter(|entry| !entry.activity.is_regular());
-        // One that was closed a moment ago has nobody to answer.
+        // The connection is already regular, or was just closed and cannot receive a response.
         let Some(activity) = spare.map(|entry| entry.activity.clone()) else { return true };
         if self.regular >= self.most {
             let Some(idle) = self.oldest(Activity::is_regular) else { return false };
@@ -112,7 +115,7 @@ impl<H> ConnectionTable<H> {
 
     /// The eligible connection that has been idle for longest.
     fn oldest(&mut self, is_eligible: fn(&Activity) -> bool) -> Option<ConnectionId> {
-        // One round, as other threads set the bits again.
+        // Make only one pass, because other threads keep setting the bits.
         for _ in 0..=self.idle.len() {
             let mut queued = self.idle.values().filter_map(|id| self.open.get_key_value(id));
             let (&id, entry) = queued.find(|(_, entry)| is_eligible(&entry.activity))?;
@@ -124,7 +127,7 @@ impl<H> ConnectionTable<H> {
         None
     }
 
-    /// Moves a connection to the back of the eviction queue, or out of it while a request is under way.
+    /// Moves a connection to the back of the eviction queue, or removes it from the queue while a request is in flight.
     pub(super) fn requeue(&mut self, id: ConnectionId) {
         let Some(entry) = self.open.get_mut(&id) else { return };
         entry.has_asked |= entry.activity.is_used();
@@ -139,7 +142,7 @@ impl<H> ConnectionTable<H> {
         }
     }
 
-    /// Closes the connections that have not made a request in time. To be called once a second.
+    /// Closes the connections that have not made their first request in time. Call it once per second.
     pub(super) fn sweep(&mut self) {
         let is_used = |id: &ConnectionId| self.open.get(id).is_some_and(|entry| entry.activity.is_used());
         let used: Vec<ConnectionId> = self.idle.values().copied().filter(is_used).collect();
@@ -192,7 +195,7 @@ mod tests {
             }
         }
 
-        /// Connects, and begins a request that goes on.
+        /// Connects, and starts a request that stays in flight.
         fn work(&mut self) -> ConnectionId {
             let id = self.connect().expect("there is room");
             assert!(self.begin(id));
@@ -210,7 +213,7 @@ mod tests {
         let mut port = Port::new(3);
         let (early, working) = (port.connect(), port.work());
         let late = port.connect();
-        // Between two requests it is as idle as one that has asked for nothing.
+        // Between requests, a connection is as idle as one that has made none.
         assert!(port.begin(early.unwrap()));
         port.end(early.unwrap());
         port.table.sweep();

@@ -1,4 +1,4 @@
-//! The configuration of TLS, from files in PEM.
+//! Builds the TLS configuration from PEM files.
 
 use std::{fmt::Display, fs, path::Path, sync::Arc};
 
@@ -19,7 +19,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
         .map_err(|error| Error::invalid(format!("the file `{}` cannot be read: {error}", path.display())))
 }
 
-/// The configuration with this certificate chain and its key. With a `client_authority`, clients must show a certificate of its.
+/// Builds a configuration from a certificate chain and its key. With a `client_ca`, clients must present a
+/// certificate signed by it.
 pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]>) -> Result<ServerConfig> {
     const CERTIFICATE: &str = "the certificate for clients";
     let provider: Arc<CryptoProvider> = Arc::new(default_provider());
@@ -39,7 +40,7 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]
     Ok(config)
 }
 
-/// Verifies the certificates of clients.
+/// Builds the verifier for client certificates.
 fn verifier(authorities: &[u8], provider: Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>> {
     const AUTHORITY: &str = "the authority of clients";
     let mut roots = RootCertStore::empty();

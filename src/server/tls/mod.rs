@@ -1,8 +1,9 @@
-//! Encryption of clients' connections.
+//! TLS for client connections.
 //!
-//! Every port speaks TLS and plain HTTP: the first byte of a connection tells them apart. Where TLS is required, what comes without
-//! it is refused by [access control](super::access), not here, so that the client hears why. The certificate is the operator's own,
-//! or one that the node issues itself under the cluster's authority. Either is replaced without a restart.
+//! Every port accepts both TLS and plain HTTP, distinguished by the first byte of a connection. If TLS is
+//! required, plaintext requests are refused during [authentication](super::authentication), not here, so that
+//! the client receives an explanation. The certificate is either the operator's, or one that the node issues
+//! itself, signed by the cluster CA. Both are replaced without a restart.
 
 mod config;
 
@@ -18,53 +19,55 @@ use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Authority;
 use embergrid_node::runtime::Grid;
 
-/// The type of the record that begins a TLS handshake (RFC 8446, section 5.1). No method of HTTP begins so.
+/// The record type that starts a TLS handshake (RFC 8446, section 5.1). No HTTP method starts with this byte.
 const HANDSHAKE: u8 = 22;
-/// How often the operator's files are looked at.
+/// The interval at which the operator's files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How clients' connections are encrypted.
+/// The TLS options for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// Whether requests without TLS are refused. Those from the node's own machine and health checks never are.
+    /// Whether requests without TLS are refused. Health checks and requests from the node's own machine are
+    /// always accepted.
     pub is_required: bool,
     /// The operator's certificate chain and its private key, in PEM. Without them the node issues its own.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Authorities in PEM, one of which must have signed the certificate that a client shows. Without them clients show none.
+    /// CA certificates in PEM. If set, a client must present a certificate signed by one of them; otherwise
+    /// none is requested.
     pub client_authority: Option<PathBuf>,
 }
 
-/// A connection after its handshake, if it has one.
+/// A plain connection, or a TLS connection after its handshake.
 pub(super) type Transport = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// The TLS side of a port. It refuses handshakes as long as it has no certificate.
+/// The TLS acceptor of a port. It refuses handshakes until it has a certificate.
 #[derive(Clone)]
 pub(super) struct Tls(watch::Receiver<Option<TlsAcceptor>>);
 
-/// Keeps the certificate that clients are shown up to date.
+/// Keeps the server certificate up to date.
 struct Renewal {
     options: TlsOptions,
     grid: Grid,
-    /// By which clients call the node, among others.
+    /// Additional host names for the certificate.
     names: Vec<String>,
-    /// What the last configuration was made of, or why there was none.
+    /// The inputs of the last configuration, or the error from reading them.
     source: Option<Result<Source>>,
     shown: watch::Sender<Option<TlsAcceptor>>,
 }
 
-/// What a configuration is made of.
+/// The inputs of a TLS configuration.
 #[derive(PartialEq)]
 struct Source {
     certificate: CertificateSource,
     client_authority: Option<Vec<u8>>,
 }
 
-/// Where the certificate comes from.
+/// The origin of the server certificate.
 #[derive(PartialEq)]
 enum CertificateSource {
     /// The operator's files.
     Files { chain: Vec<u8>, key: Vec<u8> },
-    /// The node itself, under this authority.
+    /// The node issues it, signed by this CA.
     Issued(Arc<Authority>),
 }
 
@@ -82,12 +85,12 @@ impl TlsOptions {
 }
 
 impl Tls {
-    /// For a port that has no certificate yet.
+    /// An acceptor for a port that has no certificate yet.
     pub(super) fn none() -> Self {
         Tls(watch::Sender::default().subscribe())
     }
 
-    /// Makes the first certificate. The future keeps it up to date.
+    /// Loads or issues the first certificate. The returned future keeps it up to date.
     pub(super) async fn start(
         options: TlsOptions,
         grid: Grid,
@@ -98,7 +101,7 @@ impl Tls {
         (Tls(renewal.shown.subscribe()), renewal.run().boxed())
     }
 
-    /// Performs the handshake of a client that begins one.
+    /// Performs the TLS handshake if the client starts one.
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<Transport> {
         let mut first = [0];
         if socket.peek(&mut first).await? == 0 {
@@ -124,7 +127,7 @@ impl Renewal {
         }
     }
 
-    /// Makes the certificate anew if its source has changed. After an error clients are shown the one before.
+    /// Rebuilds the configuration if its inputs have changed. After an error the previous certificate stays in use.
     async fn renew(&mut self) {
         let source = self.read().await;
         if self.source.as_ref() == Some(&source) {

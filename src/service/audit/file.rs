@@ -1,4 +1,4 @@
-//! A log file that rotates by size: the disk cannot be filled by those who are refused.
+//! A log file that rotates by size, so that refused clients cannot fill the disk.
 
 use std::{
     ffi::OsString,
@@ -7,12 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The size past which a file is set aside.
+/// The size at which the file is rotated.
 const MAX_BYTES: u64 = 16 << 20;
-/// The files that are kept beside the present one: `.1` is the latest.
+/// The number of rotated files to keep. `.1` is the newest.
 const KEPT: u32 = 9;
 
-/// A file that is appended to.
+/// An append-only file with rotation.
 #[derive(Debug)]
 pub(super) struct RotatingFile {
     path: PathBuf,
@@ -21,21 +21,22 @@ pub(super) struct RotatingFile {
 }
 
 impl RotatingFile {
-    /// Opens the file, or creates it for this process's user alone.
+    /// Opens the file, or creates it with access for its owner only.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(RotatingFile { path: path.to_owned(), file: append_to(path)?, max_bytes: MAX_BYTES })
     }
 
-    /// Appends whole lines, or none, to the file that has the name now: others may move, remove or empty it.
+    /// Appends all of `lines` or nothing. Reopens the path first, because other programs may move, remove or
+    /// truncate the file.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        // The old handle is closed after the new one is open, so the reader of a pipe sees no end.
+        // Open the new handle before closing the old one, so that the reader of a pipe does not see EOF.
         self.file = append_to(&self.path)?;
         let mut bytes = self.file.metadata()?.len();
         if bytes > 0 && bytes + lines.len() as u64 > self.max_bytes {
             self.rotate()?;
             bytes = 0;
         }
-        // A full disk may take a part of a line.
+        // A full disk may cause a partial write: truncate it away.
         self.file.write_all(lines).inspect_err(|_| drop(self.file.set_len(bytes)))
     }
 
@@ -55,7 +56,7 @@ impl RotatingFile {
     }
 }
 
-/// Renames a file, if it is there: others may move it away.
+/// Renames a file if it exists. Another program may have moved it.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -87,12 +88,12 @@ mod tests {
         assert_eq!(read(log.aside(1)), "026\n027\n");
         assert_eq!(read(log.aside(KEPT)), "010\n011\n");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 10);
-        // Somebody has moved the file away.
+        // Another program moves the file away.
         fs::remove_file(&path).unwrap();
         log.append(b"028\n029\n").unwrap();
         assert_eq!(read(path.clone()), "028\n029\n");
         assert_eq!(read(log.aside(1)), "026\n027\n");
-        // It goes on where it was.
+        // Reopening continues the existing file.
         drop(log);
         let mut log = RotatingFile { max_bytes: 10, ..RotatingFile::open(&path).unwrap() };
         log.append(b"030\n").unwrap();

@@ -1,6 +1,7 @@
-//! Audit log: a line of JSON for each administrative act and each refusal, in a file of its own.
+//! Audit log: a separate file with one JSON line for each administrative action and each refusal.
 //!
-//! A line tells who, from where, what and the outcome. It never holds tokens, keys, conditions or rows.
+//! A line records the user, the client address, the call and its outcome. It never contains tokens, keys,
+//! conditions or rows.
 
 mod file;
 mod record;
@@ -16,10 +17,10 @@ use self::{file::RotatingFile, refusals::Refusals};
 use embergrid_base::types::{Error, Result, Timestamp};
 use embergrid_node::runtime::{Grid, TokenRequest};
 
-/// Equal refusals within this time share a line.
+/// Identical refusals within this interval share a line.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
-/// The audit log of a node, or none.
+/// The audit log of a node. The default value discards all records.
 #[derive(Clone, Default)]
 pub(super) struct Audit(Option<Arc<Log>>);
 
@@ -36,13 +37,13 @@ impl Audit {
             Error::invalid(format!("the audit log `{}` cannot be written: {error}", path.display()))
                 .hint("`node.audit_file` names another file")
         })?;
-        // An alert on the increase needs the series from the start.
+        // Create the series now: an alert on its increase needs an initial value.
         grid.metrics().lost_audit_lines().add(0);
         let log = Log { grid: grid.clone(), refusals: Mutex::default(), file: Mutex::new(file) };
         Ok(Audit(Some(Arc::new(log))))
     }
 
-    /// Notes a refusal, or an act that has failed. It is written within a second, together with equal ones.
+    /// Records a refusal or a failed action. It is written within a second, merged with identical ones.
     pub(super) fn refuse(
         &self,
         user: Option<&str>,
@@ -56,19 +57,19 @@ impl Audit {
         }
     }
 
-    /// Notes an administrative act; returns once it is written.
+    /// Records an administrative action, and waits until it is written.
     pub(super) async fn note(&self, record: Record) {
         if let Audit(Some(log)) = self {
             log.clone().write(vec![(record, 1)]).await;
         }
     }
 
-    /// Notes that a token was asked for through the data folder; returns once it is written.
+    /// Records a token request made through the data directory, and waits until it is written.
     pub(super) async fn note_token_request(self, request: TokenRequest, error: Option<Error>) {
         self.note(Record::new(None, None, "user recover", Some(request.user), error.as_ref())).await;
     }
 
-    /// Writes the refusals that were noted.
+    /// Writes the buffered refusals.
     pub(super) async fn flush(&self) {
         let Audit(Some(log)) = self else { return };
         let refusals = log.refusals.lock().take();
@@ -87,7 +88,7 @@ impl Audit {
 }
 
 impl Log {
-    /// Off the threads that serve clients: a disk may be slow.
+    /// Writes on a blocking thread, so that a slow disk does not stall clients.
     async fn write(self: Arc<Self>, records: Vec<(Record, u64)>) {
         let (at, count) = (self.grid.time_of_day(), records.len() as u64);
         let lost = self.grid.metrics().lost_audit_lines();

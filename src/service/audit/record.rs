@@ -6,20 +6,20 @@ use serde_json::json;
 
 use embergrid_base::types::{Error, Timestamp};
 
-/// The longest text that a client chooses, in characters.
+/// The maximum length of client-supplied text, in characters.
 const MAX_CHARS: usize = 256;
 
-/// What happened, but for the time.
+/// An audit event, without its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Record {
-    /// Who: none if the cluster has no users, or the client showed no valid token.
+    /// `None` if the cluster has no users, or the client presented no valid token.
     user: Option<String>,
     from: Option<IpAddr>,
-    /// What: a call as `Admin/DropMap`, or an operation as `put`.
+    /// A call such as `Admin/DropMap`, or an operation such as `put`.
     call: &'static str,
-    /// The map, model, binding, job, node or user that it was about.
+    /// The target: a map, model, binding, job, node or user.
     on: Option<String>,
-    /// `done`, or the class of the error. Its message may hold keys or conditions.
+    /// `done`, or the class of the error. The message is omitted because it may contain keys or conditions.
     outcome: &'static str,
 }
 
@@ -40,12 +40,12 @@ impl Record {
         }
     }
 
-    /// Stands for this user's refusals with this outcome, when they are too many to tell apart.
+    /// The overflow record, which aggregates this user's refusals with this outcome when there are too many to list.
     pub(super) fn others(&self) -> Self {
         Record { user: self.user.clone(), from: None, call: "others", on: None, outcome: self.outcome }
     }
 
-    /// As JSON, with the end of the line; `count` says how many equal ones there were.
+    /// Formats the record as one JSON line, including the newline. `count` is the number of identical events.
     pub(super) fn line(&self, at: Timestamp, count: u64) -> String {
         let Record { user, from, call, on, outcome } = self;
         let line = json!({
@@ -61,7 +61,7 @@ impl Record {
     }
 }
 
-/// Names are ASCII. Anything else would take up to six bytes of a line.
+/// Replaces anything but printable ASCII. Valid names are ASCII, and other characters would take up to six bytes each.
 fn printable(c: char) -> char {
     if c == ' ' || c.is_ascii_graphic() { c } else { '?' }
 }

@@ -1,7 +1,7 @@
-//! PURE: refusals and failed acts, counted until they are written.
+//! PURE: counts refusals and failed actions until they are written.
 //!
-//! Clients choose names, and may make up new ones for ever. So the lines of each user and outcome are limited by a token bucket:
-//! a flood neither rotates the log away soon, nor hides the lines of other users.
+//! Clients can invent any number of names, so a token bucket limits the lines for each user and outcome. A
+//! flood then neither rotates old entries away quickly, nor hides the lines of other users.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const BURST: u32 = 100;
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     counts: BTreeMap<Record, u64>,
-    /// The lines that are missing from each bucket, under the record that stands for its overflow.
+    /// The tokens spent from each bucket, keyed by the bucket's overflow record.
     spent: BTreeMap<Record, u32>,
 }
 
@@ -31,7 +31,7 @@ impl Refusals {
         *self.counts.entry(refusal).or_default() += 1;
     }
 
-    /// The refusals with their counts, which begin anew.
+    /// Takes the refusals with their counts, and resets the counts.
     pub(super) fn take(&mut self) -> Vec<(Record, u64)> {
         self.spent.retain(|_, spent| {
             *spent -= 1;

@@ -1,7 +1,7 @@
-//! Backup and restore of a running cluster. The client keeps the files, and reads only the lists in `metadata.json`:
+//! Backup and restore of a running cluster. The client stores the files, and parses only the lists in `metadata.json`:
 //!
 //! - `DIGEST.model`: the bytes of a model;
-//! - `PARTITION.rows`: blocks of rows and histories as of one log position, each behind its length (4);
+//! - `PARTITION.rows`: blocks of rows and histories as of one log position, each with a 4-byte length prefix;
 //! - `metadata.json`: see [`Summary`].
 
 mod read;
@@ -23,24 +23,24 @@ use self::{read::Backup, restore::Restore};
 use super::{Caller, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
-/// The format of all these files.
+/// The format version of all these files.
 const FORMAT: u32 = 2;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
 struct Summary<M = Metadata> {
     format: u32,
-    /// Random. An interrupted restore goes on with the same backup only.
+    /// A random id. An interrupted restore can resume only with the same backup.
     id: u64,
-    /// No row has a later version.
+    /// An upper bound on the versions of all rows.
     seq: Seq,
-    /// The rows and histories in all files, by which a restore knows that it is complete.
+    /// The number of rows and histories in all files. A restore uses it to verify that it is complete.
     records: u64,
     /// The XXH3 checksum of each of the other files.
     files: BTreeMap<String, u64>,
-    /// The partitions that were left out.
+    /// The partitions that were skipped.
     skipped_partitions: Vec<PartitionId>,
-    /// The model versions whose files were left out, as `name@1`.
+    /// The model versions whose files were skipped, as `name@1`.
     skipped_models: Vec<String>,
     /// The names of the maps whose features await a backfill.
     awaiting_backfill: BTreeSet<String>,
@@ -50,8 +50,8 @@ struct Summary<M = Metadata> {
 }
 
 impl Service {
-    /// Streams the files of a backup, as fast as they are read. With `skip_lost` it leaves out lost partitions and models
-    /// instead of failing. The audit log records the backup when the stream ends.
+    /// Streams the files of a backup, as fast as the client reads them. With `skip_lost`, skips lost
+    /// partitions and models instead of failing. The audit log records the backup when the stream ends.
     pub async fn backup(
         &self,
         caller: &Caller,
@@ -77,14 +77,14 @@ impl Service {
         self.perform(act, Restore::new(self.grid.clone(), self.limits.model_bytes).run(pieces).boxed()).await
     }
 
-    /// Aborts the restore that is open.
+    /// Aborts the unfinished restore.
     pub async fn abort_restore(&self, caller: &Caller) -> Result<()> {
         let act = caller.begin("Admin/AbortRestore", Action::Operate, "all maps")?;
         self.propose(act, Command::Restore(RestoreStep::Abort)).await.map(drop)
     }
 }
 
-/// The next piece of a backup, whose act ends with the last one.
+/// Reads the next piece of a backup. Completes the audit record after the last piece or an error.
 async fn next_piece((backup, mut act): (Backup, Act)) -> Result<Option<(BackupPiece, (Backup, Act))>> {
     let next = backup.next().await;
     if let Ok(Some((piece, backup))) = next {
@@ -94,7 +94,7 @@ async fn next_piece((backup, mut act): (Backup, Act)) -> Result<Option<(BackupPi
     next.map(|_| None)
 }
 
-/// Answers other nodes from now on.
+/// Registers the handlers for backup and restore requests from other nodes.
 pub(super) fn serve(grid: &Grid, net: &Net) {
     gather::serve::<read::ReadPage>(grid, net);
     gather::serve::<restore::StoreBlock>(grid, net);

@@ -18,7 +18,7 @@ use crate::gather::{PartitionRequest, Parts, gather};
 const PIECE_BYTES: usize = 1 << 20;
 const SKIP_LOST: &str = "`embergrid backup --skip-lost` saves all the rest";
 
-/// Asks a primary for a page of its snapshot.
+/// A request to a primary for one page of its snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct ReadPage(Option<BackupCursor>);
 
@@ -35,20 +35,20 @@ impl PartitionRequest for ReadPage {
     }
 }
 
-/// A backup under way.
+/// A backup in progress.
 pub(crate) struct Backup {
     grid: Grid,
     skips_lost: bool,
     summary: Summary,
-    /// Those that are left.
+    /// The models that remain to be sent.
     models: BTreeSet<Digest>,
-    /// The partition that is being read, how far that is, and its records so far.
+    /// The current partition, the position within it, and the number of its records read so far.
     partition: PartitionId,
     cursor: Option<BackupCursor>,
     records: u64,
-    /// What is read and not sent.
+    /// Data that has been read but not yet sent.
     rest: BackupPiece,
-    /// Of what was sent of that file.
+    /// The checksum of the part of the current file that has been sent.
     checksum: Box<Xxh3>,
 }
 
@@ -86,7 +86,7 @@ impl Backup {
         })
     }
 
-    /// The next piece; none after the last.
+    /// Returns the next piece, or `None` after the last.
     pub(crate) async fn next(mut self) -> Result<Option<(BackupPiece, Self)>> {
         while self.rest.data.is_empty() && !self.rest.first {
             let read = match self.models.pop_first() {
@@ -108,7 +108,7 @@ impl Backup {
         Ok(Some((piece, self)))
     }
 
-    /// The file of a model; none if it is left out.
+    /// Reads a model file; `None` if it is skipped.
     async fn read_model(&mut self, digest: Digest) -> Result<Option<BackupPiece>> {
         let error = match self.grid.model_bytes(digest).await {
             Ok(bytes) => return Ok(Some(whole(format!("{digest}.model"), bytes))),
@@ -125,7 +125,7 @@ impl Backup {
         Ok(None)
     }
 
-    /// The next page of the present partition; none if the partition is left out.
+    /// Reads the next page of the current partition; `None` if the partition is skipped.
     async fn read_partition(&mut self) -> Result<Option<BackupPiece>> {
         let (catalog, partition) = (self.grid.catalog(), self.partition);
         let primary = catalog.configuration(partition).and_then(|held| held.primary_node());
@@ -141,7 +141,8 @@ impl Backup {
         Ok(None)
     }
 
-    /// Notes the features that are not ready in a partition. A restore mixes partitions, so the least ready one counts.
+    /// Records the features that are not ready in a partition. A restore mixes partitions, so the minimum
+    /// over all of them is kept.
     fn note_ready_series(&mut self, ready_series: BTreeMap<MapId, usize>) {
         let view = self.grid.view();
         for (id, ready) in ready_series {

@@ -22,10 +22,10 @@ use crate::{
     replication,
 };
 
-/// The longest block, and the longest metadata.
+/// The maximum size of a block, and of the metadata.
 const MAX_BYTES: usize = 8 << 20;
 
-/// Asks primaries to store their rows of a block.
+/// A request to primaries to store their rows of a block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct StoreBlock(Block);
 
@@ -50,18 +50,18 @@ impl PartitionRequest for StoreBlock {
     }
 }
 
-/// A restore under way.
+/// A restore in progress.
 pub(crate) struct Restore {
     grid: Grid,
     model_bytes: usize,
-    /// The file that is arriving, and what is left of it.
+    /// The name of the file being received, and its unprocessed bytes.
     file: String,
     buffer: BytesMut,
-    /// Pays for the most that the buffer has held.
+    /// The memory reservation for the buffer's peak size.
     memory: ReceiveShare,
-    /// The backup's id, once the restore is open.
+    /// The backup's id, once the restore has begun.
     backup: Option<u64>,
-    /// The records that the metadata has announced.
+    /// The record count from the metadata.
     expected: u64,
     records: u64,
     reply: RestoreReply,
@@ -82,7 +82,7 @@ impl Restore {
         }
     }
 
-    /// Takes all pieces, and counts the rows. It stops when another client aborts the restore.
+    /// Consumes all pieces, and counts the rows. Stops if another client aborts the restore.
     pub(crate) async fn run(
         mut self,
         mut pieces: BoxStream<'static, Result<BackupPiece>>,
@@ -127,7 +127,7 @@ impl Restore {
         Ok(())
     }
 
-    /// All pieces have come.
+    /// Completes the restore after the last piece.
     async fn finish(mut self) -> Result<RestoreReply> {
         self.end_file().await?;
         if self.backup.is_none() || self.expected != self.records {
@@ -170,7 +170,8 @@ impl Restore {
         Ok(())
     }
 
-    /// Returns once every primary is in its new generation: rows that one took before would be dropped with the old one.
+    /// Raises the row versions, and waits until every primary is in its new generation. Rows stored earlier
+    /// would be dropped with the old generation.
     async fn raise_versions(&self, seq: Seq) -> Result<()> {
         self.grid.propose(Command::Restore(RestoreStep::RaiseVersions(seq))).await?;
         let catalog = self.grid.catalog();

@@ -84,7 +84,8 @@ struct RowShape {
 }
 
 impl RowShape {
-    /// Exporters leave shapes out, or declare them wrong. `width`, the elements of a row, was tried at the deploy.
+    /// Exporters often omit shapes or declare them wrongly, so this prefers `width`, the number of elements
+    /// per row, which was verified at deployment.
     fn new(port: &Port, kind: ElementKind, width: usize) -> Self {
         let size = |dim: &Dim| if let Dim::Fixed(size) = dim { *size as i64 } else { ANY };
         let dims = match &port.shape[..] {
@@ -96,7 +97,7 @@ impl RowShape {
     }
 }
 
-/// Of the inputs, and of the outputs.
+/// Returns the shapes of the inputs and of the outputs.
 fn shapes(grid: &Grid, model: &ModelVersion) -> Result<[Vec<RowShape>; 2]> {
     let graph = &grid.loaded_model(model)?.model;
     let (inputs, outputs) =

@@ -1,6 +1,6 @@
-//! The Open Inference Protocol v2: what its REST and gRPC forms share.
+//! The Open Inference Protocol v2: the parts that its REST and gRPC forms share.
 //!
-//! Tensors reach the model as they are. Feature names, null policies and category lists belong to rows, and do not apply.
+//! Tensors reach the model unchanged. Feature names, null policies and category lists apply only to rows.
 
 mod metadata;
 mod predict;
@@ -18,9 +18,9 @@ use embergrid_core::catalog::{Action, ElementKind, ModelVersion};
 use embergrid_engine::{Data, Tensor};
 use embergrid_node::runtime::{Grid, ReceiveShare};
 
-/// The most elements of one input.
+/// The maximum number of elements in one input.
 const MAX_ELEMENTS: usize = 1 << 23;
-/// The most dimensions of one input.
+/// The maximum number of dimensions of one input.
 pub const MAX_RANK: usize = 16;
 
 /// The version that a request names: by number or alias, or the highest if `version` is empty.
@@ -48,21 +48,21 @@ impl Service {
     }
 }
 
-/// Collects the input tensors of a request, which come by name and in any order.
+/// Collects the input tensors of a request, which are named and may arrive in any order.
 pub struct Inputs<'a> {
     model: &'a ModelVersion,
     tensors: Vec<Option<Tensor>>,
-    /// Pays for the elements, which may take several times the bytes of their encoding.
+    /// The memory reservation for decoded elements, which may be several times larger than their encoding.
     memory: &'a ReceiveShare,
 }
 
 impl<'a> Inputs<'a> {
-    /// Begins without inputs. Their elements are charged to `memory`.
+    /// Creates an empty collection. Elements are charged to `memory`.
     pub fn new(model: &'a ModelVersion, memory: &'a ReceiveShare) -> Self {
         Inputs { model, tensors: vec![None; model.inputs.len()], memory }
     }
 
-    /// Adds an input. `decode` gives its elements, once their type and number were found acceptable.
+    /// Adds an input. Calls `decode` for its elements only after their type and count have been validated.
     pub fn add(
         &mut self,
         (name, given_type, shape): (&str, &str, &[i64]),
@@ -84,7 +84,7 @@ impl<'a> Inputs<'a> {
         Ok(())
     }
 
-    /// All of them, in the model's order.
+    /// Returns all inputs in the model's order. Fails if one is missing or their row counts differ.
     pub fn finish(self) -> Result<Vec<Tensor>> {
         let missing = |name| Error::invalid(format!("the input `{name}` is missing"));
         let inputs = self.tensors.into_iter().zip(&self.model.inputs);
@@ -118,7 +118,7 @@ fn shaped(data: Data, shape: Vec<usize>) -> Result<Tensor> {
     }
 }
 
-/// The indices of the outputs that a request names; of all if it names none.
+/// The indices of the requested outputs, or of all outputs if the request names none.
 pub fn requested_outputs<'a>(
     model: &ModelVersion,
     names: impl Iterator<Item = &'a str>,
@@ -134,7 +134,7 @@ pub fn requested_outputs<'a>(
     Ok(if indices.is_empty() { (0..model.outputs.len()).collect() } else { indices })
 }
 
-/// The refusal of Triton's extensions that would change what an output holds, or where it goes.
+/// The error for Triton extensions that would change the content or destination of an output.
 pub fn unsupported_output() -> Error {
     Error::invalid("classification and shared memory are not supported").hint("request the output as it is")
 }

@@ -1,4 +1,4 @@
-//! Scores of rows that are not stored.
+//! Scores rows without storing them.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ impl Service {
         self.grid.catalog().select_model(reference).cloned()
     }
 
-    /// Scores rows that are packed by `schema`. It may score only the first of them: call it again with the rest. Errors
-    /// number the rows from `first_row`.
+    /// Scores rows that are packed by `schema`. It may score only a prefix of them: call it again with the
+    /// rest. Errors number the rows from `first_row`.
     pub async fn predict(
         &self,
         caller: &Caller,

@@ -48,7 +48,7 @@ impl Service {
         self.grid.loaded_model(&*select(&self.grid, name, version)?).map(drop)
     }
 
-    /// Answers a request to load a model. Every deployed version is loaded already, so this changes nothing.
+    /// Handles a request to load a model. Every deployed version is already loaded, so this changes nothing.
     pub fn load_model(&self, caller: &Caller, name: &str, has_parameters: bool) -> Result<()> {
         caller.check("GRPCInferenceService/RepositoryModelLoad", Action::Predict(model_of(name)))?;
         self.grid.loaded_model(&*select(&self.grid, name, "")?)?;
@@ -59,7 +59,7 @@ impl Service {
         Ok(())
     }
 
-    /// Refuses a request to unload a model. Clients expect that a load undoes it, which is not true of a removal.
+    /// Refuses a request to unload a model. Clients expect a load to undo an unload, but a removal is permanent.
     pub fn unload_model(&self, caller: &Caller, name: &str) -> Result<Infallible> {
         caller.check("GRPCInferenceService/RepositoryModelUnload", Action::Predict(model_of(name)))?;
         select(&self.grid, name, "")?;
@@ -67,7 +67,8 @@ impl Service {
             .hint("`embergrid model remove` removes it for good"))
     }
 
-    /// Rows, runs and their times at this node. An empty name stands for all models, an empty version for all of a model.
+    /// Returns this node's row counts, run counts and timings. An empty name selects all models, and an empty
+    /// version all versions of a model.
     pub fn model_statistics(
         &self,
         caller: &Caller,

@@ -1,4 +1,4 @@
-//! Binary tensors: little-endian elements in row-major order. A string follows its length of four bytes.
+//! Binary tensors: little-endian elements in row-major order. Each string has a 4-byte length prefix.
 
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::ElementKind;
@@ -16,7 +16,7 @@ pub fn datatype(kind: ElementKind) -> &'static str {
     }
 }
 
-/// The memory of a decoded element. Of a string it is the handle and the least allocation.
+/// The memory size of a decoded element. For a string, this is the `String` plus a minimal allocation.
 pub(super) fn element_bytes(kind: ElementKind) -> usize {
     match kind {
         ElementKind::Bool => 1,
@@ -83,7 +83,7 @@ pub fn to_bytes(data: &Data) -> Result<Vec<u8>> {
     })
 }
 
-/// An output in the type that the model's signature gives it: narrow types are widened, without loss.
+/// Converts an output to the type in the model's signature, by widening narrow types without loss.
 pub(super) fn widen(Tensor { shape, data }: Tensor) -> Tensor {
     fn all<T, U: From<T>>(elements: Vec<T>) -> Vec<U> {
         elements.into_iter().map(U::from).collect()
@@ -100,12 +100,12 @@ pub(super) fn widen(Tensor { shape, data }: Tensor) -> Tensor {
     Tensor { shape, data }
 }
 
-/// A deploy refuses outputs that cannot be widened.
+/// The error for an output type that cannot be widened. Deployment refuses such models, so it is an internal error.
 pub fn not_deployable(data: &Data) -> Error {
     Error::internal(format!("a deployed model has given elements of {}", data.dtype()))
 }
 
-/// About the length of the tensors once they are encoded, in bytes.
+/// The approximate encoded size of the tensors, in bytes.
 pub fn size(tensors: &[Tensor]) -> usize {
     tensors.iter().map(|tensor| tensor.data.len() * tensor.dtype().size()).sum()
 }

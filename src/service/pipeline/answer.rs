@@ -1,4 +1,4 @@
-//! Answers of the pipeline, and the sink that takes them in the form that its protocol sends.
+//! The pipeline's answers, and the sink that converts them to a protocol's format.
 
 use super::encoding;
 use embergrid_base::types::{CallError, Error, Result};
@@ -22,19 +22,19 @@ pub(crate) enum Answer<'a> {
     Forwarded(Element<'a>),
     /// The operation was refused, and not executed.
     Refused(Error),
-    /// The node that leads the partition has not answered.
+    /// The partition's primary did not reply.
     Unanswered(CallError),
 }
 
-/// Takes answers, each under the tag of its operation.
+/// Receives answers, each with the tag of its operation.
 pub(crate) trait AnswerSink {
-    /// Takes one answer.
+    /// Adds one answer.
     fn push(&mut self, tag: u32, answer: Answer<'_>);
 
     /// The size of the answers that have not been sent, in bytes.
     fn bytes(&self) -> usize;
 
-    /// Whether the answer to a put needs the row, where it holds what the client has not sent.
+    /// Whether the answer to a put must include the row if it has values that the client did not send.
     fn needs_rows(&self) -> bool;
 }
 
@@ -50,7 +50,7 @@ impl EncodedReplies {
         EncodedReplies { ready: Packed::default(), needs_rows }
     }
 
-    /// Takes the first replies, about as many as fit into `bytes`.
+    /// Removes and returns the oldest replies, up to about `bytes` in total.
     pub(crate) fn take(&mut self, bytes: usize) -> Packed<2> {
         self.ready.take(bytes)
     }

@@ -1,4 +1,4 @@
-//! Many operations of one request, answered in their order, with the retries of [single](super::single) ones.
+//! Bulk execution: many operations from one request, answered in order and retried like [single](super::single) ones.
 
 use std::{collections::HashSet, future::poll_fn, sync::Arc};
 
@@ -17,7 +17,7 @@ use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::RetryBudget;
 
-/// The most operations under way. Other requests of the thread have their turn between two windows.
+/// The maximum number of operations in flight. The task yields to other requests between windows.
 const WINDOW: usize = 64;
 
 /// Executes operations on the rows of one map, window by window. Those on equal keys take effect in their order.
@@ -25,7 +25,8 @@ pub struct Bulk {
     service: Arc<Service>,
     caller: Caller,
     map: Arc<MapView>,
-    /// One for all windows, from a failure until a retry succeeds: a partition that is down delays the request once.
+    /// The retry budget, shared by all windows from a failure until a retry succeeds. So a partition that is
+    /// down delays the request only once.
     retries: Option<RetryBudget>,
 }
 
@@ -35,8 +36,8 @@ impl Bulk {
         Bulk { service, caller, map, retries: None }
     }
 
-    /// Executes the puts of a map with rolling features in this order of their indices, which each entity keeps through retries.
-    /// Returns a result for each. The keys must have their affinities.
+    /// Executes puts on a map with rolling features, in the sequence of indices in `order`. Retries preserve
+    /// the order within each entity. Returns a result for each put. The keys must include their affinities.
     pub async fn execute_events(
         &mut self,
         keys: Vec<Key>,
@@ -61,7 +62,7 @@ impl Bulk {
         write.finish()
     }
 
-    /// Executes the first operations, at least one if there is one, and returns a result for each of those.
+    /// Executes a prefix of the operations, at least one unless there are none, and returns their results.
     pub async fn execute_window(&mut self, operations: &[(Key, Verb)]) -> Vec<Result<Done>> {
         yield_now().await;
         let window = &operations[..window_len(operations)];
@@ -85,7 +86,8 @@ impl Bulk {
     }
 }
 
-/// A window ends before a key recurs: a retry, or another node, might reorder the two.
+/// The length of the next window. It ends before a repeated key, because a retry or another node might
+/// reorder the two operations.
 fn window_len(operations: &[(Key, Verb)]) -> usize {
     let mut keys = HashSet::with_capacity(WINDOW);
     operations.iter().take(WINDOW).take_while(|(key, _)| keys.insert(key.packed())).count()

@@ -1,4 +1,4 @@
-//! Protobuf encoding of answers, and the decoding of those that another node has sent.
+//! Protobuf encoding of answers, and decoding of answers from other nodes.
 
 use bytes::Bytes;
 
@@ -68,7 +68,7 @@ pub fn stored(map: &MapView, record: &Record) -> v1::Stored {
     }
 }
 
-/// Encodes why scores of a row are null.
+/// Encodes the reasons for a row's null scores.
 pub fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
     let encoded = map.unscored(record).map(|unscored| {
         let cause = match unscored.cause {
@@ -87,7 +87,7 @@ pub fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
     encoded.collect()
 }
 
-/// Decodes a row of another node; its value is checked against the schema.
+/// Decodes a row from another node, and checks its value against the schema.
 pub fn record(map: &MapView, key: &Key, stored: &v1::Stored) -> Result<Record> {
     if let Some(schema) = map.map.schema() {
         RowRef::new(schema, &stored.value)?;

@@ -1,7 +1,7 @@
 //! Local executor: executes operations on partitions that this node leads.
 //!
-//! Reads are answered at once, a few at a time, so that their rows are prefetched together. Writes gather until they are
-//! submitted together, and are answered when their partitions have committed them.
+//! Reads are answered immediately, in small groups whose rows are prefetched together. Writes are buffered
+//! and submitted together, and are answered when their partitions have committed them.
 
 use std::{
     collections::VecDeque,
@@ -36,7 +36,7 @@ pub(super) struct LocalExecutor {
     requests: Vec<(PartitionId, Box<Request>)>,
     /// Writes that their partitions have not answered.
     under_way: Slab<Write>,
-    /// The bytes of the writes under way.
+    /// The total size of the writes in flight.
     bytes: usize,
     /// Empty between calls; kept for its capacity.
     received: Vec<Reply>,
@@ -75,27 +75,27 @@ impl LocalExecutor {
         }
     }
 
-    /// The number of writes under way.
+    /// The number of writes in flight.
     pub(super) fn under_way(&self) -> usize {
         self.under_way.len()
     }
 
-    /// The bytes of the writes under way.
+    /// The total size of the writes in flight, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether reads wait to be answered.
+    /// Whether any reads are queued.
     pub(super) fn has_reads(&self) -> bool {
         !self.reads.is_empty()
     }
 
-    /// Whether as many reads wait as are prefetched together.
+    /// Whether the queued reads fill a prefetch group.
     pub(super) fn has_full_group(&self) -> bool {
         self.reads.len() >= PREFETCH_BATCH
     }
 
-    /// Takes an operation on a partition that this node leads.
+    /// Queues an operation on a partition that this node leads.
     pub(super) fn push(
         &mut self,
         context: &BatchContext<'_>,
@@ -135,7 +135,7 @@ impl LocalExecutor {
         old.map_or(0, |record| record.value().len())
     }
 
-    /// Answers the reads that wait, until the answers have `max_bytes`.
+    /// Answers queued reads until the answers reach `max_bytes`.
     pub(super) fn read(&mut self, view: &View, max_bytes: usize, answers: &mut impl AnswerSink) {
         if self.reads.is_empty() {
             return;
@@ -154,14 +154,14 @@ impl LocalExecutor {
         }
     }
 
-    /// Submits the writes that have gathered to their partitions.
+    /// Submits the buffered writes to their partitions.
     pub(super) fn submit(&mut self) {
         if !self.requests.is_empty() {
             self.connection.get_or_insert_with(|| self.grid.connect()).submit(&mut self.requests);
         }
     }
 
-    /// The same with group commit.
+    /// Like [`submit`](Self::submit), with group commit.
     pub(super) async fn submit_grouped(&mut self) {
         if !self.requests.is_empty() {
             self.connection
@@ -171,7 +171,8 @@ impl LocalExecutor {
         }
     }
 
-    /// Passes on the answers of partitions. Without any, the next one to a write that was submitted before wakes the task.
+    /// Delivers the answers from partitions. If there are none, the next answer to an already submitted write
+    /// wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>, answers: &mut impl AnswerSink) -> Poll<()> {
         let Some(connection) = &self.connection else { return Poll::Pending };
         let mut received = std::mem::take(&mut self.received);
@@ -188,7 +189,7 @@ impl LocalExecutor {
         polled
     }
 
-    /// Adds what was counted since the last call to the node's metrics.
+    /// Adds the counts since the last call to the node's metrics.
     pub(super) fn flush_metrics(&mut self) {
         self.tally.flush();
     }

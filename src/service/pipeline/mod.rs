@@ -1,11 +1,12 @@
-//! The way of every operation on a row, whichever protocol it came by.
+//! The pipeline that executes every row operation, for all protocols.
 //!
-//! A protocol decodes [`Operation`]s and pushes them in batches; the pipeline bounds what is under way, finds the node that
-//! leads each partition, and executes the operation here ([`local`]) or forwards it there ([`forward`]). Answers come back in
-//! any order, under the tags of their operations, into the protocol's [`AnswerSink`].
+//! A protocol decodes [`Operation`]s and pushes them in batches. The pipeline limits the operations in
+//! flight, finds the node that leads each partition, and executes the operation here ([`local`]) or forwards
+//! it there ([`forward`]). Answers arrive at the protocol's [`AnswerSink`] in any order, with the tags of
+//! their operations.
 //!
-//! Everything runs in the protocol's own task. A session that is not polled, because its client does not read, takes up no
-//! more than its credit (protocol rule 12).
+//! Everything runs in the protocol's own task. A session that is not polled, because its client does not
+//! read, uses no more than its credit (protocol rule 12).
 
 mod answer;
 mod bulk;
@@ -41,7 +42,7 @@ use embergrid_base::types::{Error, SessionId};
 use embergrid_core::partition::View;
 use embergrid_node::runtime::{Grid, Primaries};
 
-/// Bytes of answers past which no further operation is executed until some have left.
+/// Backpressure threshold: no further operation is executed while unsent answers exceed this size.
 pub const ANSWER_BYTES: usize = 256 << 10;
 
 /// Executes the operations of one client.
@@ -68,7 +69,7 @@ pub(super) struct Batch<'a, S> {
 }
 
 impl<S: AnswerSink> Pipeline<S> {
-    /// A pipeline for the operations of a session; the default session has no request numbers.
+    /// Opens a pipeline for a session. The default session has no request numbers.
     pub(super) fn open(grid: Grid, limits: Limits, session: SessionId, caller: &Caller, answers: S) -> Self {
         Pipeline {
             limits,
@@ -85,13 +86,13 @@ impl<S: AnswerSink> Pipeline<S> {
         }
     }
 
-    /// Goes by the latest catalog and placement from here on.
+    /// Switches to the latest catalog and placement.
     pub(super) fn refresh(&mut self) {
         self.view = self.grid.view();
         self.primaries = self.grid.primaries();
     }
 
-    /// The client has the answers to all requests with numbers below this one.
+    /// Records that the client has the answers to all requests with numbers below `below`.
     pub(super) fn acknowledge(&mut self, below: u64) {
         self.acknowledged_below = self.acknowledged_below.max(below);
     }
@@ -102,7 +103,7 @@ impl<S: AnswerSink> Pipeline<S> {
         Batch { pipeline: self, now_us }
     }
 
-    /// Moves everything under way on. Without any new answer, the next one wakes the task.
+    /// Drives all operations in flight. If there is no new answer, the next one wakes the task.
     pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.forwarder.send(self.acknowledged_below, self.forward_timeout);
         // Both are polled, so that either wakes the task.
@@ -111,18 +112,18 @@ impl<S: AnswerSink> Pipeline<S> {
         if local.is_ready() { local } else { forwarded }
     }
 
-    /// The answers that have not left yet.
+    /// The unsent answers.
     pub(super) fn answers(&mut self) -> &mut S {
         self.local.flush_metrics();
         &mut self.answers
     }
 
-    /// Whether there are answers that have not left yet.
+    /// Whether there are unsent answers.
     pub(super) fn has_answers(&self) -> bool {
         self.answers.bytes() > 0
     }
 
-    /// Whether the client may have more operations and bytes under way.
+    /// Whether the client is below its limits of operations and bytes in flight.
     pub(super) fn has_credit(&self) -> bool {
         self.under_way() < self.limits.session_operations && self.bytes() < self.limits.session_bytes
     }
@@ -137,19 +138,19 @@ impl<S: AnswerSink> Pipeline<S> {
         self.local.under_way() + self.forwarder.under_way()
     }
 
-    /// Whether operations wait for room for their answers.
+    /// Whether reads are queued until the answer buffer drains.
     pub(super) fn has_backlog(&self) -> bool {
         self.local.has_reads()
     }
 }
 
 impl<S: AnswerSink> Batch<'_, S> {
-    /// Whether there is credit for another operation, and room for its answer.
+    /// Whether there is credit for another operation, and buffer space for its answer.
     pub(super) fn has_room(&self) -> bool {
         self.pipeline.answers.bytes() < ANSWER_BYTES && self.pipeline.has_credit()
     }
 
-    /// Takes an operation. Every operation of every client passes here.
+    /// Adds an operation. Every operation of every client passes through here.
     pub(super) fn push(&mut self, mut operation: Operation<'_>) {
         let Pipeline {
             grid,
@@ -199,13 +200,13 @@ impl<S: AnswerSink> Batch<'_, S> {
         self.pipeline.answers.push(tag, Answer::Refused(error));
     }
 
-    /// Executes what was pushed.
+    /// Executes the pushed operations.
     pub(super) fn submit(self) {
         self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit();
     }
 
-    /// Executes what was pushed, together with the writes of other requests that have reached this thread.
+    /// Executes the pushed operations, grouped with the writes of other requests on this thread.
     async fn submit_grouped(self) {
         self.pipeline.local.read(&self.pipeline.view, ANSWER_BYTES, &mut self.pipeline.answers);
         self.pipeline.local.submit_grouped().await;

@@ -18,27 +18,28 @@ use embergrid_core::{
 };
 use embergrid_node::{runtime::Grid, telemetry::Kind};
 
-/// The memory that an update takes up once it is parsed, for each byte of its text.
+/// The memory that a parsed update uses per byte of its text.
 const PARSED_BYTES: usize = 16;
 
 /// A decoded operation on one row: the form in which every protocol hands it to the [pipeline](super::Pipeline).
 #[derive(Debug)]
 pub(crate) struct Operation<'a> {
-    /// Chosen by the protocol; comes back with the answer.
+    /// Chosen by the protocol, and returned with the answer.
     pub(crate) tag: u32,
-    /// The number of a write within its session, under which a retry finds the first answer; 0: none.
+    /// The request number of a write within its session, which deduplicates retries; 0 means none.
     pub(crate) number: u64,
     pub(crate) map: MapId,
     pub(crate) key: Key,
-    /// The deadline, counted from now; 0: none.
+    /// The deadline, relative to now; 0 means none.
     pub(crate) deadline_ms: u32,
     pub(crate) verb: Verb,
-    /// The operation as it was received, if that was in protobuf: it is forwarded without encoding it again.
+    /// The original protobuf encoding, if any. Forwarding reuses it.
     pub(crate) encoded: Option<Element<'a>>,
 }
 
 impl<'a> Operation<'a> {
-    /// Decodes a protobuf operation: its tag, and why it is refused if its key or verb is of no use.
+    /// Decodes a protobuf operation. Returns its tag, with the operation or with the error for an invalid key
+    /// or a missing verb.
     pub(crate) fn decode(element: Element<'a>) -> std::result::Result<(u32, Result<Self>), DecodeError> {
         let op = OpRef::read(element)?;
         let tag = op.tag;
@@ -67,7 +68,7 @@ impl<'a> Operation<'a> {
         Ok(())
     }
 
-    /// The memory that the operation takes up while it is under way, in bytes.
+    /// The memory that the operation uses while in flight, in bytes.
     pub(super) fn size(&self) -> usize {
         let payload = match &self.verb {
             Verb::Put(put) => put.value.len(),
@@ -107,7 +108,7 @@ pub(super) struct BatchContext<'a> {
     pub(super) now_us: u64,
 }
 
-/// An operation that fits its map.
+/// An operation that has been validated against its map.
 #[derive(Debug)]
 pub(super) enum Checked<'a> {
     Read { map: MapId, key: Key, only_version: bool },
@@ -115,11 +116,11 @@ pub(super) enum Checked<'a> {
 }
 
 impl<'a> BatchContext<'a> {
-    /// Checks an operation against its map; `slot` comes back with the answer of a write.
+    /// Checks an operation against its map. `slot` is returned with the answer to a write.
     pub(super) fn check(&self, operation: Operation<'_>, slot: usize) -> Result<Checked<'a>> {
         let Operation { number, map: id, key, deadline_ms, verb, .. } = operation;
         let map = self.view.maps.get(&id).ok_or_else(|| no_map(self.grid, id))?;
-        // Of the key that names an entity only the affinity counts.
+        // A features request uses only the affinity of its key.
         if !matches!(verb, Verb::Features(_)) {
             check_key(map, &key)?;
         }
@@ -129,7 +130,7 @@ impl<'a> BatchContext<'a> {
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
         let op = match verb {
             Verb::Get(get) => {
-                // The node that has forwarded it may not know of the restore yet.
+                // The forwarding node may not know about the restore yet.
                 self.view.check_not_restoring()?;
                 return Ok(Checked::Read { map: id, key, only_version: get.only_version });
             }
@@ -158,8 +159,8 @@ impl<'a> BatchContext<'a> {
     }
 }
 
-/// The error for a map id that this node does not know. Ids are assigned in ascending order: one above all that this
-/// node has seen may belong to a map that another node has just created.
+/// The error for a map id that this node does not know. Ids are assigned in ascending order, so an id above
+/// all known ones may belong to a map that another node has just created.
 pub(crate) fn no_map(grid: &Grid, id: MapId) -> Error {
     let catalog = grid.catalog();
     if catalog.has_named(id) && catalog.map_by_id(id).is_none() {
@@ -170,7 +171,7 @@ pub(crate) fn no_map(grid: &Grid, id: MapId) -> Error {
         .hint("retry in a moment, or open the map by its name again")
 }
 
-/// Refuses a key of another type than the map's.
+/// Refuses a key whose type differs from the map's key type.
 fn check_key(map: &MapView, key: &Key) -> Result<()> {
     let kind = key.payload().kind();
     match map.map.key_kind {
@@ -224,18 +225,19 @@ pub fn schema_to_update(map: &MapView) -> Result<&Arc<Schema>> {
     })
 }
 
-/// An update that fits the map's schema.
+/// Parses an update against the map's schema.
 fn update(map: &MapView, text: &str, now: Timestamp) -> Result<Op> {
     Ok(Op::Update(Arc::new(Update::parse(text, schema_to_update(map)?, map.map.key_kind, now)?)))
 }
 
-/// A patch that fits the map's schema.
+/// Checks a patch against the map's schema.
 fn patch(map: &MapView, patch: Patch) -> Result<Op> {
     patch.check(schema_to_update(map)?)?;
     Ok(Op::Patch(patch))
 }
 
-/// The mode of a put. An unknown one is refused: it is the condition of a newer client, and must not be ignored.
+/// Decodes the mode of a put. An unknown mode is refused, because it may be a newer client's condition that
+/// must not be ignored.
 fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
     match v1::PutMode::try_from(mode) {
         Ok(v1::PutMode::Always) => Ok(PutMode::Always),

@@ -1,4 +1,4 @@
-//! Permissions: what the client of a pipeline may do with the rows of each map.
+//! Checks a client's permissions on the rows of each map.
 
 use super::operation::{Operation, no_map};
 use crate::access::Caller;
@@ -7,10 +7,10 @@ use embergrid_client::wire::v1::{PutMode, op::Verb};
 use embergrid_core::{catalog::Action, partition::View};
 use embergrid_node::runtime::Grid;
 
-/// The permissions of one client. They stay as they are for as long as its streams live.
+/// The permissions of one client. They do not change during the life of its streams.
 pub(super) struct Permissions {
     caller: Caller,
-    /// Those of the map that was used last.
+    /// A cache of the permissions on the most recently used map.
     last: Option<(MapId, MapPermissions)>,
 }
 
@@ -20,12 +20,12 @@ struct MapPermissions {
     write: bool,
 }
 
-/// What an operation needs to be allowed.
+/// The permission that an operation requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Read,
     Write,
-    /// Both: its answer tells what was there.
+    /// Both read and write, because the answer reveals the existing row.
     Update,
 }
 
@@ -34,12 +34,13 @@ impl Permissions {
         Permissions { caller: caller.clone(), last: None }
     }
 
-    /// Whether operations have to be checked: in a cluster without users they have not.
+    /// Whether operations must be checked. They need not be in a cluster without users.
     pub(super) fn are_limited(&self) -> bool {
         self.caller.user().is_some()
     }
 
-    /// Refuses an operation that the client may not make, and has its answer withhold what the client may not read.
+    /// Refuses an operation that the client may not perform. If the client may not read, removes the old row
+    /// from the answer.
     pub(super) fn restrict(&mut self, grid: &Grid, view: &View, operation: &mut Operation<'_>) -> Result<()> {
         let permissions = match self.last {
             Some((map, permissions)) if map == operation.map => permissions,
@@ -51,7 +52,7 @@ impl Permissions {
             self.caller.check_indirect(operation.kind().name(), need.action(&map.map.name))?;
         }
         if !permissions.read && withhold_old(&mut operation.verb) {
-            // What is forwarded has to be encoded anew.
+            // The operation has changed, so forwarding must encode it again.
             operation.encoded = None;
         }
         Ok(())
@@ -96,12 +97,12 @@ fn need(verb: &Verb) -> Need {
             Need::Write
         }
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
-        // A new time to live takes effect only on a row that is there, and the answer says so.
+        // Setting a time to live needs an existing row, so its answer reveals whether there is one.
         Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => Need::Update,
     }
 }
 
-/// Has the answer leave out the old row. Returns whether that is a change.
+/// Clears the request for the old row. Returns whether it was set.
 fn withhold_old(verb: &mut Verb) -> bool {
     match verb {
         Verb::Put(put) => std::mem::take(&mut put.want_old),
@@ -120,7 +121,7 @@ mod tests {
         let put = |mode: i32| Verb::Put(v1::PutOp { mode, ..Default::default() });
         let remove = |expected_version| Verb::Remove(v1::RemoveOp { expected_version, ..Default::default() });
         assert_eq!(need(&put(0)), Need::Write);
-        // One that this node does not know is a condition all the same.
+        // An unknown mode still counts as a condition.
         for mode in [1, 2, 3, 77, -1] {
             assert_eq!(need(&put(mode)), Need::Update, "{mode}");
         }

@@ -1,4 +1,4 @@
-//! Single operations, as unary calls and HTTP send them: one pipeline each, with retries where these are safe.
+//! Single operations from unary calls and HTTP. Each gets its own pipeline, and is retried when that is safe.
 
 use std::{future::poll_fn, task::Poll, time::Duration};
 
@@ -36,14 +36,14 @@ impl Done {
     }
 }
 
-/// What a failed attempt means for a retry.
+/// A failed attempt, classified by whether it can be retried.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// The operation changed nothing, and another attempt may succeed.
     Transient(Error),
     /// A write may have taken effect.
     Unknown(Error),
-    /// The error is the answer.
+    /// The error is final.
     Final(Error),
 }
 
@@ -70,7 +70,7 @@ pub(crate) async fn write_row(
     execute(grid, limits, caller, (map, key), verb, deadline_ms).await?.written()
 }
 
-/// Executes one operation. It is retried while it certainly has not taken effect, and a read in any case.
+/// Executes one operation. A read is retried after any transient failure, a write only if it certainly had no effect.
 async fn execute(
     grid: &Grid,
     limits: Limits,
@@ -187,7 +187,8 @@ impl<'a> SingleAnswer<'a> {
         }
     }
 
-    /// Classifies the error of a node. A write that its primary refuses for now may have taken effect.
+    /// Classifies an error from a node. A write that fails as `unavailable` may have taken effect, so it is
+    /// not retried.
     fn failure(&self, error: Error) -> Failure {
         match error.class {
             Class::NotPrimary => Failure::Transient(error),

@@ -1,4 +1,4 @@
-//! Distributed scan: a query on its way through all partitions.
+//! Distributed scan: runs a query over all partitions.
 
 use std::collections::VecDeque;
 
@@ -20,12 +20,13 @@ use embergrid_node::runtime::{FanOut, Grid};
 
 /// Reads all partitions, one node after another.
 ///
-/// A partition is read from its beginning to its end at one replica. Where that fails it is read again at its new primary,
-/// unless some of its rows were returned: then the query fails. So no row is returned twice, and none is left out.
+/// Each partition is read completely at one replica. If that fails, it is read again at its new primary,
+/// unless some of its rows were already returned: then the query fails. So no row is returned twice, and none
+/// is omitted.
 pub(crate) struct DistributedScan {
     grid: Grid,
     selection: Selection,
-    /// The rows that may still be returned.
+    /// The number of rows that may still be returned.
     limit: u64,
     open: OpenQuery,
     fan_out: FanOut,
@@ -36,16 +37,16 @@ pub(crate) struct DistributedScan {
 struct NodeScan {
     node: NodeId,
     partitions: VecDeque<PartitionId>,
-    /// Where the first of them continues.
+    /// The resume position in the first partition.
     resume: Option<Resume>,
-    /// Whether rows of the first of them were returned.
+    /// Whether any rows of the first partition were returned.
     has_returned_rows: bool,
 }
 
-/// Rows, and how far they go.
+/// The rows of a page, and the progress that it made.
 type Page = (v1::QueryReply, Progress<Resume>);
 
-/// Where an interrupted partition continues: at this node, or at another.
+/// The resume position in a partly read partition, on this node or on another.
 enum Resume {
     Here(PartitionScan),
     There(ScanPosition),
@@ -69,7 +70,7 @@ impl DistributedScan {
         Ok(scan)
     }
 
-    /// The next rows; none at the end.
+    /// Returns the next rows, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<v1::QueryReply>> {
         while self.limit > 0 {
             let Some(scan) = self.nodes.front_mut() else {
@@ -162,7 +163,7 @@ impl DistributedScan {
         }
     }
 
-    /// Notes how far a page has read the partitions of the first node.
+    /// Records the progress of a page in the first node's partitions.
     fn advance(&mut self, progress: Progress<Resume>) -> Result<()> {
         let Some(scan) = self.nodes.front_mut() else { return Ok(()) };
         if progress.finished > 0 {
@@ -177,7 +178,7 @@ impl DistributedScan {
         }
     }
 
-    /// Has the first partition of the first node read again, if none of its rows were returned.
+    /// Schedules the first node's first partition to be read again. Fails if some of its rows were already returned.
     fn retry(&mut self, partition: PartitionId, error: Error) -> Result<()> {
         self.fan_out.retry(partition, error, self.grid.mono_us(), fastrand::u64(..))?;
         let Some(scan) = self.nodes.front_mut() else { return Ok(()) };

@@ -10,7 +10,7 @@ use embergrid_base::{
 };
 use embergrid_core::partition::MapView;
 
-/// The timeout of a lookup that waits for others to end.
+/// The time limit for a lookup to wait for admission.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 impl Service {
@@ -30,7 +30,8 @@ impl Service {
     }
 }
 
-/// The key with its affinity, after [`Service::find_keys`]: `not_found` if no row has the id, a conflict if several have.
+/// Returns the key with its affinity, after [`Service::find_keys`]. Fails with `not_found` if no row has the
+/// id, and with `conflict` if several do.
 pub fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key> {
     match lookup.find(key) {
         Found::One(key) => Ok(key),

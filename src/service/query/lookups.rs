@@ -1,6 +1,7 @@
-//! Admission of key lookups: the scans that HTTP updates need for keys without their affinity.
+//! Admission control for key lookups: the scans that HTTP updates need for keys without their affinity.
 //!
-//! A query is asked for, and goes as fast as its client reads. A lookup comes with a write, however small, and nothing slows it.
+//! A query is explicit, and its client's reading limits its speed. A lookup is triggered by a write of any
+//! size and has no such backpressure, so the number of concurrent lookups is limited.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use tokio::{
 
 use embergrid_base::types::{Error, Result};
 
-/// The most lookups that a node runs at once.
+/// The maximum number of concurrent lookups on a node.
 const MAX_RUNNING: usize = 2;
 
 /// The lookups that run at this node.
@@ -25,12 +26,12 @@ impl Default for Lookups {
 }
 
 impl Lookups {
-    /// Admits another one, in the order of arrival. It counts until the permit is dropped.
+    /// Admits a lookup, in order of arrival. It counts against the limit until the permit is dropped.
     ///
     /// # Errors
     /// `overloaded` if it has waited for `max_wait`.
     pub(crate) async fn admit(&self, max_wait: Duration) -> Result<SemaphorePermit<'_>> {
-        // Nobody closes the semaphore.
+        // The semaphore is never closed.
         timeout(max_wait, self.0.acquire()).await.ok().and_then(|permit| permit.ok()).ok_or_else(|| {
             Error::overloaded("too many updates wait for a scan that finds the rows of their keys")
                 .hint("retry with fewer and larger batches, or give each key its affinity")

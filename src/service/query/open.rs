@@ -1,15 +1,15 @@
-//! Open queries: their pages share one budget of memory.
+//! The memory budget that the pages of all open queries share.
 
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-/// Bytes of the pages of all queries, about. Each has one on its way to the client, who may never read it.
+/// The approximate total size of all pages. Each query has one page in flight to a client that may never read it.
 const MAX_BYTES: usize = 64 << 20;
-/// The longest page.
+/// The maximum page size.
 const LONGEST: usize = 256 << 10;
-/// The shortest page. A call takes as much memory without any.
+/// The minimum page size. A call uses this much memory even without a page.
 const SHORTEST: usize = 8 << 10;
 
 /// The queries that clients have open at this node.
@@ -17,21 +17,21 @@ const SHORTEST: usize = 8 << 10;
 pub(crate) struct OpenQueries(Arc<AtomicUsize>);
 
 impl OpenQueries {
-    /// Counts another one.
+    /// Registers a new query.
     pub(crate) fn begin(&self) -> OpenQuery {
         self.0.fetch_add(1, Relaxed);
         OpenQuery(self.0.clone())
     }
 }
 
-/// One of them, until it is dropped.
+/// A guard that counts as one open query until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenQuery(Arc<AtomicUsize>);
 
 impl OpenQuery {
-    /// The size of its next page, about, in bytes: the more queries are open, the shorter.
+    /// The approximate size of the next page, in bytes. Pages shrink as more queries are open.
     pub(super) fn page_bytes(&self) -> usize {
-        // It is counted itself.
+        // The count includes this query, so it is not zero.
         (MAX_BYTES / self.0.load(Relaxed)).clamp(SHORTEST, LONGEST)
     }
 }

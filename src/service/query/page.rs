@@ -1,4 +1,4 @@
-//! Pages: rows of partitions that one node leads, read there for a query at this node or another.
+//! Reads pages of rows from the partitions that this node leads, for local and remote queries.
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -17,23 +17,24 @@ use embergrid_node::{
     runtime::Grid,
 };
 
-/// The most turns for one page. Whoever asked for it may have gone, and another node hears of that after the page.
+/// The maximum number of scheduler turns for one page. A remote node notices only between pages that the
+/// client has gone.
 const PAGE_TURNS: usize = 10;
-/// The steps to encode a byte of a selected row.
+/// The cost of encoding one byte of a selected row, in steps.
 const ENCODE_STEPS: u64 = 4;
-/// The steps to read a shard, which takes time where it is empty, too.
+/// The cost of reading a shard, in steps. Even an empty shard takes time.
 const SHARD_STEPS: u64 = 100;
 
-/// Where a page ends.
+/// The size limits of a page.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct PageSize {
-    /// The most rows.
+    /// The maximum number of rows.
     pub(super) rows: u64,
-    /// About how many bytes.
+    /// The approximate maximum number of bytes.
     pub(super) bytes: usize,
 }
 
-/// Asks another node for the next rows of partitions that it leads, read in this order.
+/// A request to another node for the next rows of partitions that it leads, in the given order.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct PageRequest {
     /// The catalog version that the sender knows.
@@ -44,7 +45,7 @@ pub(super) struct PageRequest {
     pub(super) form: RowForm,
     pub(super) size: PageSize,
     pub(super) partitions: Vec<PartitionId>,
-    /// Where the first of them continues; none: at its beginning.
+    /// The resume position in the first partition; `None` starts at its beginning.
     pub(super) from: Option<ScanPosition>,
 }
 
@@ -54,21 +55,21 @@ impl Call for PageRequest {
     type Answer = (Raw, Progress<ScanPosition>);
 }
 
-/// How far a page has read its partitions.
+/// The progress of a page through its partitions.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Progress<P> {
     /// The number of partitions that were read to their end.
     pub(super) finished: usize,
-    /// Where the partition after them continues; none if it was not begun, or cannot be read here.
+    /// The resume position in the next partition; `None` if it was not started, or cannot be read here.
     pub(super) next: Option<P>,
     /// Whether the page has rows of that partition.
     pub(super) has_rows: bool,
-    /// Why that partition cannot be read here.
+    /// The error, if that partition cannot be read here.
     pub(super) error: Option<Error>,
 }
 
 impl<P> Progress<P> {
-    /// The same progress, with another form of the place where it continues.
+    /// Converts the resume position to another type.
     pub(super) fn try_map<Q>(self, form: impl FnOnce(P) -> Result<Q>) -> Result<Progress<Q>> {
         let Progress { finished, next, has_rows, error } = self;
         Ok(Progress { finished, next: next.map(form).transpose()?, has_rows, error })
@@ -82,7 +83,7 @@ struct Page {
     bytes: usize,
 }
 
-/// Reads pages for other nodes from now on.
+/// Registers the handler for page requests from other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, request: PageRequest| {
@@ -135,7 +136,8 @@ pub(super) async fn read(
             }
             Ok(false) => progress.next = Some(scan),
             Err(error) => {
-                // The partition has moved between two of its shards: without these rows, it can be read again at its new primary.
+                // The partition moved between two shards. Discard its rows, so that it can be read again at
+                // its new primary.
                 page.reply.rows.truncate(rows_before);
                 progress.error = Some(error);
             }
@@ -153,7 +155,7 @@ impl Page {
             || self.reply.rows.len() as u64 >= self.size.rows
     }
 
-    /// Reads a partition to its end, or until the page is full: then the result is false.
+    /// Reads a partition into the page. Returns true at the end of the partition, or false if the page fills first.
     async fn fill(
         &mut self,
         grid: &Grid,

@@ -1,4 +1,4 @@
-//! Selection: which rows a query returns, and in which form.
+//! The filter and row format of a query.
 
 use std::sync::Arc;
 
@@ -16,17 +16,17 @@ pub enum RowForm {
     Columns,
     /// As they are stored, for the SDK.
     Packed,
-    /// Their packed keys alone.
+    /// Only their packed keys.
     Keys,
 }
 
-/// Which rows a query returns, and in which form.
+/// Selects the rows that a query returns, and their format.
 #[derive(Debug)]
 pub(crate) struct Selection {
     pub(super) map: Arc<MapView>,
     /// A SQL condition; all rows if it is blank.
     pub(super) condition: String,
-    /// The value of `now()` in it, at every node.
+    /// The value of `now()` in the condition, the same on every node.
     pub(super) now: Timestamp,
     pub(super) form: RowForm,
     filter: RowFilter,
@@ -38,7 +38,7 @@ impl Selection {
         Ok(Selection { filter: RowFilter::compile_at(&map.map, text, now)?, map, condition, now, form })
     }
 
-    /// The row in the form of the query, if it is selected.
+    /// Returns the row in the query's format, if it matches.
     pub(super) fn row(&self, record: &Record, steps: &StepBudget) -> Result<Option<v1::KeyedRow>> {
         if !self.filter.matches(record, steps)? {
             return Ok(None);

@@ -15,7 +15,7 @@ use embergrid_node::{
     runtime::{Grid, Primaries},
 };
 
-/// The field of operations in a frame.
+/// The protobuf field number of the operations in a frame.
 const OPS: u32 = 3;
 
 /// Executes a batch and returns all replies. Nothing is forwarded a second time.

@@ -1,9 +1,9 @@
-//! Forwarding: operations that another node executes, because it leads their partitions.
+//! Forwarding: sends operations to the node that leads their partitions.
 //!
-//! Operations travel in batches, encoded as the client has sent them. A batch is one call, which returns all replies. There
-//! is one hop only: a node that does not lead a partition refuses its operations, and the client retries them. A lost reply
-//! leaves it unknown whether the operations were executed. Sessions retry them under the same request numbers, and so get
-//! the replies of the first attempt (protocol rule 11).
+//! Operations are sent in batches, in the client's original encoding. A batch is one call, which returns all
+//! replies. There is only one hop: a node that does not lead a partition refuses its operations, and the
+//! client retries them. If a reply is lost, the operations may or may not have been executed. Sessions retry
+//! them with the same request numbers, and so get the replies of the first attempt (protocol rule 11).
 
 mod incoming;
 mod outgoing;
@@ -18,25 +18,24 @@ use embergrid_node::{
 
 pub(super) use self::outgoing::Forwarder;
 
-/// The most bytes of operations in one batch, unless a single one has more.
+/// The maximum size of the operations in one batch. A single operation may exceed it.
 const BATCH_BYTES: usize = 256 << 10;
-/// The most bytes that the replies to one batch may take up. Operations past that are refused. It is far below the limit of
-/// a call.
+/// The maximum size of the replies to one batch, far below the limit of a call. Further operations are refused.
 const REPLY_BYTES: usize = 4 << 20;
 
 /// Operations on partitions that the receiver leads.
 #[derive(Debug, Serialize, Deserialize)]
 struct ForwardedBatch {
-    /// The client's session; without meaning for operations that have no request number.
+    /// The client's session. Ignored for operations without a request number.
     session: SessionId,
     acknowledged_below: u64,
     /// The catalog version that the sender knows.
     catalog: CatalogVersion,
-    /// The age of the batch: deadlines count from its beginning.
+    /// The age of the batch. Deadlines are relative to its creation.
     waited_us: u64,
-    /// Whether the reply to a put needs the row, where it holds what the client has not sent.
+    /// Whether the reply to a put must include the row if it has values that the client did not send.
     needs_rows: bool,
-    /// Encoded [`embergrid_client::wire::v1::Op`]s, under tags of the sender.
+    /// Encoded [`embergrid_client::wire::v1::Op`]s, with the sender's tags.
     ops: Raw,
 }
 
@@ -46,7 +45,7 @@ impl Call for ForwardedBatch {
     type Answer = Raw;
 }
 
-/// Executes batches for other nodes from now on.
+/// Registers the handler for batches from other nodes.
 pub(crate) fn serve(grid: &Grid, net: &Net) {
     let grid = grid.downgrade();
     net.answer(move |_, batch: ForwardedBatch| {

@@ -23,27 +23,27 @@ use embergrid_node::{
     runtime::Grid,
 };
 
-/// The most concurrent calls to one node. Operations that come meanwhile join the next batch.
+/// The maximum number of concurrent calls to one node. Further operations join the next batch.
 const CALLS_PER_NODE: usize = 4;
-/// The field `deadline_ms` of an operation.
+/// The protobuf field number of an operation's `deadline_ms`.
 const DEADLINE: u32 = 5;
-/// The field of replies in a frame.
+/// The protobuf field number of the replies in a frame.
 const REPLIES: u32 = 2;
 
 /// Sends operations to the nodes that lead their partitions, in batches.
 ///
-/// Batches for one node leave in order, but the node may execute a later one first. Request numbers make that safe; a client
-/// that needs one write before another waits for its reply.
+/// Batches for one node are sent in order, but the node may execute a later one first. Request numbers make
+/// that safe; a client that needs one write before another waits for its reply.
 pub(in crate::pipeline) struct Forwarder {
     grid: Grid,
     session: SessionId,
     needs_rows: bool,
     nodes: BTreeMap<NodeId, Outbox>,
-    /// Operations without a reply, those in waiting batches included.
+    /// Operations without a reply, including those in queued batches.
     under_way: Slab<Forwarded>,
-    /// The bytes of the operations under way.
+    /// The total size of the operations in flight.
     bytes: usize,
-    /// Polled by the pipeline's own task, and so only while the client takes its replies.
+    /// Polled by the pipeline's own task, so they progress only while the client reads its replies.
     calls: Vec<Pin<Box<dyn Future<Output = Returned> + Send>>>,
     last_batch: u64,
 }
@@ -55,7 +55,7 @@ struct Outbox {
     calls: usize,
 }
 
-/// Operations that leave together.
+/// A batch that has not been sent yet.
 struct PendingBatch {
     number: u64,
     since_us: u64,
@@ -89,7 +89,7 @@ impl PendingBatch {
 
     fn push(&mut self, operation: Operation<'_>, slot: usize, now_us: u64) {
         self.slots.push(slot);
-        // Fewer than 2^32 operations are under way.
+        // Fewer than 2^32 operations are in flight.
         let tag = slot as u32;
         let deadline_ms = self.deadline_ms(operation.deadline_ms, now_us);
         match operation.encoded {
@@ -108,7 +108,7 @@ impl PendingBatch {
         }
     }
 
-    /// A deadline of now, counted from when the batch was begun.
+    /// Converts a deadline relative to now into one relative to the batch's creation.
     fn deadline_ms(&self, deadline_ms: u32, now_us: u64) -> u32 {
         let late_ms = now_us.saturating_sub(self.since_us) / 1_000;
         match deadline_ms {
@@ -132,17 +132,17 @@ impl Forwarder {
         }
     }
 
-    /// The number of operations under way.
+    /// The number of operations in flight.
     pub(in crate::pipeline) fn under_way(&self) -> usize {
         self.under_way.len()
     }
 
-    /// The bytes of the operations under way.
+    /// The total size of the operations in flight, in bytes.
     pub(in crate::pipeline) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Takes an operation for another node.
+    /// Queues an operation for another node.
     pub(in crate::pipeline) fn push(&mut self, node: NodeId, operation: Operation<'_>, now_us: u64) {
         let (tag, bytes) = (operation.tag, operation.size());
         let outbox = self.nodes.entry(node).or_default();
@@ -156,7 +156,7 @@ impl Forwarder {
         batch.push(operation, slot, now_us);
     }
 
-    /// Sends the batches that wait, as far as calls may be under way.
+    /// Sends queued batches, up to the limit of concurrent calls per node.
     pub(in crate::pipeline) fn send(&mut self, acknowledged_below: u64, timeout: Duration) {
         for (&node, outbox) in &mut self.nodes {
             while outbox.calls < CALLS_PER_NODE
@@ -178,7 +178,7 @@ impl Forwarder {
         }
     }
 
-    /// Passes on the replies of other nodes. Without any, the next one wakes the task.
+    /// Delivers the replies from other nodes. If there are none, the next one wakes the task.
     pub(in crate::pipeline) fn poll_answers(
         &mut self,
         cx: &mut Context<'_>,
@@ -235,7 +235,7 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Takes an operation out if it belongs to the batch: its slot may have been given to another one since.
+    /// Removes an operation if it belongs to the batch. Its slot may have been reused since.
     fn remove(&mut self, slot: usize, batch: u64) -> Option<Forwarded> {
         self.under_way.get(slot).filter(|forwarded| forwarded.batch == batch)?;
         let forwarded = self.under_way.try_remove(slot)?;
@@ -244,21 +244,21 @@ impl Forwarder {
     }
 }
 
-/// The encoded replies to a batch. Only what was never sent is certainly not executed.
+/// Sends a batch and returns the encoded replies. Only a batch that was never sent is known not to have been executed.
 async fn send(
     grid: Grid,
     node: NodeId,
     batch: ForwardedBatch,
     timeout: Duration,
 ) -> std::result::Result<Raw, CallError> {
-    // The call to a node that is down would be given up as soon as it has left.
+    // A call to a node that is down would be abandoned right after sending, with an unknown outcome.
     if !grid.catalog().is_up(node) || !grid.net().is_some_and(|net| net.reaches(node, ForwardedBatch::LANE)) {
         return Err(CallError::NotDone(Error::unavailable("the node is not connected")));
     }
     grid.call_node(node, &batch, timeout).await.map_err(CallError::Unknown)
 }
 
-/// Always transient: a session retries under the same request numbers.
+/// Makes a forwarding error transient. That is safe because a session retries with the same request numbers.
 fn unanswered(node: NodeId, error: Error) -> Error {
     Error { class: Class::Unavailable, ..error.within(format_args!("forwarded to node {node}")) }
 }
@@ -273,7 +273,7 @@ mod tests {
         Operation { tag, number: 0, map: MapId(5), key: Key::from(1), deadline_ms, verb, encoded: None }
     }
 
-    /// The operations of a batch that was begun after a second, as the other node decodes them.
+    /// Decodes the operations of a batch, as the receiving node does.
     fn decoded(batch: PendingBatch) -> Vec<v1::Op> {
         let mut elements = Elements::read(batch.ops.into_bytes(), 3).unwrap();
         let mut ops = Vec::new();
