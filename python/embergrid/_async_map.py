@@ -72,7 +72,7 @@ class AsyncMap:
         scores = rows.like(to_table(columns))
         if existed:
             what = f"{existed:,} rows existed: they keep the features of their first write"
-            warnings.warn(f"{what}, or its nulls if it was too late; a new map gives them new ones", stacklevel=2)
+            warnings.warn(f"{what}, or its nulls if it was too late; use a new map to recompute them", stacklevel=2)
         if nulls and not lineage:
             count, first, reason = nulls
             what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"

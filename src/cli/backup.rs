@@ -42,11 +42,12 @@ impl Backup {
 pub(super) async fn answer(context: &Context, folder: &Path, mut object: Value, mut text: String) -> Result {
     let summary = BackupSummary::read(folder).await?;
     if !summary.skipped_partitions.is_empty() {
-        text += &format!("\nthe backup lacks the rows of {} partitions", summary.skipped_partitions.len());
+        text +=
+            &format!("\nthe backup is missing the rows of {} partitions", summary.skipped_partitions.len());
     }
     for model in &summary.skipped_models {
         text += &format!(
-            "\nthe backup lacks the file of the model {model}: it is unavailable until it is deployed again"
+            "\nthe backup is missing the file of the model {model}: it is unavailable until it is deployed again"
         );
     }
     for map in &summary.awaiting_backfill {

@@ -17,13 +17,13 @@ pub(super) fn confirm(output: Output, yes: bool, loss: &str) -> Result {
     let refuse =
         |hint: &'static str| Failure::Usage(Error::invalid(format!("{loss}: nothing was done")).hint(hint));
     if !output.is_watched() || !io::stdin().is_terminal() {
-        return Err(refuse("add --yes if that is what you want"));
+        return Err(refuse("add --yes to confirm"));
     }
     let mut answer = String::new();
-    write!(io::stderr().lock(), "{loss}. Go on? [y/N] ")?;
+    write!(io::stderr().lock(), "{loss}. Continue? [y/N] ")?;
     io::stdin().lock().read_line(&mut answer)?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(refuse("answer `y` to go on")),
+        _ => Err(refuse("answer `y` to continue")),
     }
 }

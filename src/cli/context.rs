@@ -83,7 +83,7 @@ fn run<T>(mut builder: tokio::runtime::Builder, command: impl Future<Output = Re
     let runtime = builder
         .enable_all()
         .build()
-        .map_err(|error| Error::internal(format!("cannot start the threads: {error}")))?;
+        .map_err(|error| Error::internal(format!("failed to start the runtime: {error}")))?;
     runtime.block_on(command)
 }
 

@@ -141,8 +141,8 @@ impl Comparison {
             (Some((_, numbers)), classes) if numbers.different == 0 || classes.is_none() => numbers,
             (_, Some(classes)) => classes,
             _ => {
-                return Err(Error::invalid(format!("the model gives {} numbers a row, and `--expect` names {}", self.labels.len(), self.columns.len()))
-                    .hint("name a column for each in their order, as `--expect p0,p1,p2`, or one with the model's classes"));
+                return Err(Error::invalid(format!("the model outputs {} numbers per row, but `--expect` names {}", self.labels.len(), self.columns.len()))
+                    .hint("name one column per number in order, such as `--expect p0,p1,p2`, or one column with the model's classes"));
             }
         };
         if report.rows == 0 { Err(Error::invalid("there are no rows to compare")) } else { Ok(report) }
@@ -181,7 +181,7 @@ impl Report {
             count(self.different),
             count(self.rows)
         ))
-        .hint("check the order of the features in the manifest, and what it says of missing values"))
+        .hint("check the order of the features in the manifest, and its handling of missing values"))
     }
 }
 

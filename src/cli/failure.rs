@@ -58,7 +58,7 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::Closed,
-            _ => Failure::Refused(Error::internal(format!("cannot write the output: {error}"))),
+            _ => Failure::Refused(Error::internal(format!("failed to write the output: {error}"))),
         }
     }
 }

@@ -49,7 +49,7 @@ impl Health {
             .map_err(|_| Error::deadline(format!("{address} did not answer in {} s", PATIENCE.as_secs())))?
             .map_err(|error| Error::unavailable(format!("cannot reach {address}: {error}")))?;
         let answer = read(&words)
-            .ok_or_else(|| Error::invalid(format!("what answers at {address} is not an Embergrid node")))?;
+            .ok_or_else(|| Error::invalid(format!("the server at {address} is not an Embergrid node")))?;
         self.question.judge(&answer)?;
         Ok(context.output.answer(&answer, self.question.name())?)
     }
@@ -80,7 +80,7 @@ impl Question {
         if answer[self.name().replace(' ', "_")] == json!(true) {
             return Ok(());
         }
-        let reason = answer["reason"].as_str().unwrap_or("it does not say why");
+        let reason = answer["reason"].as_str().unwrap_or("no reason given");
         let message = format!("not {}: {reason}", self.name());
         Err(match self {
             Question::Live | Question::Ready | Question::Started => Error::unavailable(message),
@@ -121,7 +121,7 @@ mod tests {
         let error = Question::SafeToStop.judge(&json!({ "safe_to_stop": false })).unwrap_err();
         assert_eq!(
             (error.class, error.message.as_ref()),
-            (Class::Conflict, "not safe to stop: it does not say why")
+            (Class::Conflict, "not safe to stop: no reason given")
         );
         assert!(Question::SafeToStop.judge(&json!({ "safe_to_stop": true })).is_ok());
         assert!(Question::Live.judge(&json!({ "ready": true })).is_err());

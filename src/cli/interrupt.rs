@@ -42,7 +42,7 @@ impl Interrupt {
 }
 
 fn refused(error: std::io::Error) -> Error {
-    Error::internal(format!("cannot listen for signals: {error}"))
+    Error::internal(format!("failed to install signal handlers: {error}"))
 }
 
 #[cfg(unix)]

@@ -100,6 +100,6 @@ fn tell(ReplicaCounts { primaries, backups }: ReplicaCounts) {
     tracing::info!(
         primaries,
         backups,
-        "handing over what the other nodes need; a second signal ends it at once"
+        "handing over partitions before shutdown; a second signal stops the node immediately"
     );
 }

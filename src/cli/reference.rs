@@ -11,10 +11,10 @@ const HEAD: &str = "\
 # Commands
 
 stdout is data; progress, hints and logs go to stderr. Exit codes: 0 done, 1 refused, 2 wrong usage, 3 the cluster is
-unreachable, unavailable or too late. With `--json` an error is one object on stderr: `{\"error\": {\"class\", \"message\", \"hint\"}}`.
+unreachable or unavailable, or a deadline passed. With `--json` an error is one object on stderr: `{\"error\": {\"class\", \"message\", \"hint\"}}`.
 
-A cluster with users asks for an access token: it is taken from `EMBERGRID_TOKEN`, else from the file that
-`EMBERGRID_TOKEN_FILE` names. If that file is not there, the one that `EMBERGRID_ADMIN_TOKEN_FILE` names counts.
+A cluster with users requires an access token: it is taken from `EMBERGRID_TOKEN`, else from the file that
+`EMBERGRID_TOKEN_FILE` names. If that file does not exist, the one that `EMBERGRID_ADMIN_TOKEN_FILE` names is used.
 
 ## Options of every command
 ";

@@ -28,7 +28,7 @@ impl Restore {
         let client = context.connect().await?;
         let Some(folder) = self.folder else {
             client.abort_restore().await?;
-            let text = "the restore is given up; the cluster is empty";
+            let text = "the restore was aborted; the cluster is empty";
             return Ok(context.output.answer(&json!({ "aborted": self.abort }), text)?);
         };
         let bar = context.output.progress(None, "bytes");

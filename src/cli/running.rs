@@ -56,9 +56,9 @@ impl Running {
             error = self.node.failed() => return error,
         };
         match served {
-            Ok(Ok(())) => Error::internal("the server ended"),
+            Ok(Ok(())) => Error::internal("the server stopped unexpectedly"),
             Ok(Err(error)) => error,
-            Err(panic) => Error::internal(format!("the server ended: {panic}")),
+            Err(panic) => Error::internal(format!("the server stopped unexpectedly: {panic}")),
         }
     }
 

@@ -50,7 +50,9 @@ impl Subscribe {
     pub(super) async fn run(self, context: &Context) -> Result {
         let timeout = match self.timeout.map(Duration::try_from_secs_f64) {
             Some(Err(_)) => {
-                return Err(Failure::Usage(Error::invalid("--timeout is a number of seconds, 0 or more")));
+                return Err(Failure::Usage(Error::invalid(
+                    "--timeout must be a number of seconds, 0 or more",
+                )));
             }
             Some(Ok(timeout)) => timeout,
             None => Duration::MAX,

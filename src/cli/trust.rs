@@ -29,7 +29,7 @@ pub(super) fn read(ca: Option<&Path>, variable: impl Fn(&str) -> Option<OsString
         }
         _ => {
             Err(Error::invalid(format!("only one of {CERTIFICATE} and {KEY} is set"))
-                .hint("set both, or none"))
+                .hint("set both or neither"))
         }
     }
 }

@@ -75,9 +75,9 @@ pub(super) async fn identify(
 fn check_private(connection: Option<&Connection>) -> Result<()> {
     match connection {
         Some(connection) if !connection.is_private() => {
-            Err(Error::new(Class::Denied, "this node takes no requests without TLS").hint(
-                "`embergrid cluster ca` prints the authority to trust, on the node's own machine; commands take the file by \
-                 `--ca` or EMBERGRID_CA, and HTTP clients call `https://`",
+            Err(Error::new(Class::Denied, "this node requires TLS").hint(
+                "run `embergrid cluster ca` on the node's machine to get the CA certificate; commands take the file from \
+                 `--ca` or EMBERGRID_CA, and HTTP clients must use `https://`",
             ))
         }
         _ => Ok(()),
@@ -92,12 +92,12 @@ fn bearer_token(headers: &HeaderMap) -> Result<AccessToken> {
              the file that EMBERGRID_TOKEN_FILE names",
         )
     };
-    let header = headers.get(AUTHORIZATION).ok_or_else(|| refuse("this cluster asks for an access token"))?;
+    let header = headers.get(AUTHORIZATION).ok_or_else(|| refuse("this cluster requires an access token"))?;
     let token = header.to_str().ok().and_then(|text| {
         let (scheme, token) = text.split_at_checked(SCHEME.len())?;
         scheme.eq_ignore_ascii_case(SCHEME).then_some(token)?.trim().parse().ok()
     });
-    token.ok_or_else(|| refuse("the `authorization` header holds no access token"))
+    token.ok_or_else(|| refuse("the `authorization` header contains no valid access token"))
 }
 
 #[cfg(test)]
@@ -144,6 +144,6 @@ mod tests {
             assert_eq!(error.class, Class::Unauthenticated, "{wrong}");
             assert!(!error.to_string().contains(&token));
         }
-        assert!(bearer_token(&HeaderMap::new()).unwrap_err().message.contains("asks for an access token"));
+        assert!(bearer_token(&HeaderMap::new()).unwrap_err().message.contains("requires an access token"));
     }
 }

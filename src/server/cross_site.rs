@@ -23,8 +23,8 @@ const OWN_SITES: [&[u8]; 2] = [b"same-origin", b"none"];
 pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> bool) -> Result<()> {
     let called = called(uri, headers)?;
     if let Some(foreign) = called.iter().map(Authority::host).find(|host| !is_own(host)) {
-        return Err(denied(format!("this node is not called `{}`", foreign.escape_debug()))
-            .hint("call it by its address, or list the name in `server.hosts`"));
+        return Err(denied(format!("this node does not accept the host name `{}`", foreign.escape_debug()))
+            .hint("use its IP address, or add the name to `server.hosts`"));
     }
     let is_own_site = |site: &HeaderValue| OWN_SITES.contains(&site.as_bytes());
     let is_own_origin = |origin: &HeaderValue| is_same(origin, called.first());
@@ -36,10 +36,10 @@ pub(super) fn check(uri: &Uri, headers: &HeaderMap, is_own: impl Fn(&str) -> boo
     };
     if is_foreign {
         return Err(denied("a web page of another origin may not call this node".to_owned())
-            .hint("let the page's own server call it"));
+            .hint("call it from the page's own server instead"));
     }
     if is_call(uri.path()) && !is_grpc(headers) {
-        return Err(Error::invalid("a gRPC call has the content type `application/grpc`")
+        return Err(Error::invalid("a gRPC call must have the content type `application/grpc`")
             .hint("with JSON, rows are at /v1/maps/{map}/rows/{key}"));
     }
     Ok(())

@@ -108,8 +108,8 @@ impl Admission {
         cross_site::check(request.uri(), request.headers(), is_own)?;
         let is_health_check = || HEALTH.iter().any(|prefix| request.uri().path().starts_with(prefix));
         if active.is_some_and(|active| !active.has_room) && !is_health_check() {
-            return Err(Error::overloaded("the node has as many connections as it takes")
-                .hint("close some that are not needed; the limit is `server.connections`"));
+            return Err(Error::overloaded("the node has reached its connection limit")
+                .hint("close unused connections; the limit is `server.connections`"));
         }
         Ok(())
     }

@@ -70,8 +70,8 @@ impl Server {
     pub async fn bind(address: &str) -> Result<Self> {
         let listener = TcpListener::bind(address).await.map_err(|error| match error.kind() {
             ErrorKind::AddrInUse => Error::conflict(format!("the address {address} is in use"))
-                .hint("does a node run there already? choose another with `--listen`"),
-            _ => Error::invalid(format!("cannot listen at {address}: {error}"))
+                .hint("is another node running there? choose a different address with `--listen`"),
+            _ => Error::invalid(format!("failed to listen on {address}: {error}"))
                 .hint("addresses are written host:port"),
         })?;
         Ok(Server { listener, hosts: Vec::new(), audit_file: None, tls: TlsOptions::default() })
@@ -102,7 +102,9 @@ impl Server {
 
     /// The bound address.
     pub fn address(&self) -> Result<SocketAddr> {
-        self.listener.local_addr().map_err(|error| Error::internal(format!("the listening socket: {error}")))
+        self.listener
+            .local_addr()
+            .map_err(|error| Error::internal(format!("failed to get the listening address: {error}")))
     }
 
     /// The configured host names and the bound address, to be added to the node's certificate.
@@ -148,7 +150,7 @@ impl Server {
                 Err(panic) => Err(failed(&panic)),
             },
             error = background.failed() => Err(error),
-            Some(_) = renewal.join_next() => Err(Error::internal("the task that renews the certificate has ended")),
+            Some(_) = renewal.join_next() => Err(Error::internal("the certificate renewal task stopped")),
             () = stop => {
                 background.end_streams();
                 shutdown.cancel();

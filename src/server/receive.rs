@@ -54,7 +54,7 @@ impl State {
             Ok(Some(Err(error))) => return Some((Err(error), self)),
             Ok(None) => return None,
             Err(_) => Error::deadline("the rest of the request did not arrive in time")
-                .hint(format!("send at least {LEAST_BYTES_PER_S} bytes a second")),
+                .hint(format!("send at least {LEAST_BYTES_PER_S} bytes per second")),
         };
         if self.receiving.refuse.send(error).is_ok() {
             // The request is being aborted, which drops this future.

@@ -17,10 +17,10 @@ use embergrid_node::telemetry::{Metrics, Outcome};
 const HTTP: &str = "\
 # HTTP
 
-HTTP and gRPC share the client port (7700) of every node. A node passes on what belongs to another. gRPC is described by
+HTTP and gRPC share the client port (7700) of every node. A node forwards requests for rows that another node owns. gRPC is described by
 `proto/embergrid/v1`, and by reflection.
 
-In a cluster with users, a path that takes a grant takes an access token: `authorization: Bearer TOKEN`.
+In a cluster with users, a path that needs a grant requires an access token: `authorization: Bearer TOKEN`.
 
 | method | path | grant | |
 |---|---|---|---|
@@ -90,7 +90,7 @@ fn alert_rules_name_metrics_that_exist() {
 const LIMITS: &str = "\
 # Limits
 
-These are fixed. [Settings] has those that can be changed. What exceeds one is refused with a message that names it.
+These are fixed. [Settings] has those that can be changed. A request that exceeds a limit is refused with a message that names it.
 
 | | at most |
 |---|---|

@@ -42,7 +42,7 @@ impl Server {
         shutdown.cancel();
         // Clients reconnect, and then reach the started node.
         if tokio::time::timeout(SHUTDOWN_GRACE, serving).await.is_err() {
-            tracing::debug!("a request from before the start has not ended in time");
+            tracing::debug!("timed out waiting for requests that arrived before the node started");
         }
         node
     }

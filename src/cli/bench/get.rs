@@ -54,6 +54,6 @@ impl Work for Reads {
 /// Treats a missing row as an error, because every key was written before the run.
 fn there(row: Option<Row>) -> types::Result<Row> {
     row.ok_or_else(|| {
-        Error::not_found("a value that was written is not there").hint("was the map dropped meanwhile?")
+        Error::not_found("a value that was written is missing").hint("was the map dropped during the run?")
     })
 }

@@ -41,8 +41,8 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "throughput   {} rows/s", whole(self.ops_per_s))?;
         let [p50, p99, p999] = [self.p50_us, self.p99_us, self.p999_us].map(latency);
-        writeln!(f, "latency      p50 {p50}, p99 {p99}, p99.9 {p999} a call")?;
-        writeln!(f, "client CPU   {} us a row", self.cpu_us_per_op)?;
+        writeln!(f, "latency      p50 {p50}, p99 {p99}, p99.9 {p999} per call")?;
+        writeln!(f, "client CPU   {} us per row", self.cpu_us_per_op)?;
         writeln!(f, "errors       {}", count(self.errors))?;
         write!(f, "callers      {} over {} connection(s)", self.callers, self.connections)
     }

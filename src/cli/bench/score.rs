@@ -67,7 +67,7 @@ impl Score {
         let rows = lines.map(|line| line.map(|line| (line.key, Bytes::from(line.row))).map_err(Error::from));
         let rows: Vec<_> = rows.collect::<types::Result<_>>()?;
         if rows.is_empty() {
-            return Err(Error::invalid(format!("{}: there are no rows in it", self.rows.display())).into());
+            return Err(Error::invalid(format!("{}: the file has no rows", self.rows.display())).into());
         }
         measure(context, &self.load, Scores { map, rows }).await
     }

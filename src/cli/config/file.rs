@@ -225,7 +225,7 @@ pub struct ServerSection {
 pub struct Addresses(pub Vec<String>);
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "addresses are a list of text, or text with commas")]
+#[serde(untagged, expecting = "expected a list of addresses, or a comma-separated string")]
 enum Written {
     List(Vec<String>),
     Text(String),

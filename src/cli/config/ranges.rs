@@ -65,7 +65,7 @@ pub(super) fn check(config: &Config) -> Result<()> {
     match ranges(config).iter().find(|range| !(range.least..=range.most).contains(&range.value)) {
         None => Ok(()),
         Some(range) => Err(Error::invalid(format!("{} = {} is out of range", range.key, range.value))
-            .hint(format!("it lies between {} and {}", range.least, range.most))),
+            .hint(format!("expected {} to {}", range.least, range.most))),
     }
 }
 

@@ -15,10 +15,10 @@ const HEAD: &str = "\
 
 `embergrid node` reads its settings from a TOML file (`--config`), then from the environment (`EMBERGRID_NODE__DATA_DIR` is `data_dir` under
 `[node]`), then from its flags; later ones win. An unknown key is an error with a suggestion. `embergrid node --print-config` prints the
-settings in force.
+effective settings.
 
-Secrets are no settings. The cluster's comes from `EMBERGRID_CLUSTER_SECRET`, or from the file that `EMBERGRID_CLUSTER_SECRET_FILE` names;
-while it is being changed, the one before from `EMBERGRID_PREVIOUS_SECRET` or `EMBERGRID_PREVIOUS_SECRET_FILE`; the first administrator's
+Secrets are not settings. The cluster secret comes from `EMBERGRID_CLUSTER_SECRET`, or from the file that `EMBERGRID_CLUSTER_SECRET_FILE` names;
+during a rotation, the previous secret from `EMBERGRID_PREVIOUS_SECRET` or `EMBERGRID_PREVIOUS_SECRET_FILE`; the first administrator's
 access token from the file that `EMBERGRID_ADMIN_TOKEN_FILE` names.
 ";
 

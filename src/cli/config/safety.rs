@@ -6,7 +6,7 @@ use super::file::NodeSection;
 use embergrid_base::types::{AccessToken, Error, Result};
 use embergrid_node::control::FirstAdministrator;
 
-const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node is \
+const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node runs \
                            alone and listens on loopback only";
 
 /// The reachability of the client port, which determines the protection that the node requires.
@@ -61,8 +61,8 @@ impl Exposure {
             )),
             (Exposure::Network | Exposure::Insecure, true) if requires_tls => Ok(None),
             (Exposure::Network | Exposure::Insecure, true) => Ok(Some(
-                "clients may reach this node without TLS: then access tokens and rows travel in the clear; \
-                 `--tls required` refuses them",
+                "clients may reach this node without TLS, which sends access tokens and rows in plaintext; \
+                 `--tls required` refuses such clients",
             )),
         }
     }
@@ -112,7 +112,7 @@ fn check_reachable(node: &NodeSection) -> Result<()> {
             return Err(Error::invalid(format!(
                 "node.{key} is missing: nobody can reach a node at {listen}"
             ))
-            .hint(format!("say where it is reached: `--{}`", key.replace('_', "-"))));
+            .hint(format!("set a reachable address with `--{}`", key.replace('_', "-"))));
         }
     }
     Ok(())

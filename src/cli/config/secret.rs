@@ -32,8 +32,9 @@ pub(super) fn read(environment: &Environment, [plain, file]: [&str; 2]) -> Resul
     };
     let secret = secret.trim_ascii();
     if !(LEAST_BYTES..=MOST_BYTES).contains(&secret.len()) {
-        return Err(Error::invalid(format!("the cluster secret has {} bytes", secret.len()))
-            .hint(format!("it has {LEAST_BYTES} to {MOST_BYTES}; `openssl rand -hex 32` makes a good one")));
+        return Err(Error::invalid(format!("the cluster secret has {} bytes", secret.len())).hint(format!(
+            "expected {LEAST_BYTES} to {MOST_BYTES}; generate one with `openssl rand -hex 32`"
+        )));
     }
     Ok(Some(secret.to_vec()))
 }

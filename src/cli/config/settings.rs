@@ -144,16 +144,20 @@ impl Settings {
 
     /// Serializes the settings as TOML. Secrets are not included.
     pub fn to_toml(&self) -> Result<String> {
-        toml::to_string(&self.config).map_err(|error| Error::internal(format!("the settings: {error}")))
+        toml::to_string(&self.config)
+            .map_err(|error| Error::internal(format!("failed to serialize the settings: {error}")))
     }
 }
 
 fn durability(config: &Config) -> Result<runtime::Durability> {
     match config.storage.durability {
-        Some(asked) if asked != runtime::Durability::Off && config.node.data_dir.is_none() => Err(
-            Error::invalid(format!("storage.durability is `{}`, and there is no data folder", asked.name()))
-                .hint("give one: `--data-dir DIR`"),
-        ),
+        Some(asked) if asked != runtime::Durability::Off && config.node.data_dir.is_none() => {
+            Err(Error::invalid(format!(
+                "storage.durability is `{}`, but there is no data directory",
+                asked.name()
+            ))
+            .hint("set one with `--data-dir DIR`"))
+        }
         asked => Ok(asked.unwrap_or(runtime::Options::default().durability)),
     }
 }
@@ -163,8 +167,8 @@ fn zone(zone: Option<&str>) -> Result<Option<String>> {
     const MAX_BYTES: usize = 128;
     match zone {
         Some(zone) if zone.len() > MAX_BYTES || zone.contains(char::is_control) => {
-            Err(Error::invalid(format!("node.zone = `{}` is no name of a zone", zone.escape_debug()))
-                .hint(format!("write one line of at most {MAX_BYTES} bytes")))
+            Err(Error::invalid(format!("node.zone = `{}` is not a valid zone name", zone.escape_debug()))
+                .hint(format!("expected one line of at most {MAX_BYTES} bytes")))
         }
         zone => Ok(zone.filter(|zone| !zone.is_empty()).map(str::to_owned)),
     }
@@ -175,7 +179,8 @@ fn retain(text: &str) -> Result<Duration> {
         .parse::<jiff::Span>()
         .and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()));
     span.and_then(Duration::try_from).map_err(|_| {
-        Error::invalid(format!("storage.retain = `{text}` is no duration")).hint("write `90s`, `1h` or `7d`")
+        Error::invalid(format!("storage.retain = `{text}` is not a duration"))
+            .hint("use a value such as `90s`, `1h` or `7d`")
     })
 }
 
@@ -185,7 +190,7 @@ fn tls(section: &TlsSection, exposure: Exposure) -> Result<TlsOptions> {
         (None, None) => None,
         _ => {
             return Err(
-                Error::invalid("only one of tls.certificate and tls.key is set").hint("set both, or none")
+                Error::invalid("only one of tls.certificate and tls.key is set").hint("set both or neither")
             );
         }
     };

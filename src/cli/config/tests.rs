@@ -103,7 +103,7 @@ fn a_wrong_value_is_refused_with_its_place() {
     );
     assert_eq!(
         refusal(Some("[node]\npartitions = 0\n"), &[], Flags::default()),
-        "node.partitions = 0 is out of range (it lies between 1 and 4096)"
+        "node.partitions = 0 is out of range (expected 1 to 4096)"
     );
     assert_eq!(
         refusal(Some("[scoring]\nbackend = \"fles\"\n"), &[], Flags::default()),
@@ -117,7 +117,7 @@ fn a_wrong_value_is_refused_with_its_place() {
 
 #[test]
 fn without_a_secret_a_node_is_alone_on_loopback() {
-    let hint = "(set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node is alone and \
+    let hint = "(set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node runs alone and \
                 listens on loopback only)";
     let listen = |address: &str| Flags {
         listen: Some(address.into()),
@@ -156,19 +156,16 @@ fn a_node_is_told_of_the_others_and_of_the_copies() {
 #[test]
 fn counts_of_nodes_and_copies_have_bounds() {
     let expect = Flags { expect: Some(0), ..Flags::default() };
-    assert_eq!(
-        refusal(None, &[SECRET], expect),
-        "node.expect = 0 is out of range (it lies between 1 and 256)"
-    );
+    assert_eq!(refusal(None, &[SECRET], expect), "node.expect = 0 is out of range (expected 1 to 256)");
     let file = |backups, in_sync| format!("[node]\nbackup_count = {backups}\nmin_in_sync = {in_sync}\n");
     assert_eq!(
         refusal(Some(&file(7, 1)), &[], Flags::default()),
-        "node.backup_count = 7 is out of range (it lies between 0 and 6)"
+        "node.backup_count = 7 is out of range (expected 0 to 6)"
     );
     for (backups, in_sync) in [(0, 2), (2, 4), (2, 0)] {
         assert_eq!(
             refusal(Some(&file(backups, in_sync)), &[], Flags::default()),
-            format!("node.min_in_sync = {in_sync} is out of range (it lies between 1 and {})", backups + 1)
+            format!("node.min_in_sync = {in_sync} is out of range (expected 1 to {})", backups + 1)
         );
     }
 }
@@ -186,7 +183,7 @@ fn the_secret_is_long_and_comes_from_one_place() {
     );
     assert_eq!(
         refusal(None, &[("EMBERGRID_CLUSTER_SECRET", "short")], Flags::default()),
-        "the cluster secret has 5 bytes (it has 16 to 4096; `openssl rand -hex 32` makes a good one)"
+        "the cluster secret has 5 bytes (expected 16 to 4096; generate one with `openssl rand -hex 32`)"
     );
     assert!(
         refusal(None, &[("EMBERGRID_CLUSTER_SECRET_FILE", "/nowhere")], Flags::default())
@@ -199,7 +196,7 @@ fn a_node_that_listens_everywhere_says_where_it_is_reached() {
     let flags = Flags { listen: Some("0.0.0.0:7700".into()), ..Flags::default() };
     assert_eq!(
         refusal(None, &[SECRET], flags),
-        "node.advertise is missing: nobody can reach a node at 0.0.0.0:7700 (say where it is reached: `--advertise`)"
+        "node.advertise is missing: nobody can reach a node at 0.0.0.0:7700 (set a reachable address with `--advertise`)"
     );
 }
 

@@ -84,7 +84,7 @@ impl Proof {
         }
         Err(Error::internal(format!(
             "the check failed: {lost} payments lost, {wrong_features} with wrong features, {wrong_scores} wrong scores; \
-             {alerts} alerts came, {missed} are missing, {repeated} came twice, {false_alarms} are of payments with a low score"
+             {alerts} alerts received, {missed} missing, {repeated} duplicated, {false_alarms} for payments with a low score"
         )))
     }
 }

@@ -11,7 +11,7 @@ pub(super) fn steps() -> String {
     format!(
         "\nNext, load such payments into a node of your own. In another terminal:\n\n\
          {path}  embergrid node\n\n\
-         Then, in the folder of the repository:\n\n\
+         Then, in the root directory of the repository:\n\n\
          {path}  embergrid demo --write-payments {file} --rows 10000\n{}\n\n\
          The tour in README.md explains these commands.",
         load(Path::new(file), "payments")

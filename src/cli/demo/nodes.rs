@@ -34,9 +34,11 @@ struct DemoNode {
 impl Nodes {
     /// Starts `count` nodes and bootstraps a cluster.
     pub(super) async fn start(count: u32) -> Result<Self> {
-        let folder = tempfile::tempdir().map_err(failed("a folder for the demo"))?;
-        let ports =
-            (0..count).map(|_| free_port()).collect::<io::Result<Vec<_>>>().map_err(failed("a port"))?;
+        let folder = tempfile::tempdir().map_err(failed("failed to create a temporary directory"))?;
+        let ports = (0..count)
+            .map(|_| free_port())
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(failed("failed to find a free port"))?;
         let options = options(&ports)?;
         let mut starting = Vec::new();
         for (number, peer_listen) in ports.into_iter().enumerate() {
@@ -53,7 +55,7 @@ impl Nodes {
         let mut nodes = Vec::new();
         for node in starting {
             let started =
-                node.await.map_err(|panic| Error::internal(format!("a node did not start: {panic}")))?;
+                node.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")))?;
             nodes.push(started?);
         }
         Ok(Nodes { nodes, _folder: folder })
@@ -125,7 +127,7 @@ impl DemoNode {
             Ok::<_, Error>((address, grid))
         });
         let started =
-            started.await.map_err(|panic| Error::internal(format!("a node did not start: {panic}")));
+            started.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")));
         match started.flatten() {
             Ok((address, grid)) => Ok(DemoNode { address, grid, runtime: Some(runtime) }),
             Err(error) => {
@@ -153,7 +155,7 @@ fn options(ports: &[String]) -> Result<runtime::Options> {
     let mut secret = vec![0; SECRET_BYTES];
     SystemRandom::new()
         .fill(&mut secret)
-        .map_err(|_| Error::unavailable("the system has no random numbers"))?;
+        .map_err(|_| Error::unavailable("failed to generate a random secret"))?;
     let expect = u32::try_from(ports.len()).ok();
     Ok(runtime::Options { seeds: ports.to_vec(), expect, secret, ..runtime::Options::default() })
 }

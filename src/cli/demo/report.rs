@@ -56,7 +56,7 @@ impl fmt::Display for Report {
         let rate = format!("99 of 100 have it by then, at {} payments/s", whole(self.rate));
         let (failover, from) = match self.failover_ms {
             Some(ms) => (latency(ms * 1e3), "from a node's death until its partitions took writes"),
-            None => ("none".to_owned(), "no node was killed: no other could take over from it"),
+            None => ("none".to_owned(), "no node was killed: a single node has no failover"),
         };
         let written = match self.acknowledged - self.scored {
             0 => "written, each scored before it was acknowledged".to_owned(),

@@ -26,7 +26,7 @@ use embergrid_client::RetryingWriter;
 const BATCH: usize = 2048;
 
 /// The note for rows that already existed in a map with rolling features.
-const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; a new map gives them new ones";
+const EXISTED: &str = "they keep the features of their first write, or its nulls if it was too late; load into a new map to recompute them";
 
 /// The warning for a load that omits a row from a map with rolling features.
 const LEFT_OUT: &str = "rows that were stored after one that was left out lack it in their rolling features, also once \
@@ -158,7 +158,7 @@ fn broken(error: Error, file: &Path) -> Error {
     let error = error.within(file.display());
     match error.hint {
         Some(_) => error,
-        None => error.hint("nothing was sent; `--skip-errors` leaves broken lines out"),
+        None => error.hint("nothing was sent; `--skip-errors` skips invalid lines"),
     }
 }
 
@@ -213,7 +213,7 @@ impl<T: Send + 'static> Batches<T> {
         tokio::select! {
             biased;
             () = self.interrupt.wait() => Err(Error::unavailable("stopped before the end of the file")
-                .hint("what was acknowledged is stored; run the command again to write the rest")
+                .hint("acknowledged rows are stored; run the command again to write the rest")
                 .into()),
             _ = self.lines.recv_many(&mut batch, BATCH) => Ok(batch),
         }

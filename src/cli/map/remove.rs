@@ -46,7 +46,7 @@ impl Remove {
             if goes_on { map.remove_where(predicate).await? } else { Removal::default() };
         let mut text = format!("removed {} rows of {}", count(removed), self.map);
         if skipped > 0 {
-            text += &format!("; skipped {} that had changed meanwhile", count(skipped));
+            text += &format!("; skipped {} that changed after they matched", count(skipped));
         }
         Ok(context
             .output

@@ -176,7 +176,7 @@ impl Sending {
             self.record(answers)?;
             if self.interrupt.is_asked() && self.report.unsent > 0 {
                 return Err(Error::unavailable("stopped before all updates were sent")
-                    .hint("what was acknowledged is stored; run the command again to write the rest")
+                    .hint("acknowledged updates are stored; run the command again to write the rest")
                     .into());
             }
         }

@@ -96,7 +96,7 @@ impl Acceptor<'_> {
     fn warn_of_no_room(&mut self) {
         if self.warnings.allows(Trouble::NoRoom, self.now) {
             tracing::warn!(
-                "connections are refused: there are as many as `server.connections` allows, all in use"
+                "refusing connections: the limit `server.connections` is reached, and none is idle"
             );
         }
     }
@@ -104,7 +104,7 @@ impl Acceptor<'_> {
     /// Handles a failed `accept`. The usual cause is a lack of file descriptors, so this closes an idle connection.
     async fn recover(&mut self, error: &io::Error) {
         if self.warnings.allows(Trouble::NotAccepted, self.now) {
-            tracing::warn!("a connection was not accepted: {error}");
+            tracing::warn!("failed to accept a connection: {error}");
         }
         self.connections.0.lock().close_oldest();
         tokio::time::sleep(ACCEPT_PAUSE).await;

@@ -40,7 +40,7 @@ pub(crate) fn streams(
     let opened = opened.filter_map(async |opened| match opened {
         Ok(stream) => Some(Ok(stream)),
         Err(error) => {
-            tracing::debug!("a client did not get through its handshake: {error}");
+            tracing::debug!("failed to complete a client's handshake: {error}");
             None
         }
     });

@@ -22,11 +22,11 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
 /// Builds a configuration from a certificate chain and its key. With a `client_ca`, clients must present a
 /// certificate signed by it.
 pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]>) -> Result<ServerConfig> {
-    const CERTIFICATE: &str = "the certificate for clients";
+    const CERTIFICATE: &str = "the server certificate";
     let provider: Arc<CryptoProvider> = Arc::new(default_provider());
     let chain = certificates(CERTIFICATE, chain)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| {
-        Error::invalid("the key of the certificate for clients: no private key is in the file").hint(PEM_HINT)
+        Error::invalid("the server's private key: the file contains no private key").hint(PEM_HINT)
     })?;
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
@@ -42,7 +42,7 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]
 
 /// Builds the verifier for client certificates.
 fn verifier(authorities: &[u8], provider: Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>> {
-    const AUTHORITY: &str = "the authority of clients";
+    const AUTHORITY: &str = "the client CA";
     let mut roots = RootCertStore::empty();
     for authority in certificates(AUTHORITY, authorities)? {
         roots.add(authority).map_err(|error| refuse(AUTHORITY, &error))?;
@@ -56,7 +56,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> 
     found
         .ok()
         .filter(|found| !found.is_empty())
-        .ok_or_else(|| Error::invalid(format!("{what}: no certificate is in the file")).hint(PEM_HINT))
+        .ok_or_else(|| Error::invalid(format!("{what}: the file contains no certificate")).hint(PEM_HINT))
 }
 
 fn refuse(what: &str, why: &dyn Display) -> Error {
@@ -82,15 +82,10 @@ mod tests {
         };
         assert_eq!(refusal(&certificate, &key, Some(&certificate)), None);
         for (chain, key, authority, wrong) in [
-            (&key, &key, None, "the certificate for clients: no certificate is in the file"),
-            (
-                &certificate,
-                &certificate,
-                None,
-                "the key of the certificate for clients: no private key is in the file",
-            ),
-            (&certificate, &other_key, None, "the certificate for clients: "),
-            (&certificate, &key, Some("text"), "the authority of clients: no certificate is in the file"),
+            (&key, &key, None, "the server certificate: the file contains no certificate"),
+            (&certificate, &certificate, None, "the server's private key: the file contains no private key"),
+            (&certificate, &other_key, None, "the server certificate: "),
+            (&certificate, &key, Some("text"), "the client CA: the file contains no certificate"),
         ] {
             let refused = refusal(chain, key, authority).unwrap();
             assert!(refused.starts_with(wrong), "{refused}");

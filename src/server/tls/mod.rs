@@ -137,7 +137,7 @@ impl Renewal {
             Ok(acceptor) => {
                 self.shown.send_replace(Some(acceptor));
             }
-            Err(error) => tracing::warn!("there is no new certificate to show to clients: {error}"),
+            Err(error) => tracing::warn!("failed to renew the server certificate: {error}"),
         }
         self.source = Some(source);
     }

@@ -35,7 +35,7 @@ impl Audit {
     pub(super) fn open(path: &Path, grid: &Grid) -> Result<Self> {
         let file = RotatingFile::open(path).map_err(|error| {
             Error::invalid(format!("the audit log `{}` cannot be written: {error}", path.display()))
-                .hint("`node.audit_file` names another file")
+                .hint("set `node.audit_file` to another file")
         })?;
         // Create the series now: an alert on its increase needs an initial value.
         grid.metrics().lost_audit_lines().add(0);
@@ -100,7 +100,7 @@ impl Log {
             Err(ended) => ended.to_string(),
         };
         lost.add(count);
-        tracing::error!("{count} lines of the audit log are lost: {error}");
+        tracing::error!("failed to write {count} lines of the audit log: {error}");
     }
 }
 

@@ -16,7 +16,7 @@ use super::{FORMAT, METADATA, Summary};
 use crate::gather::{PartitionRequest, Parts, gather};
 
 const PIECE_BYTES: usize = 1 << 20;
-const SKIP_LOST: &str = "`embergrid backup --skip-lost` saves all the rest";
+const SKIP_LOST: &str = "`embergrid backup --skip-lost` backs up everything else";
 
 /// A request to a primary for one page of its snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -159,7 +159,7 @@ impl Backup {
         let (mut found, mut data, partition) = (None, Vec::new(), self.partition);
         gather(&self.grid, &ReadPage(self.cursor.take()), [partition], |_, page| found = Some(page)).await?;
         let BackupPage { is_first, seq, ready_series, next } =
-            found.ok_or_else(|| Error::internal("a partition has not answered"))?;
+            found.ok_or_else(|| Error::internal("a partition did not reply"))?;
         if is_first {
             self.records = 0;
             self.note_ready_series(ready_series);
@@ -180,7 +180,7 @@ impl Backup {
     fn summarize(&self) -> Result<BackupPiece> {
         if self.grid.catalog().metadata() != self.summary.metadata {
             return Err(Error::conflict("maps, models, bindings or jobs have changed during the backup")
-                .hint("take it again"));
+                .hint("run the backup again"));
         }
         let json = serde_json::to_vec(&self.summary)
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;

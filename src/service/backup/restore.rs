@@ -115,7 +115,9 @@ impl Restore {
         }
         let bytes = self.buffer.len() + piece.data.len();
         if bytes > self.model_bytes.max(MAX_BYTES) {
-            return Err(self.invalid("is too long").hint("the limit of a model is `server.model_bytes`"));
+            return Err(self
+                .invalid("is too long")
+                .hint("the size limit for a model is `server.model_bytes`"));
         }
         self.memory.take(bytes.saturating_sub(self.memory.bytes()))?;
         self.buffer.extend_from_slice(&piece.data);
@@ -145,7 +147,7 @@ impl Restore {
             _ if bytes.is_empty() => Ok(()),
             METADATA => self.begin(&bytes).await,
             file if file.ends_with(".model") => self.grid.keep_model_bytes(bytes).await,
-            _ => Err(self.invalid("is cut short, or out of order")),
+            _ => Err(self.invalid("is truncated or out of order")),
         }
     }
 
@@ -154,8 +156,8 @@ impl Restore {
         let Summary::<IgnoredAny> { format, .. } = serde_json::from_slice(json).map_err(unreadable)?;
         if format != FORMAT {
             return Err(self
-                .invalid(&format!("has format {format}, and this release reads {FORMAT}"))
-                .hint("restore it with the release that has written it"));
+                .invalid(&format!("has format {format}, but this release reads {FORMAT}"))
+                .hint("restore it with the release that wrote it"));
         }
         let Summary { id, seq, records, skipped_models, ready_series, metadata, .. } =
             serde_json::from_slice(json).map_err(unreadable)?;
@@ -187,7 +189,7 @@ impl Restore {
             }
         };
         let late = |_| {
-            Error::unavailable("some partitions do not answer")
+            Error::unavailable("some partitions are not responding")
                 .hint("run the restore again when the cluster is healthy")
         };
         tokio::time::timeout(2 * RETRY_FOR, raised).await.map_err(late)

@@ -92,7 +92,9 @@ impl<'a> Inputs<'a> {
         let tensors = tensors.collect::<Result<Vec<_>>>()?;
         // A model might broadcast one row over all others.
         if tensors.windows(2).any(|pair| pair[0].shape.first() != pair[1].shape.first()) {
-            return Err(Error::invalid("the inputs differ in their first dimension, which counts the rows"));
+            return Err(Error::invalid(
+                "the inputs differ in their first dimension, which is the number of rows",
+            ));
         }
         Ok(tensors)
     }
@@ -112,9 +114,10 @@ fn sizes(shape: &[i64]) -> Result<Vec<usize>> {
 fn shaped(data: Data, shape: Vec<usize>) -> Result<Tensor> {
     match shape.iter().product::<usize>() {
         count if count == data.len() => Ok(Tensor::new(shape, data)),
-        count => {
-            Err(Error::invalid(format!("the shape {shape:?} has {count} elements, the data {}", data.len())))
-        }
+        count => Err(Error::invalid(format!(
+            "the shape {shape:?} has {count} elements, but the data has {}",
+            data.len()
+        ))),
     }
 }
 
@@ -136,7 +139,8 @@ pub fn requested_outputs<'a>(
 
 /// The error for Triton extensions that would change the content or destination of an output.
 pub fn unsupported_output() -> Error {
-    Error::invalid("classification and shared memory are not supported").hint("request the output as it is")
+    Error::invalid("classification and shared memory are not supported")
+        .hint("request the output without these parameters")
 }
 
 fn position<'a>(what: &str, name: &str, known: impl Iterator<Item = &'a str> + Clone) -> Result<usize> {

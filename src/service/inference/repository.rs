@@ -64,7 +64,7 @@ impl Service {
         caller.check("GRPCInferenceService/RepositoryModelUnload", Action::Predict(model_of(name)))?;
         select(&self.grid, name, "")?;
         Err(Error::conflict("a deployed model stays loaded")
-            .hint("`embergrid model remove` removes it for good"))
+            .hint("`embergrid model remove` removes it permanently"))
     }
 
     /// Returns this node's row counts, run counts and timings. An empty name selects all models, and an empty

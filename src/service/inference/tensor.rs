@@ -102,7 +102,7 @@ pub(super) fn widen(Tensor { shape, data }: Tensor) -> Tensor {
 
 /// The error for an output type that cannot be widened. Deployment refuses such models, so it is an internal error.
 pub fn not_deployable(data: &Data) -> Error {
-    Error::internal(format!("a deployed model has given elements of {}", data.dtype()))
+    Error::internal(format!("a deployed model returned elements of the unsupported type {}", data.dtype()))
 }
 
 /// The approximate encoded size of the tensors, in bytes.

@@ -159,7 +159,7 @@ impl DistributedScan {
         let moves_on = progress.finished > 0 || progress.next.is_some() || progress.error.is_some();
         match reply.filter(|_| moves_on && progress.finished <= partitions.len()) {
             Some(reply) => Ok((reply, progress.try_map(|position| Ok(Resume::There(position)))?)),
-            None => Err(Error::internal(format!("a page of node {node} is malformed"))),
+            None => Err(Error::internal(format!("a page from node {node} is malformed"))),
         }
     }
 
@@ -187,7 +187,7 @@ impl DistributedScan {
             return Err(Error::unavailable(format!(
                 "partition {partition} has moved while its rows were read"
             ))
-            .hint("query again"));
+            .hint("run the query again"));
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ pub fn complete_key(lookup: &KeyLookup, map: &MapView, key: &Key) -> Result<Key>
         Found::Absent => Err(no_row(map, key)),
         Found::Ambiguous => {
             Err(Error::conflict(format!("several rows have the key {key}, and none was changed"))
-                .hint("give its affinity"))
+                .hint("specify the key's affinity"))
         }
     }
 }

@@ -33,7 +33,7 @@ impl Lookups {
     pub(crate) async fn admit(&self, max_wait: Duration) -> Result<SemaphorePermit<'_>> {
         // The semaphore is never closed.
         timeout(max_wait, self.0.acquire()).await.ok().and_then(|permit| permit.ok()).ok_or_else(|| {
-            Error::overloaded("too many updates wait for a scan that finds the rows of their keys")
+            Error::overloaded("too many updates are waiting for a scan that finds the rows of their keys")
                 .hint("retry with fewer and larger batches, or give each key its affinity")
         })
     }

@@ -49,7 +49,7 @@ fn push_all(
         acknowledged_below: batch.acknowledged_below,
         now_us: grid.mono_us().saturating_sub(batch.waited_us),
     };
-    let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is cut off"))?;
+    let mut ops = Elements::read(batch.ops.0, OPS).ok_or_else(|| malformed("an operation is truncated"))?;
     while let Some(element) = ops.read_next() {
         let (tag, operation) = Operation::decode(element).map_err(malformed)?;
         let accepted = operation.and_then(|operation| {
@@ -77,5 +77,5 @@ fn push_all(
 }
 
 fn malformed(why: impl std::fmt::Display) -> Error {
-    Error::invalid(format!("a batch of another node is malformed: {why}"))
+    Error::invalid(format!("a batch from another node is malformed: {why}"))
 }

@@ -211,7 +211,7 @@ impl Forwarder {
             replies.and_then(|replies| self.pass_on(number, replies, answers).map_err(CallError::Unknown));
         let error = match passed_on {
             Ok(()) => {
-                CallError::Unknown(Error::internal(format!("node {node} has not answered every operation")))
+                CallError::Unknown(Error::internal(format!("node {node} did not reply to every operation")))
             }
             Err(CallError::NotDone(error)) => CallError::NotDone(unanswered(node, error)),
             Err(CallError::Unknown(error)) => CallError::Unknown(unanswered(node, error)),
