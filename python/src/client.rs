@@ -31,7 +31,7 @@ impl Settings {
             Some(authorities) => Tls::trusting(authorities).map_err(|error| error.within("ca"))?,
         };
         match &self.identity {
-            Some((certificate, key)) => tls.showing(certificate, key).map(Some),
+            Some((certificate, key)) => tls.with_identity(certificate, key).map(Some),
             None => Ok(Some(tls)),
         }
     }

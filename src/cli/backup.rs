@@ -15,7 +15,7 @@ use embergrid_client::BackupSummary;
 #[command(after_help = "Example:\n  embergrid backup ./backups/monday")]
 pub(super) struct Backup {
     /// A directory on this machine: new, empty, or left over from a failed backup.
-    folder: PathBuf,
+    directory: PathBuf,
     /// Skip the partitions and model files that no running node has, instead of failing.
     #[arg(long)]
     skip_lost: bool,
@@ -26,21 +26,26 @@ impl Backup {
         let client = context.connect().await?;
         let bar = context.output.progress(None, "bytes");
         let written = match self.skip_lost {
-            true => client.backup_skipping_lost(&self.folder, |bytes| bar.inc(bytes)).await,
-            false => client.backup(&self.folder, |bytes| bar.inc(bytes)).await,
+            true => client.backup_skipping_lost(&self.directory, |bytes| bar.inc(bytes)).await,
+            false => client.backup(&self.directory, |bytes| bar.inc(bytes)).await,
         };
         let total = bar.position();
         bar.finish_and_clear();
         written?;
-        let text = format!("{} written to {}", bytes(total), self.folder.display());
-        let object = json!({ "folder": self.folder.to_string_lossy(), "bytes": total });
-        answer(context, &self.folder, object, text).await
+        let text = format!("{} written to {}", bytes(total), self.directory.display());
+        let object = json!({ "folder": self.directory.to_string_lossy(), "bytes": total });
+        answer(context, &self.directory, object, text).await
     }
 }
 
 /// Prints the result of a backup or a restore, and lists anything missing from the backup.
-pub(super) async fn answer(context: &Context, folder: &Path, mut object: Value, mut text: String) -> Result {
-    let summary = BackupSummary::read(folder).await?;
+pub(super) async fn answer(
+    context: &Context,
+    directory: &Path,
+    mut object: Value,
+    mut text: String,
+) -> Result {
+    let summary = BackupSummary::read(directory).await?;
     if !summary.skipped_partitions.is_empty() {
         text +=
             &format!("\nthe backup is missing the rows of {} partitions", summary.skipped_partitions.len());

@@ -14,9 +14,9 @@ use super::{context::Context, failure::Result};
 use embergrid_base::types::{self, Error};
 
 /// The timeout is short, because an orchestrator probes often.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum response size. Real responses are a few words long.
-const MOST_BYTES: u64 = 64 << 10;
+const MAX_BYTES: u64 = 64 << 10;
 
 /// Check the health of a node, for container engines and scripts. Exit code 0 means that the check passed.
 ///
@@ -44,9 +44,9 @@ enum Question {
 impl Health {
     pub(super) async fn run(self, context: &Context) -> Result {
         let address = context.first_address();
-        let words = timeout(PATIENCE, exchange(address, self.question.path()))
+        let words = timeout(TIMEOUT, exchange(address, self.question.path()))
             .await
-            .map_err(|_| Error::deadline(format!("{address} did not answer in {} s", PATIENCE.as_secs())))?
+            .map_err(|_| Error::deadline(format!("{address} did not answer in {} s", TIMEOUT.as_secs())))?
             .map_err(|error| Error::unavailable(format!("cannot reach {address}: {error}")))?;
         let answer = read(&words)
             .ok_or_else(|| Error::invalid(format!("the server at {address} is not an Embergrid node")))?;
@@ -95,7 +95,7 @@ async fn exchange(address: &str, path: &str) -> io::Result<String> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(MOST_BYTES).read_to_end(&mut answer).await?;
+    stream.take(MAX_BYTES).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 

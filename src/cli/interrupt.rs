@@ -25,7 +25,7 @@ impl Interrupt {
     }
 
     /// Whether a signal has arrived.
-    pub(super) fn is_asked(&self) -> bool {
+    pub(super) fn is_requested(&self) -> bool {
         *self.0.borrow()
     }
 

@@ -62,11 +62,11 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     };
     let cluster = running.grid().cluster();
     let kept = match &data_dir {
-        Some(folder) if durability == runtime::Durability::Off => {
-            format!("rows are in memory only, definitions and models are kept in {}", folder.display())
+        Some(directory) if durability == runtime::Durability::Off => {
+            format!("rows are in memory only, definitions and models are kept in {}", directory.display())
         }
-        Some(folder) => {
-            format!("everything is kept in {} (durability {})", folder.display(), durability.name())
+        Some(directory) => {
+            format!("everything is kept in {} (durability {})", directory.display(), durability.name())
         }
         None => "rows are in memory, nothing is kept: no --data-dir".to_owned(),
     };
@@ -83,7 +83,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     let asked = async {
         interrupt.wait().await;
         if !within.is_zero() {
-            grid.leave(within, tell).await;
+            grid.leave(within, log_handover).await;
         }
     };
     let ended = tokio::select! {
@@ -96,7 +96,7 @@ async fn serve(context: &Context, mut settings: Settings) -> Result {
     ended
 }
 
-fn tell(ReplicaCounts { primaries, backups }: ReplicaCounts) {
+fn log_handover(ReplicaCounts { primaries, backups }: ReplicaCounts) {
     tracing::info!(
         primaries,
         backups,

@@ -41,7 +41,7 @@ impl OutputFile {
             // The umask applies. The replacement of a file is private until it gets that file's permissions.
             builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
         }
-        let temporary = builder.tempfile_in(folder_of(&target)).or_else(|error| match error.kind() {
+        let temporary = builder.tempfile_in(parent_of(&target)).or_else(|error| match error.kind() {
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if exists => builder.tempfile(),
             _ => Err(error),
         })?;
@@ -78,19 +78,20 @@ pub(super) fn is_stdout(path: &Path) -> bool {
 fn follow_links(path: &Path) -> Option<PathBuf> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
-        let folder = folder_of(&path);
-        if fs::canonicalize(folder).is_ok_and(|real| real.starts_with("/proc") || real.starts_with("/dev/fd"))
+        let directory = parent_of(&path);
+        if fs::canonicalize(directory)
+            .is_ok_and(|real| real.starts_with("/proc") || real.starts_with("/dev/fd"))
         {
             return None;
         }
         let Ok(next) = fs::read_link(&path) else { return Some(path) };
-        path = folder.join(next);
+        path = directory.join(next);
     }
     None
 }
 
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Copies the owner and permissions of the earlier file to the new one. Returns false if a rename cannot
@@ -144,8 +145,8 @@ mod tests {
 
     #[test]
     fn a_file_changes_only_at_the_commit_and_keeps_its_links_and_permissions() {
-        let folder = tempfile::tempdir().unwrap();
-        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| directory.path().join(name));
         symlink("file", &soft).unwrap();
         staged(&soft, "first").commit().unwrap();
         fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
@@ -159,7 +160,7 @@ mod tests {
             assert_eq!(fs::read_to_string(&hard).unwrap(), text);
         }
         assert!(soft.is_symlink());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
     }
 
     #[test]

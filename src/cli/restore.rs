@@ -17,28 +17,28 @@ use embergrid_client::Restored;
 pub(super) struct Restore {
     /// A directory written by `embergrid backup`.
     #[arg(required_unless_present = "abort")]
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// Abort an unfinished restore. This drops everything restored so far and leaves the cluster empty.
-    #[arg(long, conflicts_with = "folder")]
+    #[arg(long, conflicts_with = "directory")]
     abort: bool,
 }
 
 impl Restore {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
-        let Some(folder) = self.folder else {
+        let Some(directory) = self.directory else {
             client.abort_restore().await?;
             let text = "the restore was aborted; the cluster is empty";
             return Ok(context.output.answer(&json!({ "aborted": self.abort }), text)?);
         };
         let bar = context.output.progress(None, "bytes");
-        let restored = client.restore(&folder, |bytes| bar.inc(bytes)).await;
+        let restored = client.restore(&directory, |bytes| bar.inc(bytes)).await;
         bar.finish_and_clear();
         let Restored { rows, expired } = restored?;
         let mut text = format!("{} rows restored", count(rows));
         if expired > 0 {
             text += &format!(", of which {} had expired and are removed at once", count(expired));
         }
-        answer(context, &folder, json!({ "rows": rows, "expired": expired }), text).await
+        answer(context, &directory, json!({ "rows": rows, "expired": expired }), text).await
     }
 }

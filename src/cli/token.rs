@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn the_variable_counts_before_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
         fs::write(&file, format!("{}\n", "0b".repeat(32))).unwrap();
         let read = |token: &str, file: &Path| {
             read(|name| match name {
@@ -52,9 +52,9 @@ mod tests {
         let token = |digits: &str| Ok(Some(digits.repeat(32).parse().unwrap()));
         assert_eq!(read(&"0a".repeat(32), &file), token("0a"));
         assert_eq!(read("", &file), token("0b"));
-        assert_eq!(read("", &folder.path().join("none")), Ok(None));
+        assert_eq!(read("", &directory.path().join("none")), Ok(None));
         assert_eq!(read("", Path::new("")), Ok(None));
         assert!(read("secret", &file).unwrap_err().message.starts_with("EMBERGRID_TOKEN: this is not"));
-        assert!(read("", folder.path()).unwrap_err().message.starts_with("EMBERGRID_TOKEN_FILE: "));
+        assert!(read("", directory.path()).unwrap_err().message.starts_with("EMBERGRID_TOKEN_FILE: "));
     }
 }

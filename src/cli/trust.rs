@@ -24,8 +24,8 @@ pub(super) fn read(ca: Option<&Path>, variable: impl Fn(&str) -> Option<OsString
     match (set(CERTIFICATE), set(KEY)) {
         (None, None) => Ok(Some(tls)),
         (Some(certificate), Some(key)) => {
-            let shown = tls.showing(file(Path::new(&certificate))?, file(Path::new(&key))?);
-            shown.map(Some).map_err(|error| error.within(CERTIFICATE))
+            let tls = tls.with_identity(file(Path::new(&certificate))?, file(Path::new(&key))?);
+            tls.map(Some).map_err(|error| error.within(CERTIFICATE))
         }
         _ => {
             Err(Error::invalid(format!("only one of {CERTIFICATE} and {KEY} is set"))
@@ -40,10 +40,10 @@ mod tests {
 
     #[test]
     fn files_are_checked_and_nothing_is_trusted_by_mistake() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let file = |name: &str, text: &str| {
-            fs::write(folder.path().join(name), text).unwrap();
-            folder.path().join(name)
+            fs::write(directory.path().join(name), text).unwrap();
+            directory.path().join(name)
         };
         let ca = file("ca.pem", "-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----\n");
         let none = |_: &str| None;
@@ -51,7 +51,7 @@ mod tests {
         assert!(read(Some(Path::new("")), none).unwrap().is_none());
         assert!(read(Some(&ca), none).unwrap().is_some());
         assert!(read(Some(Path::new("system")), none).unwrap().is_some());
-        let missing = read(Some(&folder.path().join("missing")), none).unwrap_err();
+        let missing = read(Some(&directory.path().join("missing")), none).unwrap_err();
         assert!(missing.message.contains("missing"), "{missing}");
         let wrong = read(Some(&file("text", "no certificate")), none).unwrap_err();
         assert!(wrong.message.ends_with("text: no certificate is in it"), "{wrong}");

@@ -23,7 +23,7 @@ impl Tls {
     }
 
     /// Presents this client certificate to nodes that require one (mutual TLS). Certificate and private key are in PEM.
-    pub fn showing(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self> {
+    pub fn with_identity(self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self> {
         check_pem(certificate.as_ref(), "CERTIFICATE", "no certificate is in it")?;
         check_pem(key.as_ref(), "PRIVATE KEY", "no private key is in it")?;
         Ok(Tls { config: self.config.identity(Identity::from_pem(certificate, key)) })
@@ -50,10 +50,10 @@ mod tests {
     fn what_is_no_pem_is_refused() {
         let certificate = "-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----\n";
         let key = "-----BEGIN EC PRIVATE KEY-----\nMA==\n-----END EC PRIVATE KEY-----\n";
-        assert!(Tls::trusting(certificate).unwrap().showing(certificate, key).is_ok());
+        assert!(Tls::trusting(certificate).unwrap().with_identity(certificate, key).is_ok());
         for wrong in ["", "no PEM", key] {
             assert_eq!(Tls::trusting(wrong).unwrap_err().message, "no certificate is in it");
         }
-        assert!(Tls::trusting_system().showing(certificate, certificate).is_err());
+        assert!(Tls::trusting_system().with_identity(certificate, certificate).is_err());
     }
 }

@@ -107,7 +107,7 @@ impl Admission {
             |host: &str| is_encrypted || request.version() == Version::HTTP_2 || self.hosts.contain(host);
         cross_site::check(request.uri(), request.headers(), is_own)?;
         let is_health_check = || HEALTH.iter().any(|prefix| request.uri().path().starts_with(prefix));
-        if active.is_some_and(|active| !active.has_room) && !is_health_check() {
+        if active.is_some_and(|active| !active.is_within_limit) && !is_health_check() {
             return Err(Error::overloaded("the node has reached its connection limit")
                 .hint("close unused connections; the limit is `server.connections`"));
         }

@@ -18,19 +18,23 @@ const STEP_BYTES: u64 = 64 << 10;
 pub(super) async fn inflate(
     encoding: &[u8],
     compressed: Bytes,
-    most: usize,
+    max_bytes: usize,
     share: Arc<ReceiveShare>,
 ) -> Result<Vec<u8>> {
     let bytes = compressed.len().saturating_mul(MAX_RATIO);
     match encoding {
-        b"gzip" => offload(bytes, move || read(MultiGzDecoder::new(&compressed[..]), most, &share)).await,
-        b"deflate" => offload(bytes, move || read(ZlibDecoder::new(&compressed[..]), most, &share)).await,
+        b"gzip" => {
+            offload(bytes, move || read(MultiGzDecoder::new(&compressed[..]), max_bytes, &share)).await
+        }
+        b"deflate" => {
+            offload(bytes, move || read(ZlibDecoder::new(&compressed[..]), max_bytes, &share)).await
+        }
         _ => Err(Error::invalid("the `content-encoding` is unknown").hint("send `gzip`, `deflate` or none")),
     }
 }
 
-fn read(decoder: impl Read, most: usize, share: &ReceiveShare) -> Result<Vec<u8>> {
-    let (mut decoder, mut bytes) = (decoder.take(most as u64 + 1), Vec::new());
+fn read(decoder: impl Read, max_bytes: usize, share: &ReceiveShare) -> Result<Vec<u8>> {
+    let (mut decoder, mut bytes) = (decoder.take(max_bytes as u64 + 1), Vec::new());
     loop {
         match decoder.by_ref().take(STEP_BYTES).read_to_end(&mut bytes) {
             Ok(0) => return Ok(bytes),

@@ -14,7 +14,7 @@ use embergrid_service::reservation::FREE_BYTES;
 /// The maximum pause between two chunks of a body.
 const PAUSE_US: u64 = 10_000_000;
 /// The minimum transfer rate. A body sent one byte at a time would hold its memory indefinitely.
-const LEAST_BYTES_PER_S: u64 = 8 << 10;
+const MIN_BYTES_PER_S: u64 = 8 << 10;
 
 /// The body of a request, while it arrives.
 pub(super) struct Receiving {
@@ -54,7 +54,7 @@ impl State {
             Ok(Some(Err(error))) => return Some((Err(error), self)),
             Ok(None) => return None,
             Err(_) => Error::deadline("the rest of the request did not arrive in time")
-                .hint(format!("send at least {LEAST_BYTES_PER_S} bytes per second")),
+                .hint(format!("send at least {MIN_BYTES_PER_S} bytes per second")),
         };
         if self.receiving.refuse.send(error).is_ok() {
             // The request is being aborted, which drops this future.
@@ -66,7 +66,7 @@ impl State {
 
     fn count(&mut self, bytes: usize, since_us: u64) -> Result<()> {
         let paused_us = self.receiving.clock.mono_us().saturating_sub(since_us);
-        let earned_us = bytes as u64 * 1_000_000 / LEAST_BYTES_PER_S;
+        let earned_us = bytes as u64 * 1_000_000 / MIN_BYTES_PER_S;
         self.left_us = (self.left_us.saturating_sub(paused_us) + earned_us).min(PAUSE_US);
         let before = self.bytes.max(FREE_BYTES);
         self.bytes += bytes;

@@ -125,7 +125,7 @@ fn limits() -> [(&'static str, usize); 18] {
 #[test]
 fn reference_of_limits() {
     let mut page = LIMITS.to_owned();
-    limits().iter().for_each(|(what, most)| writeln!(page, "| {what} | {most} |").unwrap());
+    limits().iter().for_each(|(what, max)| writeln!(page, "| {what} | {max} |").unwrap());
     page.push_str("\n[settings]: settings.md\n");
     expect_file!["../docs/reference/limits.md"].assert_eq(&page);
 }

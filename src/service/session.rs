@@ -239,7 +239,7 @@ impl Session {
         }
         let mut batch = self.pipeline.begin();
         while self.spent < TURN
-            && batch.has_room()
+            && batch.has_capacity()
             && let Some(element) = self.ops.read_next()
         {
             match Operation::decode(element)? {

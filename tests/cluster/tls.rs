@@ -100,7 +100,7 @@ async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_thei
     let options = TlsOptions {
         is_required: true,
         certificate: Some((file("cert.pem"), file("key.pem"))),
-        client_authority: Some(file("clients.pem")),
+        client_ca: Some(file("clients.pem")),
     };
     let node = node::start_with_tls(options).await;
     node.payments().await;
@@ -109,11 +109,11 @@ async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_thei
 
     let shown = first.sign("a client", ExtendedKeyUsagePurpose::ClientAuth);
     let trusting = |operator: &Operator| Tls::trusting(operator.0.pem()).unwrap();
-    let tls = |operator: &Operator| trusting(operator).showing(&shown.0, &shown.1).unwrap();
+    let tls = |operator: &Operator| trusting(operator).with_identity(&shown.0, &shown.1).unwrap();
     works(&node, tls(&first)).await;
     assert!(connect(&node, trusting(&first)).await.is_err(), "it shows no certificate");
     let strangers = second.sign("a client", ExtendedKeyUsagePurpose::ClientAuth);
-    assert!(connect(&node, trusting(&first).showing(strangers.0, strangers.1).unwrap()).await.is_err());
+    assert!(connect(&node, trusting(&first).with_identity(strangers.0, strangers.1).unwrap()).await.is_err());
 
     second.write(folder.path());
     let renewed = async {

@@ -10,12 +10,12 @@ use embergrid_client::Map;
 /// The map's name.
 pub(super) const MAP: &str = "bench";
 /// The maximum number of distinct keys. A run with more rows reuses them.
-const MOST_KEYS: u64 = 1_000_000;
+const MAX_KEYS: u64 = 1_000_000;
 /// The batch size for filling the map before the measurement.
 const BATCH: u64 = 2048;
 
 /// The maximum value size, in bytes.
-const MOST_BYTES: usize = embergrid_base::row::MAX_ROW_BYTES;
+const MAX_BYTES: usize = embergrid_base::row::MAX_ROW_BYTES;
 
 /// Opens the map, and creates it if needed.
 pub(super) async fn open(context: &Context, load: &Load) -> Result<Map> {
@@ -26,14 +26,14 @@ pub(super) async fn open(context: &Context, load: &Load) -> Result<Map> {
 
 /// The number of distinct keys in a run.
 pub(super) fn keys(load: &Load) -> u64 {
-    load.requests.min(MOST_KEYS)
+    load.requests.min(MAX_KEYS)
 }
 
 /// Builds a value of `bytes` bytes that is not trivially compressible.
 pub(super) fn value(bytes: usize) -> Result<Bytes> {
-    if bytes > MOST_BYTES {
+    if bytes > MAX_BYTES {
         return Err(
-            Error::invalid(format!("--value-size {bytes} is more than the limit of {MOST_BYTES}")).into()
+            Error::invalid(format!("--value-size {bytes} is more than the limit of {MAX_BYTES}")).into()
         );
     }
     Ok((0..bytes).map(|at| (at * 37 + 11) as u8).collect::<Vec<_>>().into())

@@ -14,14 +14,14 @@ pub(super) struct Range {
     /// `section.key`
     pub(super) key: &'static str,
     value: usize,
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
 }
 
 /// Every numeric setting.
 pub(super) fn ranges(config: &Config) -> [Range; 33] {
     let Config { node, partition, scoring, models, server, .. } = config;
-    let range = |key, value, least, most| Range { key, value, least, most };
+    let range = |key, value, min, max| Range { key, value, min, max };
     let backups = usize::from(node.backup_count);
     [
         range("node.partitions", node.partitions.into(), 1, 4096),
@@ -62,19 +62,19 @@ pub(super) fn ranges(config: &Config) -> [Range; 33] {
 
 /// Refuses a value out of its range.
 pub(super) fn check(config: &Config) -> Result<()> {
-    match ranges(config).iter().find(|range| !(range.least..=range.most).contains(&range.value)) {
+    match ranges(config).iter().find(|range| !(range.min..=range.max).contains(&range.value)) {
         None => Ok(()),
         Some(range) => Err(Error::invalid(format!("{} = {} is out of range", range.key, range.value))
-            .hint(format!("expected {} to {}", range.least, range.most))),
+            .hint(format!("expected {} to {}", range.min, range.max))),
     }
 }
 
 /// Formats the range for the settings reference.
 impl fmt::Display for Range {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.most {
-            UNLIMITED => write!(f, "{} or more", self.least),
-            most => write!(f, "{} to {most}", self.least),
+        match self.max {
+            UNLIMITED => write!(f, "{} or more", self.min),
+            max => write!(f, "{} to {max}", self.min),
         }
     }
 }

@@ -16,8 +16,8 @@ pub(super) const PREVIOUS: [&str; 2] = ["EMBERGRID_PREVIOUS_SECRET", "EMBERGRID_
 const ADMIN_FILE: &str = "EMBERGRID_ADMIN_TOKEN_FILE";
 
 /// A shorter secret could be guessed.
-const LEAST_BYTES: usize = 16;
-const MOST_BYTES: usize = 4096;
+const MIN_BYTES: usize = 16;
+const MAX_BYTES: usize = 4096;
 
 /// Reads a cluster secret from the variable `plain`, or from the file named by the variable `file`. Returns
 /// `None` if neither is set.
@@ -31,10 +31,9 @@ pub(super) fn read(environment: &Environment, [plain, file]: [&str; 2]) -> Resul
         (None, Some(path)) => read_file(file, Path::new(path))?,
     };
     let secret = secret.trim_ascii();
-    if !(LEAST_BYTES..=MOST_BYTES).contains(&secret.len()) {
-        return Err(Error::invalid(format!("the cluster secret has {} bytes", secret.len())).hint(format!(
-            "expected {LEAST_BYTES} to {MOST_BYTES}; generate one with `openssl rand -hex 32`"
-        )));
+    if !(MIN_BYTES..=MAX_BYTES).contains(&secret.len()) {
+        return Err(Error::invalid(format!("the cluster secret has {} bytes", secret.len()))
+            .hint(format!("expected {MIN_BYTES} to {MAX_BYTES}; generate one with `openssl rand -hex 32`")));
     }
     Ok(Some(secret.to_vec()))
 }

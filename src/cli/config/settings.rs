@@ -125,8 +125,8 @@ impl Settings {
             exposure,
             tls: tls(&config.tls, exposure)?,
             audit_file: config.node.audit_file.clone().or_else(|| {
-                let folder = config.node.data_dir.as_ref()?;
-                Some(folder.join("audit.log"))
+                let directory = config.node.data_dir.as_ref()?;
+                Some(directory.join("audit.log"))
             }),
             telemetry: config.telemetry.clone(),
             node,
@@ -197,7 +197,7 @@ fn tls(section: &TlsSection, exposure: Exposure) -> Result<TlsOptions> {
     Ok(TlsOptions {
         is_required: section.mode.map_or(exposure.requires_tls(), |mode| mode == TlsMode::Required),
         certificate,
-        client_authority: section.client_ca.clone(),
+        client_ca: section.client_ca.clone(),
     })
 }
 

@@ -5,8 +5,8 @@ use embergrid_base::types::Result;
 use embergrid_node::control::FirstAdministrator;
 
 fn load(file: Option<&str>, environment: &[(&str, &str)], flags: Flags) -> Result<Settings> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.toml");
     let config = file.map(|text| {
         fs::write(&path, text).unwrap();
         path.clone()
@@ -172,8 +172,8 @@ fn counts_of_nodes_and_copies_have_bounds() {
 
 #[test]
 fn the_secret_is_long_and_comes_from_one_place() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("secret");
     fs::write(&path, "fedcba9876543210\n").unwrap();
     let from_file = ("EMBERGRID_CLUSTER_SECRET_FILE", path.to_str().unwrap());
     assert_eq!(load(None, &[from_file], Flags::default()).unwrap().node.secret, b"fedcba9876543210");
@@ -277,8 +277,8 @@ fn tls_is_required_where_clients_come_from_other_machines() {
 
 #[test]
 fn the_first_administrator_has_the_token_that_is_given_or_a_new_one() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("token");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("token");
     let variable = ("EMBERGRID_ADMIN_TOKEN_FILE", file.to_str().unwrap());
     let administrator = |listen: &str, variables: &[(&str, &str)]| {
         let (listen, advertise) = (Some(listen.into()), Some("10.0.0.1:7700".into()));

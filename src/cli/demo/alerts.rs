@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{bundle::SCORE, check, live::Live, marks::Marks, stream::MOST_PAYMENTS};
+use super::{bundle::SCORE, check, live::Live, marks::Marks, stream::MAX_PAYMENTS};
 use crate::{clock::now, figures::whole};
 use embergrid_base::{
     row::Scalar,
@@ -38,7 +38,7 @@ impl Alerts {
             ..Subscribe::default()
         };
         let events = map.subscribe(what).await?;
-        let alerts = Arc::new(Alerts { seen: Marks::below(MOST_PAYMENTS + 1), repeated: AtomicU64::new(0) });
+        let alerts = Arc::new(Alerts { seen: Marks::below(MAX_PAYMENTS + 1), repeated: AtomicU64::new(0) });
         tokio::spawn(Arc::clone(&alerts).take(events, live));
         Ok(alerts)
     }
@@ -71,9 +71,9 @@ impl Alerts {
 
     /// Waits until `expected` alerts have arrived, or until none has arrived for three seconds.
     pub(super) async fn settle(&self, expected: u64) {
-        const PATIENCE: Duration = Duration::from_secs(3);
+        const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
         let (mut seen, mut since) = (self.seen.count(), now());
-        while seen < expected && since.elapsed() < PATIENCE {
+        while seen < expected && since.elapsed() < IDLE_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(20)).await;
             let fresh = self.seen.count();
             if fresh != seen {

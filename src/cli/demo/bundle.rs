@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn every_golden_sample_is_in_the_binary() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/payments/1");
+        let version_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/payments/1");
         for dir in manifest().expect("a manifest").golden.expect("golden samples").dirs {
-            for entry in fs::read_dir(folder.join(&dir)).expect("a folder") {
+            for entry in fs::read_dir(version_dir.join(&dir)).expect("a directory") {
                 let path = format!("{dir}/{}", entry.expect("an entry").file_name().to_string_lossy());
                 assert!(SAMPLES.iter().any(|(name, _)| *name == path), "{path}");
             }

@@ -7,7 +7,7 @@ use super::{
     alerts::{Alerts, THRESHOLD},
     bundle,
     marks::Marks,
-    stream::MOST_PAYMENTS,
+    stream::MAX_PAYMENTS,
 };
 use crate::{
     clock::now,
@@ -26,7 +26,7 @@ const BATCH: usize = 1024;
 /// A recomputed score may differ in the last digits, because sums are evaluated in a different order.
 const TOLERANCE: f32 = 1e-6;
 /// The time limit for rows that were stored unscored to get their scores.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SCORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,15 +92,15 @@ impl Proof {
 /// Reads back every acknowledged payment, and checks the received alerts against the scores.
 pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &Alerts) -> Result<Proof> {
     let mut proof = Proof::default();
-    let expected = Marks::below(MOST_PAYMENTS + 1);
+    let expected = Marks::below(MAX_PAYMENTS + 1);
     let scorer = Scorer::load()?;
     let (mut cards, mut batch) = (by_card(seed, acknowledged), Vec::new());
     while let Some((_, payments)) = cards.pop_first() {
         batch.extend(payments);
         if batch.len() >= BATCH || cards.is_empty() {
             // One wrong score already fails the check, so stop waiting for more scores.
-            let patience = if proof.wrong_scores == 0 { PATIENCE } else { Duration::ZERO };
-            let rows = read_back(map, &batch, patience).await?;
+            let timeout = if proof.wrong_scores == 0 { SCORE_TIMEOUT } else { Duration::ZERO };
+            let rows = read_back(map, &batch, timeout).await?;
             proof.compare(&batch, &rows, &scorer, &expected)?;
             batch.clear();
         }
@@ -108,7 +108,7 @@ pub(super) async fn prove(map: &Map, seed: u64, acknowledged: &Marks, alerts: &A
     alerts.settle(expected.count()).await;
     proof.alerts = alerts.seen.count();
     proof.repeated = alerts.repeated.load(Relaxed);
-    for id in 1..=MOST_PAYMENTS.cast_signed() {
+    for id in 1..=MAX_PAYMENTS.cast_signed() {
         match (expected.has(id), alerts.seen.has(id)) {
             (true, false) => proof.missed += 1,
             (false, true) => proof.false_alarms += 1,
@@ -128,13 +128,13 @@ fn by_card(seed: u64, acknowledged: &Marks) -> BTreeMap<String, Vec<Payment>> {
     cards
 }
 
-/// Reads the rows of `payments`, and retries until all have scores or `patience` has elapsed.
-async fn read_back(map: &Map, payments: &[Payment], patience: Duration) -> Result<Vec<Option<Row>>> {
+/// Reads the rows of `payments`, and retries until all have scores or `timeout` has elapsed.
+async fn read_back(map: &Map, payments: &[Payment], timeout: Duration) -> Result<Vec<Option<Row>>> {
     let (keys, start) = (payments.iter().map(Payment::key).collect::<Result<Vec<_>>>()?, now());
     let is_unscored = |row: &Row| row.columns().is_ok_and(|row| value(row, bundle::SCORE) == Scalar::Null);
     loop {
         let rows = map.get_all_raw(&keys).await?.into_iter().collect::<Result<Vec<_>>>()?;
-        if !rows.iter().flatten().any(is_unscored) || start.elapsed() >= patience {
+        if !rows.iter().flatten().any(is_unscored) || start.elapsed() >= timeout {
             return Ok(rows);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

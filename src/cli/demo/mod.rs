@@ -35,9 +35,9 @@ use report::Report;
 use stream::Stream;
 
 /// The maximum duration, in seconds.
-const LONGEST_S: u64 = 24 * 60 * 60;
+const MAX_SECONDS: u64 = 24 * 60 * 60;
 /// The maximum number of nodes. They all share this machine.
-const MOST_NODES: i64 = 9;
+const MAX_NODES: i64 = 9;
 
 /// Score simulated card payments on a cluster inside this process, kill one of its nodes, and verify that
 /// nothing was lost.
@@ -49,10 +49,10 @@ const MOST_NODES: i64 = 9;
 #[command(after_help = "Example:\n  embergrid demo --seconds 10")]
 pub(super) struct Demo {
     /// Duration of the payment stream, in seconds.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=LONGEST_S))]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=MAX_SECONDS))]
     seconds: u64,
     /// Number of nodes. With a single node there is no failover, so none is killed.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MOST_NODES))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=MAX_NODES))]
     nodes: u32,
     /// Write simulated payments to this CSV file instead of running the demo.
     #[arg(long, value_name = "FILE")]

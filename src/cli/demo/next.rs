@@ -35,6 +35,6 @@ pub(super) fn load(file: &Path, stem: &str) -> String {
 fn path() -> Option<String> {
     let is_found = Path::new(&env::args_os().next()?).components().count() == 1;
     let program = env::current_exe().ok()?;
-    let folder = program.parent().filter(|_| !is_found)?;
-    Some(format!("PATH=$PATH:{}", quoted(&folder.to_string_lossy())))
+    let directory = program.parent().filter(|_| !is_found)?;
+    Some(format!("PATH=$PATH:{}", quoted(&directory.to_string_lossy())))
 }

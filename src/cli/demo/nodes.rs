@@ -21,7 +21,7 @@ const SECRET_BYTES: usize = 32;
 pub(super) struct Nodes {
     nodes: Vec<DemoNode>,
     /// The parent of the nodes' data directories, deleted when the demo ends.
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 struct DemoNode {
@@ -34,7 +34,7 @@ struct DemoNode {
 impl Nodes {
     /// Starts `count` nodes and bootstraps a cluster.
     pub(super) async fn start(count: u32) -> Result<Self> {
-        let folder = tempfile::tempdir().map_err(failed("failed to create a temporary directory"))?;
+        let directory = tempfile::tempdir().map_err(failed("failed to create a temporary directory"))?;
         let ports = (0..count)
             .map(|_| free_port())
             .collect::<io::Result<Vec<_>>>()
@@ -42,7 +42,7 @@ impl Nodes {
         let options = options(&ports)?;
         let mut starting = Vec::new();
         for (number, peer_listen) in ports.into_iter().enumerate() {
-            let data_dir = Some(folder.path().join(name(number)));
+            let data_dir = Some(directory.path().join(name(number)));
             let options = runtime::Options {
                 data_dir,
                 durability: runtime::Durability::Off,
@@ -58,7 +58,7 @@ impl Nodes {
                 node.await.map_err(|panic| Error::internal(format!("failed to start a node: {panic}")))?;
             nodes.push(started?);
         }
-        Ok(Nodes { nodes, _folder: folder })
+        Ok(Nodes { nodes, _directory: directory })
     }
 
     /// The number of nodes, including killed ones.

@@ -6,7 +6,7 @@ use super::{
     live::Live,
     nodes::Nodes,
     phase::Phase,
-    stream::{Arrivals, MOST_PAYMENTS, Stream},
+    stream::{Arrivals, MAX_PAYMENTS, Stream},
 };
 use crate::{
     figures::{duration, whole},
@@ -85,7 +85,7 @@ pub(super) async fn play(
     );
     let full_speed = stream.run(Arrivals::FullSpeed, interrupt.sleep(schedule.full_speed)).await?;
 
-    let rate = schedule.steady_rate(full_speed.scored_per_s(), MOST_PAYMENTS.saturating_sub(full_speed.sent));
+    let rate = schedule.steady_rate(full_speed.scored_per_s(), MAX_PAYMENTS.saturating_sub(full_speed.sent));
     live.say("steady load", format_args!("{} payments/s, to measure latency without queues", whole(rate)));
     let steady = stream.run(Arrivals::PerSecond(rate), interrupt.sleep(schedule.steady)).await?;
 
@@ -133,6 +133,6 @@ mod tests {
             let rate = schedule.steady_rate(1e9, 1_000_000);
             assert!(rate * (schedule.steady + schedule.outage).as_secs_f64() <= 1_000_001.0);
         }
-        assert_eq!(Schedule::new(Duration::from_secs(10), 3).steady_rate(50_000.0, MOST_PAYMENTS), 25_000.0);
+        assert_eq!(Schedule::new(Duration::from_secs(10), 3).steady_rate(50_000.0, MAX_PAYMENTS), 25_000.0);
     }
 }

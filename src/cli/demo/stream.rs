@@ -31,7 +31,7 @@ use embergrid_client::{Map, RetryingWriter};
 /// The maximum number of payments in flight.
 const IN_FLIGHT: usize = 128;
 /// The maximum number of payments in a demo. The nodes keep them all in memory.
-pub(super) const MOST_PAYMENTS: u64 = 2_000_000;
+pub(super) const MAX_PAYMENTS: u64 = 2_000_000;
 
 /// The arrival process of payments.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +75,7 @@ impl Stream {
         Stream {
             map,
             simulator: Arc::new(Mutex::new(Simulator::new(seed))),
-            acknowledged: Marks::below(MOST_PAYMENTS + 1),
+            acknowledged: Marks::below(MAX_PAYMENTS + 1),
             outage: OnceLock::new(),
         }
     }
@@ -130,7 +130,7 @@ fn simulate(
     sender: &mpsc::Sender<Payment>,
 ) -> Result<()> {
     for (number, payment) in
-        (0..).zip(payments.take_while(|payment| payment.id.unsigned_abs() <= MOST_PAYMENTS))
+        (0..).zip(payments.take_while(|payment| payment.id.unsigned_abs() <= MAX_PAYMENTS))
     {
         let (id, key, row) = (payment.id, payment.key()?, Bytes::from(payment.pack(schema)?));
         let due = arrivals.due(start, number);

@@ -174,7 +174,7 @@ impl Sending {
     async fn send(&mut self) -> Result {
         while let Some(answers) = self.updater.next_batch().await? {
             self.record(answers)?;
-            if self.interrupt.is_asked() && self.report.unsent > 0 {
+            if self.interrupt.is_requested() && self.report.unsent > 0 {
                 return Err(Error::unavailable("stopped before all updates were sent")
                     .hint("acknowledged updates are stored; run the command again to write the rest")
                     .into());

@@ -35,7 +35,7 @@ const SCHEMES: [Scheme; 4] = [Scheme::Stolen, Scheme::Testing, Scheme::Takeover,
 impl Attack {
     pub(super) fn on(card: &Card, now: i64, draw: &mut Draw) -> Attack {
         let scheme = draw.one_of(&SCHEMES);
-        let (fewest, most) = match scheme {
+        let (min, max) = match scheme {
             Scheme::Stolen => (3, 12),
             Scheme::Testing => (5, 16),
             Scheme::Takeover => (2, 7),
@@ -50,7 +50,7 @@ impl Attack {
         let place = if abroad { COUNTRIES[country].centre() } else { card.home };
         Attack {
             scheme,
-            left: (fewest + draw.below(most - fewest + 1)) as u32,
+            left: (min + draw.below(max - min + 1)) as u32,
             place: place.near(60.0, draw),
             country,
             device: (!draw.chance(0.25)).then_some(now),

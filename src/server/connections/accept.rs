@@ -64,7 +64,7 @@ struct Acceptor<'a> {
 /// The reason a connection is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Trouble {
-    NoRoom,
+    AtLimit,
     NotAccepted,
 }
 
@@ -86,15 +86,15 @@ impl Acceptor<'_> {
             match socket {
                 Ok(socket) => match self.connections.admit() {
                     Some(place) => return Accepted { socket, place },
-                    None => self.warn_of_no_room(),
+                    None => self.warn_at_limit(),
                 },
                 Err(error) => self.recover(&error).await,
             }
         }
     }
 
-    fn warn_of_no_room(&mut self) {
-        if self.warnings.allows(Trouble::NoRoom, self.now) {
+    fn warn_at_limit(&mut self) {
+        if self.warnings.allows(Trouble::AtLimit, self.now) {
             tracing::warn!(
                 "refusing connections: the limit `server.connections` is reached, and none is idle"
             );

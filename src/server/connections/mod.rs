@@ -32,8 +32,8 @@ pub(super) struct Connections(Arc<Mutex<ConnectionTable<oneshot::Sender<Infallib
 
 impl Connections {
     /// Creates a table with a limit of `max` connections.
-    pub(super) fn new(most: usize) -> Self {
-        Connections(Arc::new(Mutex::new(ConnectionTable::new(most))))
+    pub(super) fn new(max: usize) -> Self {
+        Connections(Arc::new(Mutex::new(ConnectionTable::new(max))))
     }
 
     /// Admits a connection; `None` if the table is full.
@@ -70,8 +70,8 @@ impl Connection {
     pub(super) fn begin(&self) -> ActiveRequest {
         let Slot { id, all, activity } = &*self.slot;
         activity.begin();
-        let has_room = activity.is_regular() || all.0.lock().make_regular(*id);
-        ActiveRequest { slot: self.slot.clone(), has_room }
+        let is_within_limit = activity.is_regular() || all.0.lock().make_regular(*id);
+        ActiveRequest { slot: self.slot.clone(), is_within_limit }
     }
 
     /// Closes the connection, even if requests are in flight.
@@ -90,7 +90,7 @@ impl Connection {
 pub(super) struct ActiveRequest {
     slot: Arc<Slot>,
     /// False on a connection beyond the limit, which may only make health checks.
-    pub(super) has_room: bool,
+    pub(super) is_within_limit: bool,
 }
 
 impl Drop for ActiveRequest {
@@ -137,7 +137,7 @@ impl Drop for Place {
 impl Connection {
     /// Creates a connection from a client at this address.
     pub(super) fn from(address: IpAddr, is_encrypted: bool) -> Self {
-        let place = Connections::new(1).admit().expect("there is room");
+        let place = Connections::new(1).admit().expect("the table is not full");
         Connection { address: Some(address), is_encrypted, ..place.connection.clone() }
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct ConnectionId(u64);
 /// The open connections. `H` closes its connection when it is dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionTable<H> {
-    most: usize,
+    max: usize,
     /// The number of open connections that are not spare.
     regular: usize,
     open: HashMap<ConnectionId, Entry<H>>,
@@ -51,18 +51,18 @@ struct Entry<H> {
 
 impl<H> ConnectionTable<H> {
     /// Creates a table with a limit of `max` connections.
-    pub(super) fn new(most: usize) -> Self {
-        ConnectionTable { most, regular: 0, open: HashMap::new(), idle: BTreeMap::new(), next: 0, sweeps: 0 }
+    pub(super) fn new(max: usize) -> Self {
+        ConnectionTable { max, regular: 0, open: HashMap::new(), idle: BTreeMap::new(), next: 0, sweeps: 0 }
     }
 
     /// Admits a connection. At the limit, evicts the one that has been idle longest. Returns `None` if all are in use.
     pub(super) fn admit(&mut self, closer: H, activity: Arc<Activity>) -> Option<ConnectionId> {
-        if self.open.len() >= self.most && !self.make_room() {
+        if self.open.len() >= self.max && !self.free_slot() {
             return None;
         }
         let id = ConnectionId(self.next);
         self.next += 1;
-        if self.regular < self.most {
+        if self.regular < self.max {
             activity.set_regular();
             self.regular += 1;
         }
@@ -74,8 +74,8 @@ impl<H> ConnectionTable<H> {
 
     /// Frees a slot, or uses a spare one. A connection that became idle since the last sweep is not evicted
     /// while spare slots remain, because its next request may be about to arrive.
-    fn make_room(&mut self) -> bool {
-        let has_spare = self.open.len() < self.most + SPARE;
+    fn free_slot(&mut self) -> bool {
+        let has_spare = self.open.len() < self.max + SPARE;
         let oldest = self.oldest(|_| true).and_then(|id| self.open.get(&id));
         match oldest {
             Some(oldest) if !has_spare || oldest.idle_since < self.sweeps => self.close_oldest(),
@@ -104,7 +104,7 @@ impl<H> ConnectionTable<H> {
         let spare = self.open.get(&id).filter(|entry| !entry.activity.is_regular());
         // The connection is already regular, or was just closed and cannot receive a response.
         let Some(activity) = spare.map(|entry| entry.activity.clone()) else { return true };
-        if self.regular >= self.most {
+        if self.regular >= self.max {
             let Some(idle) = self.oldest(Activity::is_regular) else { return false };
             self.close(idle);
         }
@@ -172,8 +172,8 @@ mod tests {
     }
 
     impl Port {
-        fn new(most: usize) -> Self {
-            Port { table: ConnectionTable::new(most), open: Vec::new() }
+        fn new(max: usize) -> Self {
+            Port { table: ConnectionTable::new(max), open: Vec::new() }
         }
 
         fn connect(&mut self) -> Option<ConnectionId> {
@@ -197,7 +197,7 @@ mod tests {
 
         /// Connects, and starts a request that stays in flight.
         fn work(&mut self) -> ConnectionId {
-            let id = self.connect().expect("there is room");
+            let id = self.connect().expect("the table is not full");
             assert!(self.begin(id));
             id
         }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_is_idle_for_longest_makes_room() {
+    fn the_longest_idle_connection_is_evicted() {
         let mut port = Port::new(3);
         let (early, working) = (port.connect(), port.work());
         let late = port.connect();
@@ -233,7 +233,7 @@ mod tests {
         assert!(!port.begin(first), "it may ask for the node's health alone");
         port.table.close(working[0]);
         port.table.close(second);
-        assert!(port.begin(first), "there is room by now");
+        assert!(port.begin(first), "a slot is free by now");
         assert!(port.is_open(Some(working[1])));
     }
 
@@ -246,12 +246,12 @@ mod tests {
         }
         assert_eq!(port.table.open.len(), 10 + SPARE);
         let check = port.connect().unwrap();
-        assert!(port.begin(check), "a silent one makes room");
+        assert!(port.begin(check), "a silent one is evicted");
         assert!(port.is_open(Some(working)) && port.is_open(Some(check)));
     }
 
     #[test]
-    fn idle_connections_make_room_for_one_that_asks() {
+    fn an_idle_connection_is_evicted_for_one_with_a_request() {
         let mut port = Port::new(2);
         let idle = [port.work(), port.work()];
         port.end(idle[1]);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_can_make_room_again_after_a_long_request() {
+    fn a_connection_can_be_evicted_again_after_a_long_request() {
         let mut port = Port::new(1);
         let working = port.work();
         port.table.sweep();

@@ -21,7 +21,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// Builds a configuration from a certificate chain and its key. With a `client_ca`, clients must present a
 /// certificate signed by it.
-pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]>) -> Result<ServerConfig> {
+pub(super) fn configure(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<ServerConfig> {
     const CERTIFICATE: &str = "the server certificate";
     let provider: Arc<CryptoProvider> = Arc::new(default_provider());
     let chain = certificates(CERTIFICATE, chain)?;
@@ -31,8 +31,8 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::internal(format!("TLS: {error}")))?;
-    let builder = match client_authority {
-        Some(authorities) => builder.with_client_cert_verifier(verifier(authorities, provider)?),
+    let builder = match client_ca {
+        Some(ca_pem) => builder.with_client_cert_verifier(verifier(ca_pem, provider)?),
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_single_cert(chain, key).map_err(|error| refuse(CERTIFICATE, &error))?;
@@ -41,14 +41,14 @@ pub(super) fn configure(chain: &[u8], key: &[u8], client_authority: Option<&[u8]
 }
 
 /// Builds the verifier for client certificates.
-fn verifier(authorities: &[u8], provider: Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>> {
-    const AUTHORITY: &str = "the client CA";
+fn verifier(ca_pem: &[u8], provider: Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>> {
+    const CLIENT_CA: &str = "the client CA";
     let mut roots = RootCertStore::empty();
-    for authority in certificates(AUTHORITY, authorities)? {
-        roots.add(authority).map_err(|error| refuse(AUTHORITY, &error))?;
+    for ca in certificates(CLIENT_CA, ca_pem)? {
+        roots.add(ca).map_err(|error| refuse(CLIENT_CA, &error))?;
     }
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-    verifier.map_err(|error| refuse(AUTHORITY, &error))
+    verifier.map_err(|error| refuse(CLIENT_CA, &error))
 }
 
 fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
@@ -75,19 +75,19 @@ mod tests {
             (issued.certificate, issued.key)
         };
         let ((certificate, key), (_, other_key)) = (pair(), pair());
-        let refusal = |chain: &str, key: &str, authority: Option<&str>| {
-            configure(chain.as_bytes(), key.as_bytes(), authority.map(str::as_bytes))
+        let refusal = |chain: &str, key: &str, ca: Option<&str>| {
+            configure(chain.as_bytes(), key.as_bytes(), ca.map(str::as_bytes))
                 .err()
                 .map(|error| error.message)
         };
         assert_eq!(refusal(&certificate, &key, Some(&certificate)), None);
-        for (chain, key, authority, wrong) in [
+        for (chain, key, ca, wrong) in [
             (&key, &key, None, "the server certificate: the file contains no certificate"),
             (&certificate, &certificate, None, "the server's private key: the file contains no private key"),
             (&certificate, &other_key, None, "the server certificate: "),
             (&certificate, &key, Some("text"), "the client CA: the file contains no certificate"),
         ] {
-            let refused = refusal(chain, key, authority).unwrap();
+            let refused = refusal(chain, key, ca).unwrap();
             assert!(refused.starts_with(wrong), "{refused}");
         }
     }

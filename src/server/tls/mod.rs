@@ -22,7 +22,7 @@ use embergrid_node::runtime::Grid;
 /// The record type that starts a TLS handshake (RFC 8446, section 5.1). No HTTP method starts with this byte.
 const HANDSHAKE: u8 = 22;
 /// The interval at which the operator's files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The TLS options for client connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct TlsOptions {
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// CA certificates in PEM. If set, a client must present a certificate signed by one of them; otherwise
     /// none is requested.
-    pub client_authority: Option<PathBuf>,
+    pub client_ca: Option<PathBuf>,
 }
 
 /// A plain connection, or a TLS connection after its handshake.
@@ -52,14 +52,14 @@ struct Renewal {
     names: Vec<String>,
     /// The inputs of the last configuration, or the error from reading them.
     source: Option<Result<Source>>,
-    shown: watch::Sender<Option<TlsAcceptor>>,
+    current: watch::Sender<Option<TlsAcceptor>>,
 }
 
 /// The inputs of a TLS configuration.
 #[derive(PartialEq)]
 struct Source {
     certificate: CertificateSource,
-    client_authority: Option<Vec<u8>>,
+    client_ca: Option<Vec<u8>>,
 }
 
 /// The origin of the server certificate.
@@ -74,11 +74,9 @@ enum CertificateSource {
 impl TlsOptions {
     /// Refuses files that are missing or damaged.
     pub(super) fn check(&self) -> Result<()> {
-        let client_authority = self.client_authority.as_deref().map(read).transpose()?;
+        let client_ca = self.client_ca.as_deref().map(read).transpose()?;
         match &self.certificate {
-            Some((chain, key)) => {
-                configure(&read(chain)?, &read(key)?, client_authority.as_deref()).map(drop)
-            }
+            Some((chain, key)) => configure(&read(chain)?, &read(key)?, client_ca.as_deref()).map(drop),
             None => Ok(()),
         }
     }
@@ -96,9 +94,9 @@ impl Tls {
         grid: Grid,
         names: Vec<String>,
     ) -> (Self, BoxFuture<'static, ()>) {
-        let mut renewal = Renewal { options, grid, names, source: None, shown: watch::Sender::default() };
+        let mut renewal = Renewal { options, grid, names, source: None, current: watch::Sender::default() };
         renewal.renew().await;
-        (Tls(renewal.shown.subscribe()), renewal.run().boxed())
+        (Tls(renewal.current.subscribe()), renewal.run().boxed())
     }
 
     /// Performs the TLS handshake if the client starts one.
@@ -121,7 +119,7 @@ impl Renewal {
         loop {
             tokio::select! {
                 changed = catalog.changed() => if changed.is_err() { return },
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(RELOAD_INTERVAL) => {}
             }
             self.renew().await;
         }
@@ -135,7 +133,7 @@ impl Renewal {
         }
         match source.as_ref().map_err(Error::clone).and_then(|source| self.acceptor(source)) {
             Ok(acceptor) => {
-                self.shown.send_replace(Some(acceptor));
+                self.current.send_replace(Some(acceptor));
             }
             Err(error) => tracing::warn!("failed to renew the server certificate: {error}"),
         }
@@ -147,17 +145,17 @@ impl Renewal {
             Some((chain, key)) => CertificateSource::Files { chain: read(chain)?, key: read(key)? },
             None => CertificateSource::Issued(self.grid.authority().await?),
         };
-        let client_authority = self.options.client_authority.as_deref().map(read).transpose()?;
-        Ok(Source { certificate, client_authority })
+        let client_ca = self.options.client_ca.as_deref().map(read).transpose()?;
+        Ok(Source { certificate, client_ca })
     }
 
     fn acceptor(&self, source: &Source) -> Result<TlsAcceptor> {
-        let client_authority = source.client_authority.as_deref();
+        let client_ca = source.client_ca.as_deref();
         let config = match &source.certificate {
-            CertificateSource::Files { chain, key } => configure(chain, key, client_authority)?,
+            CertificateSource::Files { chain, key } => configure(chain, key, client_ca)?,
             CertificateSource::Issued(authority) => {
                 let issued = self.grid.issue_certificate(authority, &self.names)?;
-                configure(issued.certificate.as_bytes(), issued.key.as_bytes(), client_authority)?
+                configure(issued.certificate.as_bytes(), issued.key.as_bytes(), client_ca)?
             }
         };
         Ok(TlsAcceptor::from(Arc::new(config)))

@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn a_full_file_is_set_aside_and_the_oldest_goes() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
         let mut log = RotatingFile { max_bytes: 10, ..RotatingFile::open(&path).unwrap() };
         for number in 0..30 {
             log.append(format!("{number:03}\n").as_bytes()).unwrap();
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(read(path.clone()), "028\n029\n");
         assert_eq!(read(log.aside(1)), "026\n027\n");
         assert_eq!(read(log.aside(KEPT)), "010\n011\n");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 10);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 10);
         // Another program moves the file away.
         fs::remove_file(&path).unwrap();
         log.append(b"028\n029\n").unwrap();

@@ -148,8 +148,8 @@ impl Backup {
         for (id, ready) in ready_series {
             let Some((map, layout)) = view.maps.get(&id).zip(view.layouts.get(&id)) else { continue };
             if ready < layout.series() {
-                let least = self.summary.ready_series.entry(id).or_insert(ready);
-                *least = ready.min(*least);
+                let lowest = self.summary.ready_series.entry(id).or_insert(ready);
+                *lowest = ready.min(*lowest);
                 self.summary.awaiting_backfill.insert(map.map.name.clone());
             }
         }

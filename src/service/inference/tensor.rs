@@ -43,11 +43,13 @@ fn fixed<T, const N: usize>(bytes: &[u8], decode: impl Fn([u8; N]) -> T) -> Resu
     Ok(elements.iter().copied().map(decode).collect())
 }
 
-fn strings(mut bytes: &[u8], most: usize) -> Result<Vec<String>> {
+fn strings(mut bytes: &[u8], max_elements: usize) -> Result<Vec<String>> {
     let mut strings = Vec::new();
     while !bytes.is_empty() {
-        if strings.len() == most {
-            return Err(Error::invalid(format!("the data have more than the {most} elements of the shape")));
+        if strings.len() == max_elements {
+            return Err(Error::invalid(format!(
+                "the data have more than the {max_elements} elements of the shape"
+            )));
         }
         let (len, mut rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
         strings.push(string(rest.split_off(..u32::from_le_bytes(*len) as usize).ok_or_else(truncated)?)?);

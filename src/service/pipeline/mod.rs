@@ -146,7 +146,7 @@ impl<S: AnswerSink> Pipeline<S> {
 
 impl<S: AnswerSink> Batch<'_, S> {
     /// Whether there is credit for another operation, and buffer space for its answer.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.pipeline.answers.bytes() < ANSWER_BYTES && self.pipeline.has_credit()
     }
 

@@ -8,9 +8,9 @@ use std::sync::{
 /// The approximate total size of all pages. Each query has one page in flight to a client that may never read it.
 const MAX_BYTES: usize = 64 << 20;
 /// The maximum page size.
-const LONGEST: usize = 256 << 10;
+const MAX_PAGE_BYTES: usize = 256 << 10;
 /// The minimum page size. A call uses this much memory even without a page.
-const SHORTEST: usize = 8 << 10;
+const MIN_PAGE_BYTES: usize = 8 << 10;
 
 /// The queries that clients have open at this node.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +32,7 @@ impl OpenQuery {
     /// The approximate size of the next page, in bytes. Pages shrink as more queries are open.
     pub(super) fn page_bytes(&self) -> usize {
         // The count includes this query, so it is not zero.
-        (MAX_BYTES / self.0.load(Relaxed)).clamp(SHORTEST, LONGEST)
+        (MAX_BYTES / self.0.load(Relaxed)).clamp(MIN_PAGE_BYTES, MAX_PAGE_BYTES)
     }
 }
 
@@ -59,6 +59,6 @@ mod tests {
             .collect();
         assert!(bytes < 5 * MAX_BYTES, "{bytes}");
         drop(unread);
-        assert_eq!(queries.begin().page_bytes(), LONGEST);
+        assert_eq!(queries.begin().page_bytes(), MAX_PAGE_BYTES);
     }
 }

@@ -83,7 +83,7 @@ impl PendingBatch {
         PendingBatch { number, since_us, ops: Packed::default(), slots: Vec::new() }
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
+    fn fits(&self, bytes: usize) -> bool {
         self.ops.is_empty() || self.ops.len() + bytes <= BATCH_BYTES
     }
 
@@ -146,7 +146,7 @@ impl Forwarder {
     pub(in crate::pipeline) fn push(&mut self, node: NodeId, operation: Operation<'_>, now_us: u64) {
         let (tag, bytes) = (operation.tag, operation.size());
         let outbox = self.nodes.entry(node).or_default();
-        if outbox.waiting.back().is_none_or(|batch| !batch.has_room(bytes)) {
+        if outbox.waiting.back().is_none_or(|batch| !batch.fits(bytes)) {
             self.last_batch += 1;
             outbox.waiting.push_back(PendingBatch::new(self.last_batch, now_us));
         }
