@@ -285,9 +285,7 @@ impl Sending {
                 }
                 Err(error) => {
                     // Later rows of the batch may be stored even if the load stops here.
-                    if self.is_rolling && !error.is_transient() {
-                        self.loaded.left_out_note = Some(LEFT_OUT);
-                    }
+                    self.note_left_out(&error);
                     refusals.push(error.within(format_args!("line {number}")));
                 }
             }
@@ -303,11 +301,17 @@ impl Sending {
             return Err(error.into());
         }
         self.loaded.skipped += 1;
+        self.note_left_out(&error);
+        self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
+        Ok(())
+    }
+
+    /// Adds the warning that a row is missing from the rolling features of later rows. A transient error needs
+    /// none, because the later rows of its entity are then withheld too.
+    fn note_left_out(&mut self, error: &Error) {
         if self.is_rolling && !error.is_transient() {
             self.loaded.left_out_note = Some(LEFT_OUT);
         }
-        self.progress.suspend(|| self.output.note(format_args!("skipped {}", error.message)));
-        Ok(())
     }
 
     fn finish(self) -> Loaded {
