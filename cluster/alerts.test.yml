@@ -48,7 +48,7 @@ tests:
             exp_annotations:
               summary: 180 partitions have too few copies
               description: >-
-                They are served, but the next failure may lose rows. A node is missing, or none has room for another copy.
+                They are served, but the next failure may lose rows. A node is missing, or none has capacity for another copy.
 
   - name: two of three nodes die, and the third tells so
     interval: 15s
@@ -64,7 +64,7 @@ tests:
               summary: 271 partitions cannot be written
               description: >-
                 The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
-                restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are
+                restarting those that still run: without a data directory, rows are in memory only. `embergrid cluster status --partitions` shows which are
                 missing.
       - eval_time: 2m
         alertname: EmbergridNoControlLeader
@@ -74,7 +74,7 @@ tests:
               summary: a knows no control leader
               description: >-
                 The node is cut off, or most voters are down. No partition fails over, and no map or model can be changed. Start
-                the missing nodes with their data folders.
+                the missing nodes with their data directories.
 
   - name: rows are lost, replicas differ, and then nobody answers
     interval: 15s
@@ -90,7 +90,7 @@ tests:
               summary: 9 partitions are lost
               description: >-
                 Every node that had their rows has restarted without them, and each access to them is an error. Load the rows again after
-                `embergrid cluster reset-lost --yes`, which goes on with what is left on disk.
+                `embergrid cluster reset-lost --yes`, which continues with the rows left on disk.
       - eval_time: 2m
         alertname: EmbergridReplicasDiffer
         exp_alerts:
@@ -121,7 +121,7 @@ tests:
           - exp_labels: { job: grid, severity: critical }
             exp_annotations:
               summary: 3 copies have acknowledged writes that their partitions lack
-              description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
+              description: The partitions continued from a stale disk. See `embergrid cluster resolve --help`.
 
   - name: a model file is damaged
     interval: 15s
@@ -149,7 +149,7 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: warning }
             exp_annotations:
               summary: a cannot write its audit log
-              description: Acts go on without a line. The node's log says why; most often the disk is full.
+              description: Administrative actions proceed without being recorded. The node's log says why; most often the disk is full.
 
 
   - name: clocks go wrong
@@ -166,7 +166,7 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: warning }
             exp_annotations:
               summary: the clock of a is wrong
-              description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+              description: It differs from cluster time, and is not used. Correct it before a second clock goes wrong.
       - { eval_time: 1m, alertname: EmbergridTimeUnknown, exp_alerts: [] }
       - eval_time: 3m
         alertname: EmbergridTimeUnknown
@@ -182,7 +182,7 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: critical }
             exp_annotations:
               summary: partition time is ahead at a
-              description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
+              description: Rows expire late, and windows read empty. Correct the clocks, then run `embergrid cluster reset-time --yes`.
 
   - name: a disk fills up
     interval: 15s
@@ -196,4 +196,4 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: critical }
             exp_annotations:
               summary: the disk of a is full or has failed
-              description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.
+              description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data directory, and see its log.

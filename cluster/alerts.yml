@@ -10,7 +10,7 @@ groups:
           summary: "{{ $value }} partitions are lost"
           description: >-
             Every node that had their rows has restarted without them, and each access to them is an error. Load the rows again after
-            `embergrid cluster reset-lost --yes`, which goes on with what is left on disk.
+            `embergrid cluster reset-lost --yes`, which continues with the rows left on disk.
 
       - alert: EmbergridPartitionsUnavailable
         expr: max by (job) (embergrid_partitions{health="unavailable"}) > 0
@@ -20,7 +20,7 @@ groups:
           summary: "{{ $value }} partitions cannot be written"
           description: >-
             The nodes that have their rows are down or cut off, too few replicas are in sync, or a disk is full. Bring the nodes back without
-            restarting those that still run: without a data folder, rows are in memory only. `embergrid cluster status --partitions` shows which are missing.
+            restarting those that still run: without a data directory, rows are in memory only. `embergrid cluster status --partitions` shows which are missing.
 
       - alert: EmbergridPartitionsUnderReplicated
         expr: max by (job) (embergrid_partitions{health="under_replicated"}) > 0
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have too few copies"
           description: >-
-            They are served, but the next failure may lose rows. A node is missing, or none has room for another copy.
+            They are served, but the next failure may lose rows. A node is missing, or none has capacity for another copy.
 
       - alert: EmbergridNodeDown
         expr: min by (job, node, name) (embergrid_node_up) == 0
@@ -49,14 +49,14 @@ groups:
           summary: "{{ $labels.instance }} knows no control leader"
           description: >-
             The node is cut off, or most voters are down. No partition fails over, and no map or model can be changed. Start
-            the missing nodes with their data folders.
+            the missing nodes with their data directories.
 
       - alert: EmbergridCopiesDiverged
         expr: max by (job) (embergrid_diverged_copies) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} copies have acknowledged writes that their partitions lack"
-          description: The partitions went on from a disk that was behind. See `embergrid cluster resolve --help`.
+          description: The partitions continued from a stale disk. See `embergrid cluster resolve --help`.
 
       - alert: EmbergridReplicasDiffer
         expr: sum by (job) (increase(embergrid_replica_differences_total[5m])) > 0
@@ -71,7 +71,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the disk of {{ $labels.instance }} is full or has failed"
-          description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data folder, and see its log.
+          description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data directory, and see its log.
 
       - alert: EmbergridModelUnavailable
         expr: embergrid_models_unavailable > 0
@@ -86,7 +86,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log"
-          description: Acts go on without a line. The node's log says why; most often the disk is full.
+          description: Administrative actions proceed without being recorded. The node's log says why; most often the disk is full.
 
 
       - alert: EmbergridClockWrong
@@ -95,7 +95,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the clock of {{ $labels.instance }} is wrong"
-          description: It differs from cluster time, and is not used. Set it right before a second clock goes wrong.
+          description: It differs from cluster time, and is not used. Correct it before a second clock goes wrong.
 
       - alert: EmbergridTimeUnknown
         expr: embergrid_time_known == 0
@@ -111,7 +111,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "partition time is ahead at {{ $labels.instance }}"
-          description: Rows expire late, and windows read empty. Set the clocks right, then run `embergrid cluster reset-time --yes`.
+          description: Rows expire late, and windows read empty. Correct the clocks, then run `embergrid cluster reset-time --yes`.
 
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)

@@ -1,27 +1,27 @@
 # The image of a node. docker/build chooses between its two targets:
 #   source   compiles in a container of $BUILDER:  docker build -f docker/Dockerfile -t embergrid .
-#   binary   takes a binary that is built already, at bin/embergrid in the context
+#   binary   takes a prebuilt binary, at bin/embergrid in the context
 # Written for every builder, the legacy one too: no mounts, no heredocs, no linked copies.
 
 ARG BUILDER=rust:1.95-bookworm
 ARG RUNTIME=debian:bookworm-slim
 
-# All but the binary.
+# Everything except the binary.
 FROM ${RUNTIME} AS runtime
 LABEL org.opencontainers.image.title="Embergrid" \
       org.opencontainers.image.description="An in-memory data grid that scores" \
       org.opencontainers.image.licenses="Apache-2.0"
-# Known by number: an orchestrator can tell that it is not root, and a volume's owner stays the same from image to image.
+# A numeric user id: an orchestrator can tell that it is not root, and a volume's owner stays the same from image to image.
 RUN groupadd --gid 7700 embergrid \
  && useradd --uid 7700 --gid 7700 --no-create-home --home-dir /var/lib/embergrid --shell /usr/sbin/nologin embergrid \
  && install -d -o embergrid -g embergrid -m 0750 /var/lib/embergrid
 COPY docker/node.toml /etc/embergrid/node.toml
-# The tour's commands find their files when they are run in here.
+# The tour's commands find their files when run in the container.
 WORKDIR /opt/embergrid
 COPY LICENSE ./
 COPY models models/
 COPY cluster cluster/
-# Commands that are run in here show the token that the node has written, if it founded the cluster.
+# Commands run in the container use the token that the node wrote, if it bootstrapped the cluster.
 ENV PATH=/opt/embergrid:$PATH \
     EMBERGRID_CONFIG=/etc/embergrid/node.toml \
     EMBERGRID_TOKEN_FILE=/var/lib/embergrid/admin.token
@@ -33,8 +33,8 @@ STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=2s --timeout=5s --start-period=60s --retries=5 CMD ["embergrid", "health", "ready"]
 ENTRYPOINT ["embergrid", "node"]
 
-# Before the stage that compiles, which the legacy builder would not skip on its way here. It does not skip this one
-# either when it compiles: hence the pattern, which may match nothing beside a file that is always there.
+# The legacy builder runs every stage up to its target, so this stage precedes the one that compiles. A source build
+# therefore runs it too, without a binary: hence the wildcard, which may match nothing, next to a file that always exists.
 FROM runtime AS binary
 COPY LICENSE bin/embergri[d] ./
 

@@ -1,4 +1,4 @@
-# Three nodes on one machine. docker/up starts them, docker/down removes them; both generations of Compose read this file.
+# Three nodes on one machine. docker/up starts them, docker/down removes them; Compose v1 and v2 both read this file.
 
 x-node: &node
   image: ${EMBERGRID_IMAGE:-embergrid}
@@ -18,7 +18,7 @@ x-environment: &environment
   EMBERGRID_NODE__PEER_LISTEN: 0.0.0.0:7701
   EMBERGRID_NODE__SEEDS: embergrid-1.peers:7701,embergrid-2.peers:7701,embergrid-3.peers:7701
   EMBERGRID_NODE__EXPECT: 3
-  # Every node keeps every row; two copies are enough to go on with, so that one node may be away.
+  # Every node keeps every row; two in-sync copies are enough for writes, so one node may be down.
   EMBERGRID_NODE__BACKUP_COUNT: 2
   EMBERGRID_NODE__MIN_IN_SYNC: 2
   # Clients on this machine reach the nodes over Docker's network.
@@ -64,12 +64,12 @@ services:
     volumes: ["data-3:/var/lib/embergrid"]
     networks: { clients: {}, peers: { aliases: [embergrid-3.peers] } }
 
-# Two networks, so that a node can be cut off from its peers while its clients still reach it, the harder of the two cuts:
+# Two networks, so that a node can be cut off from its peers while its clients still reach it, the harder case:
 #   docker network disconnect embergrid_peers embergrid-2
 #   docker network connect --alias embergrid-2.peers embergrid_peers embergrid-2
 networks:
   clients: {}
-  # Inside one machine a packet may be as large as the nodes make them: a quarter as many of them.
+  # Inside one machine the MTU can fit the nodes' largest packets, which cuts their number to a quarter.
   peers: { internal: true, driver_opts: { com.docker.network.driver.mtu: "9000" } }
 
 volumes: { data-1: {}, data-2: {}, data-3: {} }

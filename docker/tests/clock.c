@@ -1,5 +1,5 @@
-// A time of day that can be moved while a process runs: preloaded into it, this adds what the file EMBERGRID_TEST_CLOCK holds,
-// nanoseconds as a signed number of 64 bits, to the clock of the kernel. The clocks that only count are left alone.
+// Shifts the wall clock of a running process. When preloaded, it adds the offset in the file EMBERGRID_TEST_CLOCK
+// (nanoseconds, a signed 64-bit integer) to the kernel's time. Monotonic clocks are unaffected.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -28,7 +28,7 @@ __attribute__((constructor)) static void begin(void) {
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
-  // Somebody may ask before this has begun.
+  // This may be called before initialisation.
   if (kernels_clock ? kernels_clock(clock, now) : (int)syscall(SYS_clock_gettime, clock, now)) return -1;
   if (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) {
     int64_t moved = now->tv_sec * SECOND + now->tv_nsec + *offset;

@@ -1,4 +1,4 @@
-# The nodes' time of day can be moved: CLOCKS is a folder with clock.so (of clock.c) and, for each node, a file with its offset.
+# Lets tests shift the nodes' wall clocks: CLOCKS is a directory with clock.so (from clock.c) and, for each node, a file with its offset.
 
 x-node: &node
   volumes: ["${CLOCKS}:/opt/clock:ro"]

@@ -1,5 +1,5 @@
-# Clients on this machine reach the nodes where they are, as they would on a network. Published ports go through a process of
-# Docker's that copies every byte: with five nodes on two processors, that took half of the throughput.
+# Clients on this machine connect directly to the containers, as they would on a network. Published ports go through Docker's
+# proxy, which copies every byte: with five nodes on two processors, that took half of the throughput.
 
 services:
   embergrid-1:

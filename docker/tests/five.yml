@@ -1,4 +1,4 @@
-# Two more nodes, which docker/up leaves alone: the tests start them when it is their time.
+# Two more nodes, which docker/up does not start: the tests start them when needed.
 
 x-node: &node
   image: ${EMBERGRID_IMAGE:-embergrid}

@@ -1,7 +1,7 @@
-# What must be true when the load has ended: read back from the cluster, and compared with what was sent.
+# Checks after the load has ended: the rows are read back from the cluster, and compared with what was sent.
 #
 # In `$work`: `header`, the columns of a payment; `stream/` and `visits/`, the batches that were to be sent; `stream.fed`,
-# `stream.errors` and `visits.done`, what became of them; NAME.condition and NAME.events of each subscriber.
+# `stream.errors` and `visits.done`, their outcomes; NAME.condition and NAME.events of each subscriber.
 # `addresses` are those of the nodes, and `everywhere` is their list.
 # shellcheck shell=bash disable=SC2154
 
@@ -11,7 +11,7 @@ sent() { # every payment that was acknowledged, as CSV; and how many, as `acknow
   local batches=()
   mapfile -t batches <"$work/stream.fed"
   rows_of "${batches[@]}" >"$work/stream.csv"
-  # The client that stays says which lines were refused in the end; the lines that it counts are those of this file.
+  # The long-lived client reports which lines were finally refused; its line numbers refer to this file.
   sed -n 's/^skipped .*line \([0-9]*\)\b.*/\1/p' "$work/stream.errors" >"$work/stream.refused"
   mapfile -t batches < <(cut -d' ' -f1 "$work/visits.done")
   { awk 'FILENAME == ARGV[1] { refused[$1]; next } !(FNR in refused)' "$work/stream.refused" "$work/stream.csv"; cat "${batches[@]}"; } \
@@ -24,8 +24,8 @@ sent() { # every payment that was acknowledged, as CSV; and how many, as `acknow
   note refused "$skipped"
 }
 
-# Rows as lines that are equal if the rows are: the key, a tab, the columns in their order. Adding zero makes one number
-# of all its spellings.
+# Rows in a canonical form, one per line: the key, a tab, the columns in order. Adding zero normalises the
+# formatting of numbers.
 cells='def cell: if type == "number" then . + 0 else . end;'
 sent_rows() {
   tail -n +2 "$1" | jq --raw-input --raw-output "$cells"'
@@ -72,10 +72,10 @@ check_nodes() { # whichever node is asked, the answer is the same
   done
 }
 
-keys_of() { # keys_of EVENT FILE; not by jq, for most of an event is its token
+keys_of() { # keys_of EVENT FILE; not with jq, because most of an event is its token
   sed -n "s/^{\"event\":\"$1\",\"key\":\([0-9]*\),.*/\1/p" "$2" | sort
 }
-check_watch() { # check_watch NAME: what satisfies the condition has come, once
+check_watch() { # check_watch NAME: every matching row has arrived exactly once
   local name=$1
   keys_of added "$work/$name.events" >"$work/$name.added"
   keys_of snapshot "$work/$name.events" | sort --unique - "$work/$name.added" >"$work/$name.seen"
@@ -90,10 +90,10 @@ check_watch() { # check_watch NAME: what satisfies the condition has come, once
     \"overruns\": $(grep --count '"event":"overrun"' "$work/$name.events" || true)
   }"
 }
-# A subscriber is some steps behind: wait until it has been told all, and then a little, for what should not come.
+# A subscriber lags behind: wait until it has all events, and a little longer to catch unexpected ones.
 is_told() { (($(grep --count '"event":"added"' "$work/$1.events") >= $(wc -l <"$work/$1.true"))); }
 settle() { # settle NAME
   at "$everywhere" map query payments --where "$(cat "$work/$1.condition")" | jq .key | sort >"$work/$1.true"
   [[ -s $work/$1.true ]]
-  within 60 is_told "$1" || true # what has not come is counted as missed
+  within 60 is_told "$1" || true # events that have not arrived count as missed
 }

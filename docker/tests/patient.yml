@@ -1,11 +1,11 @@
-# Nodes that share the processors of one machine with each other and with their clients are slow for longer at times than those
-# that have one of their own; and each check of their health is a process that takes its part.
+# Nodes that share the processors of one machine with each other and with their clients can stall for longer than nodes
+# on their own machines, and each health check is a process that also takes CPU time.
 
 x-patient: &patient
   environment: { EMBERGRID_NODE__FAILURE_TIMEOUT_MS: 2000 }
   healthcheck: { interval: 10s }
-  # Docker's own group of containers may count for no more than one process beside it, such as their clients'. Without that
-  # group, each node has as much claim to a processor as the clients have.
+  # Docker's cgroup for all containers may get no more CPU than a single process outside it, such as the clients'. Outside
+  # that cgroup, each node has the same CPU weight as the clients.
   cgroup_parent: "${NODES_GROUP}"
 
 services:

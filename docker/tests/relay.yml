@@ -1,4 +1,4 @@
-# The nodes reach each other by way of a relay on this machine (tests/containers/relay), which has a port for each of them.
+# The nodes reach each other through a relay on this machine (tests/containers/relay), which has a port for each of them.
 
 x-environment: &environment
   EMBERGRID_NODE__SEEDS: 10.177.77.1:7711,10.177.77.1:7712,10.177.77.1:7713

@@ -1,6 +1,6 @@
-# What the tests of the image share: a report, waits that end, and an end that leaves nothing behind.
+# Shared by the tests of the image: a report, waits with timeouts, and cleanup.
 #
-# A test defines `show`, which says on stderr what explains a failure, and `clean`, which removes what the test made; and
+# A test defines `show`, which prints diagnostics for a failure to stderr, and `clean`, which removes what the test made; and
 # it keeps `step`, the name of what is being done, up to date. All its files are in `$work`.
 # shellcheck shell=bash
 set -euo pipefail
@@ -46,7 +46,7 @@ finish() {
 
 note() { report=$(jq --compact-output --argjson value "$2" ".$1 = \$value" <<<"$report"); } # note KEY JSON
 now_ms() { echo $(($(date +%s%N) / 1000000)); }
-at() { # at ADDRESSES COMMAND...: the client, which is not waited for for ever
+at() { # at ADDRESSES COMMAND...: runs the client with a timeout
   local addresses=$1
   shift
   timeout 120 "$work/embergrid" --addr "$addresses" --json "$@"
@@ -61,9 +61,9 @@ within() { # within SECONDS COMMAND...: repeats the command until it succeeds
   local give_up=$((SECONDS + $1))
   shift
   until "$@"; do
-    ((SECONDS < give_up)) || { echo "not in time: $*" >&2; return 1; }
+    ((SECONDS < give_up)) || { echo "timed out: $*" >&2; return 1; }
     sleep 0.1
   done
 }
-# A busy machine is no fault of the image: the deadline of a score is not what is tested.
+# A busy machine is not the image's fault: score deadlines are not under test.
 patient() { sed 's/^deadline_ms = .*/deadline_ms = 60000/' "$1" >"$work/binding.toml"; } # patient BINDING
