@@ -6,6 +6,8 @@
 mod links;
 #[path = "architecture/pages.rs"]
 mod pages;
+#[path = "architecture/vocabulary.rs"]
+mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
