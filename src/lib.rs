@@ -33,7 +33,8 @@
 //! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, node |
 //! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, node |
 //! | | `row_files` | readers and writers of CSV and JSONL | types, row, client |
-//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, node, service |
+//! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
+//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, node, service, row_json |
 //! | `cli` | `config` | one Options per component, composed | base, node, service, server |
 //! | | `cli` | one file a subcommand | all |
 //!

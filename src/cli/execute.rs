@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{context::Context, failure::Result, shape};
+use super::{context::Context, failure::Result, row_text};
 use embergrid_base::types::Key;
 
 /// Update a row atomically on its node, with SQL assignments.
@@ -29,7 +29,6 @@ impl Execute {
         let map = context.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
         let row = map.execute_on_key(&key, &self.update).await?;
-        let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-        Ok(context.output.answer(&object, shape::lines(&object, &row))?)
+        row_text::print(context.output, &key, &row)
     }
 }

@@ -32,9 +32,9 @@ pub mod payments;
 #[cfg(test)]
 mod reference;
 mod restore;
+mod row_text;
 mod rows;
 mod running;
-mod shape;
 mod shell;
 mod subscribe;
 mod table;

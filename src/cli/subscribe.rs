@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 use tokio::{sync::oneshot, time::sleep};
 
@@ -10,10 +11,11 @@ use super::{
     context::Context,
     failure::{Failure, Result},
     interrupt::Interrupt,
-    shape,
+    row_text,
 };
 use embergrid_base::types::{Error, Key};
 use embergrid_client::{Event, EventKind};
+use embergrid_service::row_json::{Change, Keyed, Old, Stored, keyed};
 
 /// The time allowed for printing the last event at shutdown. Without a limit, a write to an unread pipe would
 /// block forever.
@@ -78,7 +80,6 @@ impl Subscribe {
 
     async fn print(&self, context: &Context) -> Result {
         let map = context.map(&self.map).await?;
-        let is_plain = map.description().schema.is_none();
         let what = embergrid_client::Subscribe {
             predicate: self.predicate.clone(),
             kinds: self.kinds.clone(),
@@ -91,37 +92,60 @@ impl Subscribe {
         while left > 0 {
             let event = events.next().await?;
             left -= u64::from(event.key.is_some());
-            print(context, &event, is_plain)?;
+            print(context, &event)?;
         }
         Ok(())
     }
 }
 
-fn print(context: &Context, event: &Event, is_plain: bool) -> Result {
-    let row = shape::optional_row(event.row.as_ref(), is_plain)?;
+/// The JSON form of an event with a row. Over HTTP, `event` and `token` are the name and the id of a server-sent event.
+#[derive(Serialize)]
+struct RowEvent<'a> {
+    event: &'a str,
+    #[serde(flatten)]
+    change: Keyed<'a, Change<'a>>,
+    token: Option<&'a str>,
+}
+
+fn print(context: &Context, event: &Event) -> Result {
+    match &event.key {
+        Some(key) => print_change(context, key, event),
+        None => print_marker(context, event),
+    }
+}
+
+fn print_change(context: &Context, key: &Key, event: &Event) -> Result {
     let name = event.kind.name();
-    let text = match (&event.key, event.kind) {
-        (Some(key), EventKind::Removed) => format!("{name} {key}"),
-        (Some(key), _) => {
-            format!("{name} {key} {row}{}", event.row.as_ref().map(shape::origins).unwrap_or_default())
-        }
-        // Bookmarks are useful only to programs.
-        (None, EventKind::Bookmark) if !context.output.json() => return Ok(()),
-        (None, EventKind::Overrun) => {
+    let text = match &event.row {
+        Some(row) => format!("{name} {key} {}", row_text::line(row)?),
+        None => format!("{name} {key}"),
+    };
+    let new = event.row.as_ref().map(Stored::of_row).transpose()?;
+    let change = Change::new(event.partition, event.version, new, Old::of_row(event.old.as_ref())?);
+    let object = RowEvent { event: name, change: keyed(key, change), token: event.token.as_deref() };
+    Ok(context.output.answer(&object, text)?)
+}
+
+/// Prints an event without a row. In JSON it has the members of a change, so that one parser reads every line.
+fn print_marker(context: &Context, event: &Event) -> Result {
+    let name = event.kind.name();
+    let text = match event.kind {
+        // A bookmark carries only a token, which text output omits.
+        EventKind::Bookmark if !context.output.json() => return Ok(()),
+        EventKind::Overrun => {
             format!("{name}: changes were lost; a new snapshot follows, unless `--kinds` leaves it out")
         }
-        (None, _) => name.to_owned(),
+        _ => name.to_owned(),
     };
-    let mut object = json!({
+    let object = json!({
         "event": name,
-        "key": event.key.as_ref().map(Key::payload),
+        "key": null,
         "partition": event.partition.0,
-        "version": event.key.as_ref().map(|_| event.version.0),
-        "row": row,
-        "lineage": shape::lineage(event.row.as_ref().map_or(&[], |row| &row.lineage)),
+        "version": null,
+        "row": null,
+        "lineage": [],
+        "old": null,
         "token": event.token,
     });
-    shape::add_list(&mut object, "unscored", json!(event.row.as_ref().map(|row| &row.unscored)));
-    shape::add_old(&mut object, event.old.as_ref(), is_plain)?;
     Ok(context.output.answer(&object, text)?)
 }

@@ -71,7 +71,8 @@ impl Map {
 
     /// Packs a JSON object by the schema. Fails for a plain map.
     pub fn pack_json(&self, object: &serde_json::Map<String, serde_json::Value>) -> Result<Bytes> {
-        Ok(row::from_json(row::Builder::new(self.description().require_schema()?), object)?.into())
+        let text = serde_json::to_vec(object).map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(row::read_json(self.description().require_schema()?, None, &text, |_, _| false)?.into())
     }
 
     /// An encoder, and the schema if keys take their affinity from the rows.

@@ -63,6 +63,11 @@ impl Row {
         &self.value
     }
 
+    /// Whether the value is that of a plain map: opaque bytes, without columns.
+    pub fn is_plain(&self) -> bool {
+        self.schema.is_none()
+    }
+
     /// The columns. Fails for a plain map.
     pub fn columns(&self) -> Result<RowRef<'_>> {
         let schema = self

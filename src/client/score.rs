@@ -115,7 +115,7 @@ pub struct Unscored {
 
 /// The reason that a row lacks the scores of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(into = "&'static str")]
 pub enum Cause {
     /// The scores are pending: the binding is `async`, or they were late.
     Pending,
@@ -125,6 +125,24 @@ pub enum Cause {
     BeforeBinding,
     /// A cause that this client does not know.
     Unknown,
+}
+
+impl Cause {
+    /// Its name in JSON, such as `before_binding`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Cause::Pending => "pending",
+            Cause::Refused => "refused",
+            Cause::BeforeBinding => "before_binding",
+            Cause::Unknown => "unknown",
+        }
+    }
+}
+
+impl From<Cause> for &'static str {
+    fn from(cause: Cause) -> Self {
+        cause.name()
+    }
 }
 
 impl Unscored {

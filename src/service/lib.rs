@@ -12,7 +12,7 @@
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
 //! | administration | [`Service::status`], [`Service::start_job`], [`Service::add_user`], [`Service::backup`] and others |
 //! | status and jobs as JSON | [`report`] |
-//! | rows in messages and files | [`rows`], [`row_files`] |
+//! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
 //!
 //! Any node takes any request. What concerns a partition that another node leads is forwarded there, in one hop.
 //!
@@ -41,6 +41,7 @@ mod replication;
 pub mod report;
 pub mod reservation;
 pub mod row_files;
+pub mod row_json;
 pub mod rows;
 mod scan;
 mod service;

@@ -1,10 +1,11 @@
 //! Conversions between stored rows and the messages of the wire format.
 
-use std::collections::HashMap;
+use std::{borrow::Cow, collections::HashMap};
 
 use bytes::Bytes;
 
-pub use super::pipeline::{named_scores as score_values, record, stored, unscored};
+pub(super) use super::pipeline::named_scores as score_values;
+pub use super::pipeline::{record, stored, unscored};
 use embergrid_base::{
     row::{Builder, RowRef, Scalar, Schema, VectorRef},
     types::{BindingId, Error, Key, KeyRef, Result, Timestamp},
@@ -104,7 +105,12 @@ pub fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
     let named = |from: Lineage<'_>| {
         let (binding, model) = names(map, from.binding);
         let row_version = from.kept_from.unwrap_or(record.row_version()).0;
-        v1::NamedLineage { binding, model, model_version: from.model_version, row_version }
+        v1::NamedLineage {
+            binding: binding.into(),
+            model: model.into(),
+            model_version: from.model_version,
+            row_version,
+        }
     };
     view.lineage = record.lineage().map(named).collect();
     view.unscored = unscored(map, record);
@@ -140,9 +146,9 @@ pub fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::NamedScore
         let values = score_values(schema, row, map, from.binding);
         let (binding, model) = names(map, from.binding);
         v1::NamedScore {
-            binding,
+            binding: binding.into(),
             values: values.map(|(name, value)| (name.to_string(), wire_value(value))).collect(),
-            model,
+            model: model.into(),
             model_version: from.model_version,
         }
     };
@@ -150,10 +156,10 @@ pub fn named_scores(map: &MapView, record: &Record) -> Result<Vec<v1::NamedScore
 }
 
 /// The names of a binding and its model; for a binding that was deleted, its number.
-pub fn names(map: &MapView, id: BindingId) -> (String, String) {
+pub(super) fn names(map: &MapView, id: BindingId) -> (Cow<'_, str>, &str) {
     match map.owner(id) {
-        Some(binding) => (binding.name.to_string(), binding.model_under(id).to_owned()),
-        None => (format!("#{id}"), String::new()),
+        Some(binding) => (Cow::Borrowed(&binding.name), binding.model_under(id)),
+        None => (Cow::Owned(format!("#{id}")), ""),
     }
 }
 

@@ -17,6 +17,7 @@ mod memory;
 mod node;
 mod process;
 mod removal;
+mod row_json;
 mod storage;
 mod texts;
 mod tour;

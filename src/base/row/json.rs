@@ -1,10 +1,10 @@
-//! Rows as JSON objects, for people and for languages without an SDK.
+//! The JSON form of values and rows.
 //!
-//! Integers and floats are numbers, `NaN`, `Infinity` and `-Infinity` strings, bytes base64, timestamps RFC 3339 (epoch
-//! milliseconds are taken too), vectors arrays.
+//! Integers and finite floats are numbers; `NaN`, `Infinity` and `-Infinity` are strings. Bytes are base64, vectors are arrays,
+//! and timestamps are RFC 3339 (epoch numbers are accepted on input).
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde::ser::{Serialize, SerializeMap, Serializer};
+use serde::ser::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{
@@ -13,58 +13,56 @@ use super::{
 };
 use crate::types::{Error, Result};
 
-/// The row as a JSON object, nulls included.
+/// The only `f32` magnitude whose shortest decimal changes when a reader rounds it twice, to `f64` and then to `f32`.
+const DOUBLE_ROUNDED: f32 = 7.038_531e-26;
+
+/// The JSON form. A float is the shortest decimal that reads back as the same bits.
+impl Serialize for Scalar<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match *self {
+            Scalar::Null => serializer.serialize_none(),
+            Scalar::Bool(value) => serializer.serialize_bool(value),
+            Scalar::I32(value) => serializer.serialize_i32(value),
+            Scalar::I64(value) => serializer.serialize_i64(value),
+            Scalar::F32(value) if value.is_finite() && value.abs() != DOUBLE_ROUNDED => {
+                serializer.serialize_f32(value)
+            }
+            Scalar::F32(value) => serialize_f64(value.into(), serializer),
+            Scalar::F64(value) => serialize_f64(value, serializer),
+            Scalar::Str(text) => serializer.serialize_str(text),
+            Scalar::Bytes(bytes) => serializer.serialize_str(&STANDARD.encode(bytes)),
+            Scalar::Timestamp(at) => serializer.collect_str(&at),
+            Scalar::Vector(vector) => serializer.collect_seq(vector.iter().map(Scalar::F32)),
+        }
+    }
+}
+
+fn serialize_f64<S: Serializer>(value: f64, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    match value {
+        _ if value.is_finite() => serializer.serialize_f64(value),
+        f64::INFINITY => serializer.serialize_str("Infinity"),
+        f64::NEG_INFINITY => serializer.serialize_str("-Infinity"),
+        _ => serializer.serialize_str("NaN"),
+    }
+}
+
+/// The JSON form: an object of all columns in schema order, nulls included.
+impl Serialize for RowRef<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.collect_map(self.schema().columns().iter().map(|column| &column.name).zip(self.values()))
+    }
+}
+
+/// The JSON form of a value as a tree.
+pub fn scalar_to_json(value: Scalar<'_>) -> Value {
+    // Goes through text because `to_value` would widen the `f32` 0.1 to 0.10000000149011612. Neither step can fail.
+    serde_json::to_string(&value).and_then(|text| serde_json::from_str(&text)).unwrap_or_default()
+}
+
+/// The JSON form of a row as a tree.
 pub fn to_json(row: RowRef<'_>) -> Map<String, Value> {
     let names = row.schema().columns().iter().map(|column| column.name.clone());
     names.zip(row.values().map(scalar_to_json)).collect()
-}
-
-/// One value as JSON.
-pub fn scalar_to_json(value: Scalar<'_>) -> Value {
-    match value {
-        Scalar::Null => Value::Null,
-        Scalar::Bool(value) => value.into(),
-        Scalar::I32(value) => value.into(),
-        Scalar::I64(value) => value.into(),
-        Scalar::F32(value) => single(value),
-        Scalar::F64(value) => double(value),
-        Scalar::Str(text) => text.into(),
-        Scalar::Bytes(bytes) => STANDARD.encode(bytes).into(),
-        Scalar::Timestamp(at) => at.to_string().into(),
-        Scalar::Vector(vector) => vector.iter().map(single).collect(),
-    }
-}
-
-/// Packs a JSON object with `builder`. A column left out is null; an unknown one is refused with the nearest name.
-pub fn from_json(mut builder: Builder<'_>, object: &Map<String, Value>) -> Result<Vec<u8>> {
-    let schema = builder.schema();
-    for (name, value) in object {
-        set(&mut builder, schema.require(name)?, value)?;
-    }
-    builder.finish()
-}
-
-/// The shortest decimal that reads back as this `f32`, not the digits of its widening.
-fn single(value: f32) -> Value {
-    if value.is_finite() {
-        // Readers round twice, to f64 and then to f32, which changes 7.038531e-26.
-        let shortest = value.to_string().parse().ok().filter(|wide: &f64| *wide as f32 == value);
-        double(shortest.unwrap_or(f64::from(value)))
-    } else {
-        symbol(value.into())
-    }
-}
-
-fn double(value: f64) -> Value {
-    if value.is_finite() { value.into() } else { symbol(value) }
-}
-
-fn symbol(value: f64) -> Value {
-    Value::from(match value {
-        f64::INFINITY => "Infinity",
-        f64::NEG_INFINITY => "-Infinity",
-        _ => "NaN",
-    })
 }
 
 /// The float that `"NaN"`, `"Infinity"` or `"-Infinity"` stands for.
@@ -139,18 +137,6 @@ fn mistyped(column: &Column, what: &str) -> Error {
     Error::invalid(format!("the column `{}` is {}, not {what}", column.name, column.kind))
 }
 
-/// The row as an object in the order of its columns.
-impl Serialize for RowRef<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let columns = self.schema().columns();
-        let mut map = serializer.serialize_map(Some(columns.len()))?;
-        for (column, value) in columns.iter().zip(self.values()) {
-            map.serialize_entry(&column.name, &scalar_to_json(value))?;
-        }
-        map.end()
-    }
-}
-
 /// The rolling features of a row as a JSON object.
 pub fn features_to_json(row: RowRef<'_>) -> Value {
     row.features().map(|(name, value)| (name, scalar_to_json(value))).collect()
@@ -161,7 +147,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::row::samples;
+    use crate::row::{Schema, read_json, samples};
+
+    fn pack(schema: &Schema, object: &Map<String, Value>) -> Result<Vec<u8>> {
+        read_json(schema, None, &serde_json::to_vec(object).unwrap(), |_, _| false)
+    }
 
     fn base() -> Map<String, Value> {
         let Value::Object(object) = json!({"flag": true, "small": 1, "double": 0.5, "name": "x"}) else {
@@ -175,7 +165,7 @@ mod tests {
         let schema = samples::schema();
         let mut object = base();
         object.insert(name.into(), value);
-        let bytes = from_json(Builder::new(&schema), &object).map_err(|error| error.to_string())?;
+        let bytes = pack(&schema, &object).map_err(|error| error.to_string())?;
         let row = RowRef::new(&schema, &bytes).unwrap();
         Ok(to_json(row).remove(name).unwrap())
     }
@@ -188,6 +178,7 @@ mod tests {
             ("big", json!(i64::MIN)),
             ("big", json!(9_007_199_254_740_993i64)),
             ("single", json!(0.1)),
+            ("single", json!(f64::from(-DOUBLE_ROUNDED))),
             ("single", json!("NaN")),
             ("double", json!("Infinity")),
             ("single", json!("-Infinity")),
@@ -260,14 +251,9 @@ mod tests {
         let schema = samples::schema();
         let mut object = base();
         object.remove("double");
-        assert_eq!(
-            from_json(Builder::new(&schema), &object).unwrap_err().message,
-            "the column `double` is missing"
-        );
+        assert_eq!(pack(&schema, &object).unwrap_err().message, "the column `double` is missing");
         object.insert("score".into(), json!(0.5));
-        assert!(
-            from_json(Builder::new(&schema), &object).unwrap_err().message.contains("clients cannot write")
-        );
+        assert!(pack(&schema, &object).unwrap_err().message.contains("clients cannot write"));
     }
 
     #[test]

@@ -4,17 +4,18 @@ use std::{borrow::Cow, fmt};
 
 use serde::{
     Deserialize, Deserializer as _,
-    de::{self, MapAccess, Visitor},
+    de::{self, IgnoredAny, MapAccess, Visitor},
 };
 use serde_json::{Deserializer, Value};
 
-use super::{Builder, Kind, Schema, WideIntegers, json, shallow::Depth, with_bare_words};
+use super::{Builder, Kind, Schema, json, json_text::WideIntegers, shallow::Depth, with_bare_words};
 use crate::types::{Error, Result, TimeUnit};
 
-/// Packs the text of a JSON object, by the rules of [`from_json`](super::from_json) and [`parse_json`](super::parse_json).
+/// Packs the text of a JSON object. A column that is left out is null. Bare `NaN` and `Infinity` are read as by
+/// [`parse_json`](super::parse_json).
 ///
-/// A member that is no column is offered to `other` as a [`Shallow`](super::Shallow) value, and refused unless that returns
-/// true. It may be offered twice. `time_unit` is that of [`Builder::with_time_unit`].
+/// A member that is not a column is offered to `other` as a [`Shallow`](super::Shallow) value, possibly twice, and refused
+/// with the nearest name unless that returns true. `time_unit` is that of [`Builder::with_time_unit`].
 pub fn read_json(
     schema: &Schema,
     time_unit: Option<TimeUnit>,
@@ -22,7 +23,18 @@ pub fn read_json(
     mut other: impl FnMut(&str, Value) -> bool,
 ) -> Result<Vec<u8>> {
     let builder = || Builder::new(schema).with_time_unit(time_unit);
-    with_bare_words(text, |text| read(builder(), text, &mut other, None))
+    with_bare_words(text, |text| read(builder(), text, &mut other, None, None))
+        .map_err(|error| not_an_object(&error))?
+}
+
+/// As [`read_json`], but skips the members for which `is_skipped` returns true, even if they are columns. `builder` must
+/// return an empty row; it may be called twice.
+pub fn read_json_except<'s>(
+    builder: impl Fn() -> Builder<'s>,
+    text: &[u8],
+    is_skipped: &dyn Fn(&str) -> bool,
+) -> Result<Vec<u8>> {
+    with_bare_words(text, |text| read(builder(), text, &mut |_, _| false, Some(is_skipped), None))
         .map_err(|error| not_an_object(&error))?
 }
 
@@ -36,7 +48,7 @@ pub fn read_partial_json(
 ) -> Result<(Vec<u8>, Vec<usize>)> {
     let parsed = with_bare_words(text, |text| {
         let (builder, mut named) = (Builder::new(schema).with_time_unit(time_unit), Vec::new());
-        let row = read(builder, text, &mut other, Some(&mut named))?;
+        let row = read(builder, text, &mut other, None, Some(&mut named))?;
         Ok(row.map(|row| (row, named)))
     });
     parsed.map_err(|error| not_an_object(&error))?
@@ -47,12 +59,13 @@ fn read(
     builder: Builder<'_>,
     text: &[u8],
     other: &mut dyn FnMut(&str, Value) -> bool,
+    is_skipped: Option<&dyn Fn(&str) -> bool>,
     named: Option<&mut Vec<usize>>,
 ) -> serde_json::Result<Result<Vec<u8>>> {
     // UTF-8 is validated once, not name by name.
     let mut json = Deserializer::from_str(str::from_utf8(text).map_err(de::Error::custom)?);
     let mut reader =
-        RowReader { builder, wide: WideIntegers::of(text), other, named, next: 0, refusal: None };
+        RowReader { builder, wide: WideIntegers::of(text), other, is_skipped, named, next: 0, refusal: None };
     let read = json.deserialize_any(&mut reader).and_then(|()| json.end());
     match reader.refusal {
         Some(refusal) => Ok(Err(refusal)),
@@ -69,6 +82,7 @@ struct RowReader<'a> {
     builder: Builder<'a>,
     wide: WideIntegers<'a>,
     other: &'a mut dyn FnMut(&str, Value) -> bool,
+    is_skipped: Option<&'a dyn Fn(&str) -> bool>,
     /// The columns of the members so far, if they are wanted.
     named: Option<&'a mut Vec<usize>>,
     /// The column after the last one. Most clients send them in order, which saves the search.
@@ -116,6 +130,10 @@ impl<'de> Visitor<'de> for &mut RowReader<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
         while let Some(Name(name)) = members.next_key()? {
+            if self.is_skipped.is_some_and(|is_skipped| is_skipped(&name)) {
+                members.next_value::<IgnoredAny>()?;
+                continue;
+            }
             let column = self.column(&name);
             let depth = match column.map(|at| self.builder.schema().columns()[at].kind) {
                 Some(Kind::Vector(_)) => Depth::Vector,
@@ -133,27 +151,37 @@ impl<'de> Visitor<'de> for &mut RowReader<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::row::{from_json, parse_json, samples};
+    use crate::row::{RowRef, Scalar, samples};
+
+    fn with_required_columns(members: &str) -> String {
+        format!(r#"{{"flag": true, "small": 1, "name": "x", "double": 0.5, {members}}}"#)
+    }
 
     #[test]
-    fn packs_and_refuses_as_a_tree_of_values_does() {
+    fn reads_escaped_names_repeated_members_and_bare_words() {
         let schema = samples::schema();
-        for member in [
-            r#""big": 9007199254740993"#,
-            r#""b\u0069g": 1"#,
-            r#""single": NaN"#,
-            r#""single": "NaN""#,
-            r#""embedding": [1, 2, 3]"#,
-            r#""name": "replaced""#,
-            r#""nam": 1"#,
-            r#""big": 1.5"#,
-            r#""note": {}"#,
-            r#""score": 0.5"#,
+        for (member, column, expected) in [
+            (r#""b\u0069g": 1"#, "big", Scalar::I64(1)),
+            (r#""name": "replaced""#, "name", Scalar::Str("replaced")),
+            (r#""single": NaN"#, "single", Scalar::Null),
+            (r#""single": Infinity"#, "single", Scalar::F32(f32::INFINITY)),
         ] {
-            let text = format!(r#"{{{member}, "flag": true, "small": 1, "name": "x", "double": 0.5}}"#);
-            let expected = from_json(Builder::new(&schema), &parse_json(text.as_bytes()).unwrap());
-            assert_eq!(read_json(&schema, None, text.as_bytes(), |_, _| false), expected, "{member}");
+            let row =
+                read_json(&schema, None, with_required_columns(member).as_bytes(), |_, _| false).unwrap();
+            assert_eq!(RowRef::new(&schema, &row).unwrap().value(schema.column(column).unwrap()), expected);
         }
+    }
+
+    #[test]
+    fn a_skipped_member_is_neither_stored_nor_checked() {
+        let schema = samples::schema();
+        let text = with_required_columns(r#""big": 1, "score": 0.5, "extra": [NaN]"#);
+        let read = |skipped: &[&str]| {
+            read_json_except(|| Builder::new(&schema), text.as_bytes(), &|name| skipped.contains(&name))
+        };
+        let row = read(&["big", "score", "extra"]).unwrap();
+        assert!(RowRef::new(&schema, &row).unwrap().is_null(schema.column("big").unwrap()));
+        assert!(read(&["score"]).is_err() && read(&["extra"]).is_err());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! A [`Schema`] names and types the columns of a feature map. A row travels, is stored and is scored in one packed
 //! form (see [`RowRef`] for the layout): reading a column is a bounds-checked load, with no parsing. Rows are made by
-//! a [`Builder`], or from JSON ([`from_json`]), a struct ([`to_row`]) or a file's cells ([`text`]).
+//! a [`Builder`], or from JSON ([`read_json`]), a struct ([`to_row`]) or a file's cells ([`text`]).
 
 mod admission;
 mod affinity;
@@ -44,9 +44,9 @@ pub use convert::integer_f64;
 pub use de::from_row;
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
-pub use json::{features_to_json, from_json, scalar_to_json, special as special_float, to_json};
-pub use json_reader::{read_json, read_partial_json};
-pub use json_text::{WideIntegers, parse_json, with_bare_words};
+pub use json::{features_to_json, scalar_to_json, special as special_float, to_json};
+pub use json_reader::{read_json, read_json_except, read_partial_json};
+pub use json_text::{parse_json, with_bare_words};
 pub use kind::Kind;
 pub use lookup::{Found, KeyLookup};
 pub use packed::RowRef;

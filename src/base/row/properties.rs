@@ -3,7 +3,7 @@
 use proptest::{collection::vec, prelude::*};
 
 use super::{
-    Builder, RowRef, Scalar, Writer, check, from_json, samples,
+    RowRef, Scalar, Writer, check, read_json, samples,
     samples::{Owned, pack, schema, values},
     to_json, with_scores,
 };
@@ -67,9 +67,8 @@ proptest! {
         let mut values = values;
         values[10..].fill_with(|| Owned::Null);
         let bytes = pack(&schema, &values);
-        let object = to_json(RowRef::new(&schema, &bytes).unwrap());
-        let text = serde_json::to_string(&object).unwrap();
-        let back = from_json(Builder::new(&schema), &serde_json::from_str(&text).unwrap()).unwrap();
+        let text = serde_json::to_vec(&RowRef::new(&schema, &bytes).unwrap()).unwrap();
+        let back = read_json(&schema, None, &text, |_, _| false).unwrap();
         let back = RowRef::new(&schema, &back).unwrap();
         for (read, set) in back.values().zip(&values) {
             let (read_number, set_number) = (read.as_f64(), set.scalar().as_f64());

@@ -3,10 +3,10 @@
 use serde_json::Value;
 
 use super::{
-    Builder, Column, Kind, Scalar, VectorRef, WideIntegers,
+    Builder, Column, Kind, Scalar, VectorRef,
     convert::{inexact, narrow},
     json,
-    json_text::is_rounded,
+    json_text::{WideIntegers, is_rounded},
 };
 use crate::types::{Error, Result};
 

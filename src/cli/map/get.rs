@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, shape};
+use crate::{context::Context, failure::Result, row_text};
 use embergrid_base::types::{Error, Key};
 
 /// Read one row with its version and the lineage of its scores.
@@ -30,7 +30,6 @@ impl Get {
                 Some(_) => error,
             }
         })?;
-        let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-        Ok(context.output.answer(&object, shape::lines(&object, &row))?)
+        row_text::print(context.output, &key, &row)
     }
 }

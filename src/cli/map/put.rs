@@ -1,20 +1,20 @@
 //! `embergrid map put`
 
 use clap::Args;
-
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
     context::Context,
     failure::{Failure, Result},
-    shape,
+    row_text,
 };
 use embergrid_base::{
-    row::{Builder, WideIntegers, from_json, parse_json},
+    row::{Shallow, parse_json, read_json},
     types::{Error, Key, TimeUnit},
 };
 use embergrid_client::{Map, Score};
 use embergrid_core::store::Lineage;
+use embergrid_service::row_json::{Old, Replaced, Written, keyed, plain_value};
 
 /// Put one row; prints its version, the old row and the scores.
 #[derive(Debug, Args)]
@@ -41,7 +41,7 @@ pub(super) struct Put {
 
 impl Put {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let value: Value = parse_json(self.row.as_bytes()).map_err(|error| {
+        let Shallow(value) = parse_json(self.row.as_bytes()).map_err(|error| {
             Failure::Usage(
                 Error::invalid(format!("the row is not JSON: {error}"))
                     .hint("quote it for the shell: '{..}'"),
@@ -49,11 +49,10 @@ impl Put {
         })?;
         let map = context.map(&self.map).await?;
         let key = Key::parse(&self.key, map.description().key_kind, self.affinity.as_deref())?;
-        let (row, is_plain) = (self.pack(&map, &value)?.into(), map.description().schema.is_none());
+        let row = self.pack(&map, &value)?.into();
         if self.dry_run {
             let row = map.predict_raw(&key, row).await?;
-            let object = shape::stored(&key, &row, is_plain)?;
-            return Ok(context.output.answer(&object, shape::lines(&object, &row))?);
+            return row_text::print(context.output, &key, &row);
         }
         let put = map.put_raw(&key, row).await?;
         if put.too_late {
@@ -61,36 +60,27 @@ impl Put {
                 .output
                 .note("the row is too late to get rolling features, and is stored with nulls for them");
         }
-        let mut object = json!({
-            "key": key.payload(),
-            "version": put.version.0,
-            "scores": shape::scores(&put.scores),
-        });
-        if put.too_late {
-            object["too_late"] = true.into();
-        }
-        shape::add_list(&mut object, "unscored", json!(put.unscored));
-        shape::add_old(&mut object, put.old.as_ref(), is_plain)?;
-        let scores = put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(told);
-        let lines = scores.chain(put.unscored.iter().map(shape::no_score));
+        let object =
+            keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });
+        let scores =
+            put.scores.iter().filter(|score| score.model_version != Lineage::REFUSED).map(score_line);
+        let lines = scores.chain(put.unscored.iter().map(row_text::no_score));
         let scores: String = lines.flat_map(|line| ["\n  ".to_owned(), line]).collect();
         Ok(context.output.answer(&object, format_args!("{key}: version {}{scores}", put.version))?)
     }
 
     fn pack(&self, map: &Map, value: &Value) -> Result<Vec<u8>> {
         let description = map.description();
-        let Some(schema) = &description.schema else { return Ok(shape::plain_value(value)?) };
-        let object = value.as_object().ok_or_else(|| {
-            Error::invalid(format!("the row is {value}")).hint("a row is a JSON object: '{\"column\": 1}'")
-        })?;
-        let wide = WideIntegers::of(self.row.as_bytes());
-        object.iter().try_for_each(|(name, value)| wide.check(name, value))?;
-        Ok(from_json(Builder::new(schema).with_time_unit(self.time_unit), object)?)
+        let Some(schema) = &description.schema else {
+            let hint = "a plain map's value is a JSON string of base64: \"'\"'$(base64 < file)'\"'\"";
+            return Ok(plain_value(value).map_err(|error| error.hint(hint))?);
+        };
+        Ok(read_json(schema, self.time_unit, self.row.as_bytes(), |_, _| false)?)
     }
 }
 
 /// One line of a binding's scores.
-fn told(score: &Score) -> String {
+fn score_line(score: &Score) -> String {
     let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
     let binding = &score.binding;
     format!("{}  ({}, {} version {})", values.join(", "), binding.name, binding.model, score.model_version)

@@ -4,9 +4,10 @@ use clap::Args;
 
 use serde_json::json;
 
-use crate::{confirm::confirm, context::Context, failure::Result, figures::count, shape};
+use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 use embergrid_base::types::Key;
 use embergrid_client::{Map, Removal};
+use embergrid_service::row_json::{Old, keyed};
 
 /// Remove one row and print its old version, or remove all rows that match a condition.
 ///
@@ -56,9 +57,8 @@ impl Remove {
     async fn remove_one(&self, context: &Context, map: &Map, key: &str) -> Result {
         let key = Key::parse(key, map.description().key_kind, self.affinity.as_deref())?;
         let old = map.remove(&key).await?;
-        let mut object = json!({ "key": key.payload() });
-        shape::add_old(&mut object, old.as_ref(), map.description().schema.is_none())?;
-        let text = match old {
+        let object = keyed(&key, Old::of_row(old.as_ref())?);
+        let text = match &old {
             Some(old) => format!("removed {key}, version {}", old.version),
             None => format!("there was no {key}"),
         };

@@ -12,9 +12,9 @@ use serde_json::json;
 use super::{
     call::Call,
     decode,
-    encode::{self, Page, Row, keyed},
+    encode::{self, Page},
     error,
-    rows::{Written, put_options},
+    rows::{put_options, written},
 };
 use crate::offload::offload;
 use embergrid_base::{
@@ -27,6 +27,7 @@ use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::{
     ANSWER_BYTES, Bulk, Done, complete_key, no_row,
     reservation::{FREE_BYTES, charged},
+    row_json::{Stored, keyed},
     schema_to_update,
 };
 
@@ -46,8 +47,7 @@ pub(super) async fn put(call: Call) -> Result<Response> {
         decode::require_members(&view.map, inputs.get_or_insert_with(|| view.model_inputs()), text, &value)?;
         Ok(empty_keys.check(&key).map(|()| (key, Verb::Put(v1::PutOp { value, ..options.clone() }))))
     };
-    let encode: Encode =
-        |page, map, key, done| page.push(&keyed(key, Written::of(map, key, &done.written()?)?));
+    let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
     let batch = Batch::read(call, decode, encode).await?;
     let map = &batch.map.map;
     let rolling = map.schema().zip(map.rolling.as_ref());
@@ -65,7 +65,7 @@ pub(super) async fn update(call: Call) -> Result<Response> {
         Ok(update.and_then(|(key, patch)| empty_keys.check(&key).map(|()| (key, Verb::from(patch)))))
     };
     let encode: Encode = |page, map, key, done| match done.written()? {
-        outcome if outcome.applied => page.push(&keyed(key, Written::of(map, key, &outcome)?)),
+        outcome if outcome.applied => page.push(&keyed(key, written(map, key, &outcome)?)),
         _ => Err(no_row(map, key)),
     };
     let mut batch = Batch::read(call, decode, encode).await?;
@@ -88,7 +88,9 @@ pub(super) async fn get(call: Call) -> Result<Response> {
         Ok(decode::key(&view.map, text).map(|key| (key, Verb::Get(v1::GetOp::default()))))
     };
     let encode: Encode = |page, map, key, done| {
-        page.push(&Row::optional(map, done.read()?.as_ref()).map(|row| keyed(key, row.stored())))
+        let record = done.read()?;
+        let stored = record.as_ref().map(|record| Stored::of_record(map, record)).transpose()?;
+        page.push(&stored.map(|stored| keyed(key, stored)))
     };
     let caller = call.caller.clone();
     let pages = try_unfold(Batch::read(call, decode, encode).await?, |mut batch| async {

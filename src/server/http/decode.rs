@@ -2,7 +2,6 @@
 
 use std::{cell::LazyCell, collections::HashSet};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde_json::{Value, value::RawValue};
 
@@ -13,6 +12,7 @@ use embergrid_base::{
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
 use embergrid_core::catalog::Map;
+use embergrid_service::row_json::plain_value;
 
 /// The most rows or keys of one request.
 pub(crate) const MAX_BATCH_ROWS: usize = 100_000;
@@ -25,7 +25,7 @@ const VALUE: &str = "__value";
 pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<Bytes> {
     match map.schema() {
         Some(schema) => Ok(read_json(schema, unit, text, |_, _| false)?.into()),
-        None => plain_value(&parse(text)?),
+        None => Ok(plain_value(&parse(text)?)?.into()),
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn keyed_value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Res
         let mut value = None;
         let key = key_of(map, text, |name, text| name == VALUE && value.replace(text).is_none())?;
         let value = value.ok_or_else(|| Error::invalid(format!("the row of a plain map lacks `{VALUE}`")))?;
-        return Ok((key, plain_value(&parse(value.get().as_bytes())?)?));
+        return Ok((key, plain_value(&parse(value.get().as_bytes())?)?.into()));
     };
     let mut members = KeyMembers::default();
     let row = read_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
@@ -141,16 +141,6 @@ fn key_text(name: &str, value: Value) -> Result<Option<String>> {
         Value::Number(number) if !number.is_f64() => Ok(Some(number.to_string())),
         _ => Err(Error::invalid(format!("`{name}` is neither a string nor an integer"))),
     }
-}
-
-fn plain_value(json: &Value) -> Result<Bytes> {
-    let refuse =
-        |message: String| Error::invalid(message).hint("a plain map's value is a JSON string of base64");
-    let text = json.as_str().ok_or_else(|| refuse("the value is not a string".to_owned()))?;
-    STANDARD
-        .decode(text)
-        .map(Bytes::from)
-        .map_err(|error| refuse(format!("the value is not base64: {error}")))
 }
 
 fn parse(text: &[u8]) -> Result<Value> {

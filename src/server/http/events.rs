@@ -7,22 +7,21 @@ use axum::response::{
     sse::{self, KeepAlive, Sse},
 };
 use futures_util::{StreamExt, stream::iter};
-use serde::Serialize;
 use serde_json::json;
 
-use super::{
-    call::Call,
-    encode::{Old, Row, Score, Unscored, keyed},
-    error,
-};
-use embergrid_base::types::{Error, Key, PartitionId, Result, RowVersion};
+use super::{call::Call, error};
+use embergrid_base::types::{Error, Key, PartitionId, Result};
 use embergrid_client::wire::event_kind;
 use embergrid_core::{
     feed::{Event, EventKind},
     partition::MapView,
 };
 use embergrid_node::runtime::{Notice, Subscription};
-use embergrid_service::{Subscribe, rows::event_kinds};
+use embergrid_service::{
+    Subscribe,
+    row_json::{Change, Old, Stored, keyed},
+    rows::event_kinds,
+};
 
 /// Has nginx pass events on at once.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
@@ -62,29 +61,16 @@ fn marker(name: &str, data: &serde_json::Value) -> sse::Event {
     sse::Event::default().event(name).data(data.to_string())
 }
 
-#[derive(Serialize)]
-struct Change<'a> {
-    partition: PartitionId,
-    version: RowVersion,
-    row: Option<Row<'a>>,
-    lineage: Vec<Score<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    unscored: Vec<Unscored<'a>>,
-    #[serde(flatten)]
-    old: Old<'a>,
-}
-
 fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::Event> {
-    let row = Some(Row(map, &event.row));
+    let row = Some(&event.row);
     let (name, row) = match event.kind {
         EventKind::Snapshot => ("snapshot", row),
         EventKind::Added => ("added", row),
         EventKind::Updated => ("updated", row),
         EventKind::Removed => ("removed", None),
     };
-    let (lineage, unscored) = row.map(|row| (row.lineage(), row.unscored())).unwrap_or_default();
-    let old = Old::new(map, event.old.as_ref());
-    let change = Change { partition, version: event.version, row, lineage, unscored, old };
+    let new = row.map(|row| Stored::of_record(map, row)).transpose()?;
+    let change = Change::new(partition, event.version, new, Old::of_record(map, event.old.as_ref())?);
     let encoded =
         sse::Event::default().event(name).json_data(keyed(&Key::from_packed(event.row.key())?, change));
     encoded.map_err(|error| Error::internal(format!("an event cannot be written: {error}")))

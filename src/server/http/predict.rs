@@ -12,7 +12,7 @@ use serde_json::json;
 use super::{
     call::Call,
     decode,
-    encode::{self, Cell, Page},
+    encode::{self, Page},
     json::for_each_member,
 };
 use crate::offload::offload;
@@ -152,9 +152,10 @@ struct Output<'a>(&'a [String], &'a [Score]);
 impl Serialize for Output<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         match self {
-            Output(_, [only]) => Cell(only.value.scalar()).serialize(serializer),
-            Output(labels, scores) => serializer
-                .collect_map(labels.iter().zip(scores.iter().map(|score| Cell(score.value.scalar())))),
+            Output(_, [only]) => only.value.scalar().serialize(serializer),
+            Output(labels, scores) => {
+                serializer.collect_map(labels.iter().zip(scores.iter().map(|score| score.value.scalar())))
+            }
         }
     }
 }

@@ -6,13 +6,14 @@ use serde_json::json;
 
 use super::{
     call::Call,
-    encode::{Page, Row, keyed, respond, stream_rows},
+    encode::{Page, respond, stream_rows},
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::v1::{self, keyed_row};
 use embergrid_core::partition::MapView;
 use embergrid_service::{
     Query, RowForm,
+    row_json::{Stored, keyed},
     rows::{self, record},
 };
 
@@ -33,7 +34,7 @@ fn page(map: &MapView, reply: v1::QueryReply) -> Result<Page> {
             return Err(Error::internal("a row is not packed"));
         };
         let key = rows::key(key)?;
-        page.push(&keyed(&key, Row(map, &record(map, &key, &stored)?).stored()))?;
+        page.push(&keyed(&key, Stored::of_record(map, &record(map, &key, &stored)?)?))?;
     }
     Ok(page)
 }

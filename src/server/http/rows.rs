@@ -7,76 +7,38 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
-use super::{
-    call::Call,
-    decode,
-    encode::{Old, Row, Score, Unscored, keyed, respond},
-    route::Need,
-};
+use super::{call::Call, decode, encode::respond, route::Need};
 use crate::offload::offload;
 use embergrid_base::{
     row::{RowRef, features_to_json},
-    types::{Class, Error, Key, Result, RowVersion},
+    types::{Class, Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode};
 use embergrid_core::{
     partition::{MapView, Outcome},
     store::Record,
 };
-use embergrid_service::no_row;
+use embergrid_service::{
+    no_row,
+    row_json::{Old, Replaced, Stored, Written, keyed},
+};
 
-/// The result of a put.
-#[derive(Serialize)]
-pub(super) struct Written<'a> {
-    version: Option<RowVersion>,
-    scores: Vec<Score<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    unscored: Vec<Unscored<'a>>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    too_late: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    overwrote: bool,
-}
-
-impl<'a> Written<'a> {
-    /// A condition that was not met is a conflict.
-    pub(super) fn of(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Self> {
-        match (outcome.applied, outcome.version) {
-            (true, version) => {
-                let row = Row::optional(map, outcome.record.as_ref());
-                let (scores, unscored) = row.map(|row| (row.scores(), row.unscored())).unwrap_or_default();
-                Ok(Written {
-                    version,
-                    scores,
-                    unscored,
-                    too_late: outcome.too_late,
-                    overwrote: outcome.overwrote,
-                })
-            }
-            (false, Some(version)) => {
-                Err(Error::conflict(format!("the row {key} exists, in version {version}")))
-            }
-            (false, None) => Err(Error { class: Class::Conflict, ..no_row(map, key) }),
-        }
+/// The result of a put or an update. A condition that was not met is a conflict.
+pub(super) fn written<'a>(map: &'a MapView, key: &Key, outcome: &'a Outcome) -> Result<Written<'a>> {
+    match (outcome.applied, outcome.version) {
+        (true, _) => Written::of_outcome(map, outcome),
+        (false, Some(version)) => Err(Error::conflict(format!("the row {key} exists, in version {version}"))),
+        (false, None) => Err(Error { class: Class::Conflict, ..no_row(map, key) }),
     }
-}
-
-/// The row before a write, and the result if it was a put.
-#[derive(Serialize)]
-struct Replaced<'a> {
-    #[serde(flatten)]
-    written: Option<Written<'a>>,
-    #[serde(flatten)]
-    old: Old<'a>,
 }
 
 pub(super) async fn get(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let record = call.service.get(&call.caller, &map, &key).await?;
-    respond(&keyed(&key, Row(&map, &record).stored()))
+    respond(&keyed(&key, Stored::of_record(&map, &record)?))
 }
 
 pub(super) async fn put(call: Call) -> Result<Response> {
@@ -85,15 +47,15 @@ pub(super) async fn put(call: Call) -> Result<Response> {
     // Not before: what no map can take is not worth its memory.
     let put = v1::PutOp { value: value(&call, &map).await?, ..options };
     let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
-    let written = Some(Written::of(&map, &key, &outcome)?);
-    respond(&keyed(&key, Replaced { written, old: Old::new(&map, outcome.old.as_ref()) }))
+    let written = written(&map, &key, &outcome)?;
+    respond(&keyed(&key, Replaced { written, old: Old::of_record(&map, outcome.old.as_ref())? }))
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let outcome =
         call.service.remove(&call.caller, &map, &key, expected_version(&call)?, deadline_ms(&call)?).await?;
-    respond(&keyed(&key, Replaced { written: None, old: Old::new(&map, outcome.old.as_ref()) }))
+    respond(&keyed(&key, Old::of_record(&map, outcome.old.as_ref())?))
 }
 
 pub(super) async fn execute(call: Call) -> Result<Response> {
@@ -105,7 +67,7 @@ pub(super) async fn execute(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let Execute { update } = call.json(r#"{"update": "SET n = n + 1"}"#).await?;
     let outcome = call.service.execute(&call.caller, &map, &key, update, deadline_ms(&call)?).await?;
-    respond(&keyed(&key, Row(&map, &computed(outcome)?).stored()))
+    respond(&keyed(&key, Stored::of_record(&map, &computed(outcome)?)?))
 }
 
 pub(super) async fn predict(call: Call) -> Result<Response> {
@@ -113,7 +75,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
     let value = value(&call, &map).await?;
     let put = v1::PutOp { value, mode: PutMode::DryRun.into(), ..Default::default() };
     let record = computed(call.service.put(&call.caller, &map, &key, put, 0).await?)?;
-    respond(&keyed(&key, Row(&map, &record).stored()))
+    respond(&keyed(&key, Stored::of_record(&map, &record)?))
 }
 
 pub(super) async fn features(call: Call) -> Result<Response> {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{Cell, Format, csv_line};
 use embergrid_base::{
-    row::{Scalar, Schema, scalar_to_json},
+    row::Schema,
     types::{Error, Key, Result},
 };
 use embergrid_client::{Description, Lineage, Row};
@@ -54,37 +54,41 @@ impl ExportLayout {
     pub fn line(&self, key: &Key, row: &Row) -> Result<String> {
         let values = self.values(key, row)?;
         if self.format == Format::Jsonl {
-            let fields =
-                self.names.iter().zip(&values).map(|(name, value)| format!("{}:{value}", json!(name)));
-            return Ok(format!("{{{}}}", fields.collect::<Vec<_>>().join(",")));
+            let members =
+                self.names.iter().zip(&values).map(|(name, value)| Ok(format!("{}:{value}", json(name)?)));
+            return Ok(format!("{{{}}}", members.collect::<Result<Vec<_>>>()?.join(",")));
         }
-        let texts: Vec<Option<String>> = values
-            .into_iter()
-            .map(|value| match value {
-                Value::Null => None,
-                Value::String(text) => Some(text),
-                other => Some(other.to_string()),
-            })
-            .collect();
+        let texts: Vec<Option<String>> = values.into_iter().map(cell_text).collect();
         let cells = texts.iter().map(|text| {
             text.as_ref().map_or(Cell::default(), |text| Cell { text, is_quoted: text.is_empty() })
         });
         Ok(csv_line(cells, b','))
     }
 
-    fn values(&self, key: &Key, row: &Row) -> Result<Vec<Value>> {
+    /// The JSON text of each value.
+    fn values(&self, key: &Key, row: &Row) -> Result<Vec<String>> {
         let stored = row.columns()?;
-        let mut values = vec![json!(key.payload()), key.affinity().map(affinity_text).into()];
-        // By name: the schema may gain columns meanwhile.
-        let places = self.schema.columns().iter().map(|column| stored.schema().column(&column.name));
-        values.extend(places.map(|at| scalar_to_json(at.map_or(Scalar::Null, |at| stored.value(at)))));
-        values.push(row.version.0.into());
+        let mut values = vec![json(&key.payload())?, json(&key.affinity().map(affinity_text))?];
+        for column in self.schema.columns() {
+            // Looked up by name: the schema may gain columns during the export.
+            values.push(json(&stored.schema().column(&column.name).map(|at| stored.value(at)))?);
+        }
+        values.push(row.version.0.to_string());
         for name in &self.bindings {
             let lineage = row.lineage.iter().find(|from| from.binding.name == *name);
-            values.push(lineage.and_then(Lineage::model).into());
+            values.push(json(&lineage.and_then(Lineage::model))?);
         }
         Ok(values)
     }
+}
+
+fn json(value: &impl Serialize) -> Result<String> {
+    serde_json::to_string(value).map_err(|error| Error::internal(format!("failed to write JSON: {error}")))
+}
+
+/// Converts a JSON text to a CSV cell: a string loses its quotes and escapes, and null is `None`.
+fn cell_text(json: String) -> Option<String> {
+    if json.starts_with('"') { serde_json::from_str(&json).ok() } else { (json != "null").then_some(json) }
 }
 
 /// Whether this column of an export or a query describes the row, and is none of the map's.

@@ -1,23 +1,27 @@
-//! One JSON object a line.
+//! The JSONL reader: one JSON object per line.
 
 use std::{
     collections::BTreeMap,
     io::{BufRead, BufReader},
 };
 
-use serde::de::IgnoredAny;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::{Fault, Line, Parsed, Shape, Source, bounded::Bounded, export};
 use embergrid_base::{
-    row::{EmptyKeys, WideIntegers, from_json, parse_json, require_inputs},
+    row::{EmptyKeys, Shallow, parse_json, read_json_except, require_inputs},
     types::{Error, Key, Result, nearest},
 };
 
-/// The rows of a JSONL file. Blank lines are passed over.
+/// The members of a line, without their nested values.
+type Members = BTreeMap<String, Shallow>;
+
+/// The rows of a JSONL file. Blank lines are skipped.
 pub(super) struct Lines {
     reader: BufReader<Bounded<Source<'static>>>,
     text: Vec<u8>,
+    /// The members of the last line that was a JSON object.
+    members: Members,
     number: u64,
     shape: Shape,
     empty_keys: EmptyKeys,
@@ -29,6 +33,7 @@ impl Lines {
         Lines {
             reader: BufReader::new(Bounded::new(source)),
             text: Vec::new(),
+            members: Members::new(),
             number: 0,
             shape: shape.clone(),
             empty_keys: EmptyKeys::default(),
@@ -36,41 +41,53 @@ impl Lines {
         }
     }
 
+    /// Reads the line twice: the member that marks an export decides which columns are skipped, and may come last.
     fn line(&mut self) -> Parsed {
         let text = without_bom(&self.text);
-        let mut object: Map<String, Value> =
+        self.members =
             parse_json(text).map_err(|error| Error::invalid(format!("not a JSON object: {error}")))?;
-        let key = self.key(&object)?;
-        if self.shape.schema.column(&self.shape.key).is_none() {
-            object.remove(&self.shape.key);
-        }
-        let is_export = object.contains_key(export::VERSION);
-        object.retain(|name, _| !self.shape.skips(name, is_export));
-        require_inputs(&self.shape.schema, &self.shape.model_inputs, |_, name| object.contains_key(name))
-            .map_err(Fault::File)?;
-        let wide = WideIntegers::of(text);
-        object.iter().try_for_each(|(name, value)| wide.check(name, value))?;
-        if !is_export {
+        let key = self.key()?;
+        let is_given = |_, name: &str| self.members.contains_key(name) && !self.skips(name);
+        require_inputs(&self.shape.schema, &self.shape.model_inputs, is_given).map_err(Fault::File)?;
+        if !self.is_export() {
             self.empty_keys.check(&key)?;
         }
-        let key = match object.remove(export::AFFINITY) {
+        let key = match self.member(export::AFFINITY).filter(|_| !self.skips(export::AFFINITY)) {
             None | Some(Value::Null) => key,
-            Some(Value::String(text)) => export::with_affinity(key, &text)?,
-            Some(other) => return Err(Error::invalid(format!("the affinity {other} is not a text")).into()),
+            Some(Value::String(text)) => export::with_affinity(key, text)?,
+            Some(other) => {
+                let message = format!("expected a string in `{}`, got {other}", export::AFFINITY);
+                return Err(Error::invalid(message).into());
+            }
         };
-        Ok(Line { number: self.number, key, row: from_json(self.shape.builder(), &object)? })
+        let is_key = |name: &str| name == self.shape.key && self.shape.schema.column(name).is_none();
+        let is_export = self.is_export();
+        let is_skipped =
+            |name: &str| is_key(name) || name == export::AFFINITY || self.shape.skips(name, is_export);
+        let row = read_json_except(|| self.shape.builder(), text, &is_skipped)?;
+        Ok(Line { number: self.number, key, row })
     }
 
-    /// The columns that the last line names, by index.
+    /// The indices of the columns that the last line names.
     pub(super) fn columns(&self) -> Vec<usize> {
-        let members: BTreeMap<String, IgnoredAny> = parse_json(without_bom(&self.text)).unwrap_or_default();
-        let is_export = members.contains_key(export::VERSION);
-        let names = members.keys().filter(|name| !self.shape.skips(name, is_export));
+        let names = self.members.keys().filter(|name| !self.skips(name));
         names.filter_map(|name| self.shape.schema.column(name)).collect()
     }
 
-    fn key(&self, object: &Map<String, Value>) -> Result<Key> {
-        let text = match object.get(&self.shape.key) {
+    fn member(&self, name: &str) -> Option<&Value> {
+        self.members.get(name).map(|Shallow(value)| value)
+    }
+
+    fn is_export(&self) -> bool {
+        self.members.contains_key(export::VERSION)
+    }
+
+    fn skips(&self, name: &str) -> bool {
+        self.shape.skips(name, self.is_export())
+    }
+
+    fn key(&self) -> Result<Key> {
+        let text = match self.member(&self.shape.key) {
             Some(Value::String(text)) => text.clone(),
             // A float may have been rounded.
             Some(Value::Number(number)) if !number.is_f64() => number.to_string(),
@@ -79,8 +96,8 @@ impl Lines {
                     .hint("a key is a string, or an integer of up to 64 bits"));
             }
             None => {
-                let error = Error::invalid(format!("there is no `{}` for the key", self.shape.key));
-                return Err(match nearest(&self.shape.key, object.keys().map(String::as_str)) {
+                let error = Error::invalid(format!("the key `{}` is missing", self.shape.key));
+                return Err(match nearest(&self.shape.key, self.members.keys().map(String::as_str)) {
                     Some(near) => error.hint(format!("did you mean `--key {near}`?")),
                     None => error,
                 });

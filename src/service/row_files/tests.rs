@@ -116,7 +116,7 @@ fn jsonl_is_read_line_by_line() {
     let lines = lines(text, Format::Jsonl);
     assert_eq!(lines[0], r#"1 7 {"amount":1.5,"fraud":null,"note":null,"v":null}"#);
     assert!(lines[1].starts_with("line 3: not a JSON object: "), "{}", lines[1]);
-    assert_eq!(lines[2], "line 4: there is no `id` for the key ()");
+    assert_eq!(lines[2], "line 4: the key `id` is missing ()");
     assert_eq!(lines[3], r#"5 8 {"amount":2.0,"fraud":null,"note":null,"v":[1.0,2.0]}"#);
 }
 

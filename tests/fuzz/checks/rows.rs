@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use embergrid_base::{
-    row::{Builder, Column, Kind, RowRef, Schema, Writer, check, from_json, to_json},
+    row::{Builder, Column, Kind, RowRef, Schema, Writer, check, read_json},
     types::{Key, SchemaId, placement_hash},
 };
 use embergrid_core::store::Record;
@@ -42,7 +42,7 @@ pub fn read(bytes: &[u8]) {
     for (i, value) in row.values().enumerate() {
         let _ = (row.f64(i), row.f32(i), row.i64(i), value.as_str());
     }
-    let _ = from_json(Builder::new(&SCHEMA), &to_json(row));
+    let _ = serde_json::to_vec(&row).map(|text| read_json(&SCHEMA, None, &text, |_, _| false));
     // A row has one form: its values, packed again, are it.
     let mut again = Builder::of(&SCHEMA, Writer::Grid);
     let fits = row.values().enumerate().all(|(i, value)| value.is_null() || again.set(i, value).is_ok());

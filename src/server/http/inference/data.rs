@@ -9,7 +9,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::http::{encode::Cell, json::unexpected_string};
+use crate::http::json::unexpected_string;
 use embergrid_base::{
     row::{Scalar, special_float},
     types::{self, Error},
@@ -111,12 +111,8 @@ pub(super) struct Flat<'a>(pub(super) &'a Data);
 impl Serialize for Flat<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            Data::F32(elements) => {
-                serializer.collect_seq(elements.iter().copied().map(Scalar::F32).map(Cell))
-            }
-            Data::F64(elements) => {
-                serializer.collect_seq(elements.iter().copied().map(Scalar::F64).map(Cell))
-            }
+            Data::F32(elements) => serializer.collect_seq(elements.iter().copied().map(Scalar::F32)),
+            Data::F64(elements) => serializer.collect_seq(elements.iter().copied().map(Scalar::F64)),
             Data::I32(elements) => elements.serialize(serializer),
             Data::I64(elements) => elements.serialize(serializer),
             Data::Bool(elements) => elements.serialize(serializer),

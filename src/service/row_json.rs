@@ -1,0 +1,279 @@
+//! The JSON form of rows, scores and lineage, shared by HTTP and the command line.
+//!
+//! Each type borrows from its source and is serialized straight from the packed row. The source is a [`Record`] on a node
+//! (`of_record`), or a [`Row`] that the SDK has received (`of_row`).
+
+use std::borrow::Cow;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use super::rows::{names, score_values};
+use embergrid_base::{
+    row::{RowRef, Scalar},
+    types::{Error, Key, KeyRef, PartitionId, Result, RowVersion},
+};
+use embergrid_client::{self as client, Put, Row};
+use embergrid_core::{
+    partition::{MapView, Outcome},
+    store::Record,
+};
+
+/// An object with `key`, `affinity` if the key has one, and the members of `T`.
+#[derive(Serialize)]
+pub struct Keyed<'a, T> {
+    key: KeyRef<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    affinity: Option<Cow<'a, str>>,
+    #[serde(flatten)]
+    members: T,
+}
+
+/// Puts a key in front of `members`, which must serialize as an object.
+pub fn keyed<T>(key: &Key, members: T) -> Keyed<'_, T> {
+    Keyed { key: key.payload(), affinity: key.affinity().map(String::from_utf8_lossy), members }
+}
+
+/// The value of a row.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum Contents<'a> {
+    /// All columns, as an object in schema order.
+    Columns(RowRef<'a>),
+    /// Some columns, as an object in the given order.
+    Selected(Members<'a>),
+    /// The bytes of a plain map, as a base64 string.
+    Plain(Scalar<'a>),
+}
+
+/// Named values, serialized as an object in this order.
+pub struct Members<'a>(pub Vec<(&'a str, Scalar<'a>)>);
+
+impl Serialize for Members<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().copied())
+    }
+}
+
+/// Decodes the value of a plain map. Fails unless it is a base64 string.
+pub fn plain_value(json: &Value) -> Result<Vec<u8>> {
+    let refuse =
+        |message: String| Error::invalid(message).hint("a plain map's value is a JSON string of base64");
+    let text = json.as_str().ok_or_else(|| refuse("the value is not a string".to_owned()))?;
+    STANDARD.decode(text).map_err(|error| refuse(format!("the value is not base64: {error}")))
+}
+
+/// A stored row with its version and the lineage of its scores.
+#[derive(Serialize)]
+pub struct Stored<'a> {
+    version: RowVersion,
+    /// The row's value.
+    pub row: Contents<'a>,
+    lineage: Vec<Lineage<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
+}
+
+impl<'a> Stored<'a> {
+    /// Fails if the record was not packed by a schema of `map`.
+    pub fn of_record(map: &'a MapView, record: &'a Record) -> Result<Self> {
+        let row = match map.map.schema() {
+            Some(schema) => Contents::Columns(RowRef::trusted(schema, record.value())?),
+            None => Contents::Plain(Scalar::Bytes(record.value())),
+        };
+        let version = record.row_version();
+        let lineage = record.lineage().map(|from| {
+            let (binding, model) = names(map, from.binding);
+            let row_version = from.kept_from.unwrap_or(version);
+            Lineage { binding, model, model_version: from.model_version, row_version }
+        });
+        Ok(Stored { version, row, lineage: lineage.collect(), unscored: Unscored::of_record(map, record) })
+    }
+
+    /// Fails if the row is malformed.
+    pub fn of_row(stored: &'a Row) -> Result<Self> {
+        let row = if stored.is_plain() {
+            Contents::Plain(Scalar::Bytes(stored.bytes()))
+        } else {
+            Contents::Columns(stored.columns()?)
+        };
+        let lineage = stored.lineage.iter().map(|from| Lineage {
+            binding: Cow::Borrowed(&from.binding.name),
+            model: &from.binding.model,
+            model_version: from.model_version,
+            row_version: from.row_version,
+        });
+        let unscored = stored.unscored.iter().map(Unscored::from).collect();
+        Ok(Stored { version: stored.version, row, lineage: lineage.collect(), unscored })
+    }
+}
+
+/// The row before a write, with the lineage of its scores. `old` is null if there was none.
+#[derive(Default, Serialize)]
+pub struct Old<'a> {
+    old: Option<Contents<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    old_lineage: Vec<Lineage<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    old_unscored: Vec<Unscored<'a>>,
+}
+
+impl<'a> Old<'a> {
+    /// Fails as [`Stored::of_record`] does.
+    pub fn of_record(map: &'a MapView, record: Option<&'a Record>) -> Result<Self> {
+        record.map_or_else(|| Ok(Old::default()), |record| Stored::of_record(map, record).map(Old::new))
+    }
+
+    /// Fails as [`Stored::of_row`] does.
+    pub fn of_row(row: Option<&'a Row>) -> Result<Self> {
+        row.map_or_else(|| Ok(Old::default()), |row| Stored::of_row(row).map(Old::new))
+    }
+
+    fn new(stored: Stored<'a>) -> Self {
+        Old { old: Some(stored.row), old_lineage: stored.lineage, old_unscored: stored.unscored }
+    }
+}
+
+/// The result of a write that was applied.
+#[derive(Serialize)]
+pub struct Written<'a> {
+    version: Option<RowVersion>,
+    scores: Vec<Score<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    too_late: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    overwrote: bool,
+}
+
+impl<'a> Written<'a> {
+    /// Fails as [`Stored::of_record`] does.
+    pub fn of_outcome(map: &'a MapView, outcome: &'a Outcome) -> Result<Self> {
+        let (scores, unscored) = match &outcome.record {
+            Some(record) => (Score::of_record(map, record)?, Unscored::of_record(map, record)),
+            None => (Vec::new(), Vec::new()),
+        };
+        let Outcome { version, too_late, overwrote, .. } = *outcome;
+        Ok(Written { version, scores, unscored, too_late, overwrote })
+    }
+
+    /// The result of a put through the SDK.
+    pub fn of_put(put: &'a Put) -> Self {
+        Written {
+            version: Some(put.version),
+            scores: put.scores.iter().map(Score::from).collect(),
+            unscored: put.unscored.iter().map(Unscored::from).collect(),
+            too_late: put.too_late,
+            overwrote: put.overwrote,
+        }
+    }
+}
+
+/// The result of a put, and the row that it replaced.
+#[derive(Serialize)]
+pub struct Replaced<'a> {
+    /// The version and the scores of the new row.
+    #[serde(flatten)]
+    pub written: Written<'a>,
+    /// The previous row.
+    #[serde(flatten)]
+    pub old: Old<'a>,
+}
+
+/// A change of one row, as a subscription reports it.
+#[derive(Serialize)]
+pub struct Change<'a> {
+    partition: PartitionId,
+    version: RowVersion,
+    row: Option<Contents<'a>>,
+    lineage: Vec<Lineage<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unscored: Vec<Unscored<'a>>,
+    #[serde(flatten)]
+    old: Old<'a>,
+}
+
+impl<'a> Change<'a> {
+    /// `new` is `None` if the row was removed.
+    pub fn new(partition: PartitionId, version: RowVersion, new: Option<Stored<'a>>, old: Old<'a>) -> Self {
+        let (row, lineage, unscored) =
+            new.map(|new| (Some(new.row), new.lineage, new.unscored)).unwrap_or_default();
+        Change { partition, version, row, lineage, unscored, old }
+    }
+}
+
+/// The model version and the row version from which a binding computed its stored scores.
+#[derive(Serialize)]
+struct Lineage<'a> {
+    binding: Cow<'a, str>,
+    model: &'a str,
+    model_version: u32,
+    row_version: RowVersion,
+}
+
+/// The score columns of one binding; none if the binding was deleted.
+#[derive(Serialize)]
+struct Score<'a> {
+    binding: Cow<'a, str>,
+    model: &'a str,
+    model_version: u32,
+    values: Members<'a>,
+}
+
+impl<'a> Score<'a> {
+    fn of_record(map: &'a MapView, record: &'a Record) -> Result<Vec<Self>> {
+        let Some(schema) = map.map.schema() else { return Ok(Vec::new()) };
+        let row = RowRef::trusted(schema, record.value())?;
+        let scores = record.lineage().map(|from| {
+            let (binding, model) = names(map, from.binding);
+            let values = Members(score_values(schema, row, map, from.binding).collect());
+            Score { binding, model, model_version: from.model_version, values }
+        });
+        Ok(scores.collect())
+    }
+}
+
+impl<'a> From<&'a client::Score> for Score<'a> {
+    fn from(score: &'a client::Score) -> Self {
+        Score {
+            binding: Cow::Borrowed(&score.binding.name),
+            model: &score.binding.model,
+            model_version: score.model_version,
+            values: Members(score.values().collect()),
+        }
+    }
+}
+
+/// A binding whose scores are null, and the cause.
+#[derive(Serialize)]
+struct Unscored<'a> {
+    binding: &'a str,
+    columns: Vec<&'a str>,
+    cause: &'static str,
+    reason: &'a str,
+}
+
+impl<'a> Unscored<'a> {
+    fn of_record(map: &'a MapView, record: &'a Record) -> Vec<Self> {
+        let unscored = map.unscored(record).map(|unscored| Unscored {
+            binding: &unscored.binding.name,
+            columns: map.null_columns(unscored.binding, record).collect(),
+            cause: unscored.cause.name(),
+            reason: unscored.cause.reason(),
+        });
+        unscored.collect()
+    }
+}
+
+impl<'a> From<&'a client::Unscored> for Unscored<'a> {
+    fn from(unscored: &'a client::Unscored) -> Self {
+        Unscored {
+            binding: &unscored.binding,
+            columns: unscored.columns.iter().map(String::as_str).collect(),
+            cause: unscored.cause.name(),
+            reason: &unscored.reason,
+        }
+    }
+}
