@@ -13,7 +13,8 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ._values import EXACT_INTEGER, ZONE_HINT, Zone, normalize, to_tzinfo
+from . import _native
+from ._values import ZONE_HINT, Zone, normalize, to_tzinfo
 from .errors import InvalidError
 
 if TYPE_CHECKING:
@@ -57,9 +58,11 @@ class TypedColumn:
     def is_all_null(self) -> bool:
         return bool(self.array.null_count == len(self.array))
 
-    def has_large_integers(self) -> bool:
-        is_integer = pa.types.is_integer(self.array.type)
-        return is_integer and any(abs(end or 0) > EXACT_INTEGER for end in pc.min_max(self.array).as_py().values())
+    def largest_magnitude(self) -> int:
+        """Of its integers; 0 if it has none."""
+        if not pa.types.is_integer(self.array.type):
+            return 0
+        return int(max(abs(end or 0) for end in pc.min_max(self.array).as_py().values()))
 
     def encode(self, zone: Zone) -> InputColumn:
         if self.is_all_null():
@@ -101,24 +104,27 @@ class ObjectColumn:
             kinds = {kind for value in self.objects if (kind := _kind_of(value))}
         except ValueError as error:
             raise InvalidError(f"the column `{self.name}`: {error}") from None
-        if kinds == {"i64", "f64"}:
-            return "f64"
-        if len(kinds) > 1:
-            mixed = " and ".join(sorted(kinds)[:3])
-            raise InvalidError(f"the column `{self.name}` mixes {mixed}", "give it one type, with `astype`")
-        return next(iter(kinds), None)
+        return _native.column_kind(self.name, sorted(kinds))
 
     def is_all_null(self) -> bool:
         return self.kind() is None
 
-    def has_large_integers(self) -> bool:
-        return any(isinstance(each, int | np.integer) and abs(int(each)) > EXACT_INTEGER for each in self.objects)
+    def largest_magnitude(self) -> int:
+        """Of its integers; 0 if it has none."""
+        return max((abs(int(each)) for each in self.objects if isinstance(each, int | np.integer)), default=0)
 
     def encode(self, zone: Zone) -> InputColumn:
         return self.objects, zone
 
 
 Column = TypedColumn | ObjectColumn
+
+
+def feature_kind(column: Column, model_input: str) -> str:
+    """The grid's type for a column that a model reads as `model_input`."""
+    kind = column.kind()
+    integers = [min(column.largest_magnitude(), 2**63 - 1)] if kind == "i64" else []
+    return _native.feature_kind([kind] if kind else [], integers, model_input)
 
 
 def _localized(times: pa.Array, zone: tzinfo) -> pa.Array:

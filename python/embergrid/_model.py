@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from . import _native
-from ._columns import Column, to_table
+from ._columns import Column, feature_kind, to_table
 from ._frames import Frame, listed
 from ._labels import canonical_label
 from ._session import Session
@@ -112,7 +112,7 @@ class ModelVersion:
     async def feature_kinds(self, session: Session, columns: list[Column]) -> dict[str, str]:
         """The type for each feature's column. A prediction of no rows checks that the model takes them."""
         client = await session.client()
-        kinds = {column.name: self._kind(column) for column in columns}
+        kinds = {column.name: feature_kind(column, self.features[column.name]) for column in columns}
         while True:
             try:
                 # Binding a model does not take the grant to predict with it.
@@ -131,14 +131,6 @@ class ModelVersion:
                 if (text := next(named, None)) is None or kinds[text] == "str":
                     raise
                 kinds[text] = "str"
-
-    def _kind(self, column: Column) -> str:
-        takes = self.features[column.name]
-        kind = column.kind() or takes
-        if kind == "i64" and column.has_large_integers():
-            return kind
-        # Whole numbers in a sample do not promise whole numbers for ever.
-        return "f64" if takes in ("f32", "f64") and kind in ("i64", "f32") else kind
 
 
 def _canonical(selector: str) -> str:

@@ -7,6 +7,7 @@ mod bulk;
 mod client;
 mod columns;
 mod describe;
+mod inference;
 mod lineage;
 mod map;
 mod runtime;
@@ -22,6 +23,7 @@ mod _native {
     #[pymodule_export]
     use super::{
         client::{Client, connect},
+        inference::{column_kind, feature_kind},
         map::Map,
         runtime::{Call, Completions, Runtime, Task},
         subscription::Subscription,

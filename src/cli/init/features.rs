@@ -110,18 +110,12 @@ impl Features {
         let Some((input, at)) = self.reader(column) else {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
-        match input.text_categories.get(at).copied().flatten() {
+        let read_as = match input.text_categories.get(at).copied().flatten() {
             Some(true) => Kind::Str,
-            // Codes stand for whole numbers.
-            Some(false) if matches!(column.kind(), Kind::I64 | Kind::Bool) => column.kind(),
-            _ if input.kind == ElementKind::Str => Kind::Str,
-            // The map then refuses the fractions that the input would cut off.
-            _ if input.takes_integers() && column.kind() != Kind::Bool => Kind::I64,
-            _ if matches!(input.kind, ElementKind::F32 | ElementKind::F64) || column.kind() == Kind::Str => {
-                column.number_kind()
-            }
-            _ => column.kind(),
-        }
+            Some(false) if column.kind() == Kind::I64 => Kind::I64,
+            _ => input.kind.column_kind(),
+        };
+        column.values.text_feature_kind(read_as)
     }
 
     /// Whether a cell of the column may be empty.

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 use super::survey;
 use crate::rows::{Cells, Dialect, Records, VERSION, civil, is_stream, unreadable};
 use embergrid_base::{
-    row::{Column, Kind, Schema, schema_file::check_column},
+    row::{Column, Kind, Observed, Schema, schema_file::check_column},
     types::{Error, KeyKind, Result, TimeUnit, Timestamp, nearest},
 };
 use embergrid_core::catalog::ElementKind;
@@ -39,10 +39,8 @@ pub(super) enum Key {
 #[derive(Debug)]
 pub(super) struct Seen {
     pub(super) name: String,
-    bools: bool,
-    ints: bool,
-    floats: bool,
-    timestamps: bool,
+    /// The types of its cells.
+    pub(super) values: Observed,
     /// Whether its numbers are plausible times in the unit that the user gave.
     pub(super) is_epoch: bool,
     /// Whether a number is written as no number would be: it tells something apart, as a post code does.
@@ -170,9 +168,6 @@ fn chosen(columns: &[Seen], name: &str) -> Result<Key> {
     }
 }
 
-/// Up to here a float holds every whole number: 2^53.
-const LARGEST_EXACT: f64 = 9_007_199_254_740_992.0;
-
 /// The years 1990 to 2099: numbers outside of them are not taken for times.
 const USUAL_TIMES: Range<Timestamp> = Timestamp(631_152_000_000)..Timestamp(4_102_444_800_000);
 
@@ -242,10 +237,7 @@ impl Seen {
         let name = name.trim();
         Seen {
             name: name.to_owned(),
-            bools: true,
-            ints: true,
-            floats: true,
-            timestamps: true,
+            values: Observed::default(),
             is_epoch: false,
             is_identifier: false,
             empty: 0,
@@ -272,15 +264,20 @@ impl Seen {
             return;
         }
         self.filled += 1;
-        self.bools &= cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false");
-        self.ints = self.ints && cell.parse::<i64>().is_ok();
         self.is_identifier |= is_identifier(cell);
-        self.timestamps = self.timestamps && cells.is_time(cell);
         let Some(number) = cells.read(cell, Kind::F64).ok().and_then(|text| text.parse::<f64>().ok()) else {
-            self.floats = false;
+            self.values.add(match cell {
+                _ if cell.eq_ignore_ascii_case("true") || cell.eq_ignore_ascii_case("false") => Kind::Bool,
+                _ if cells.is_time(cell) => Kind::Timestamp,
+                _ => Kind::Str,
+            });
             self.first_text.get_or_insert_with(|| cell.to_owned());
             return;
         };
+        match cell.parse() {
+            Ok(integer) => self.values.add_integer(integer),
+            Err(_) => self.values.add(Kind::F64),
+        }
         self.numbers += 1;
         self.empty += u64::from(number.is_nan());
         self.fractions += u64::from(number.fract().abs() > 0.0);
@@ -296,7 +293,7 @@ impl Seen {
 
     /// Whether a few texts spoil a column of numbers.
     pub(super) fn is_mostly_numbers(&self) -> bool {
-        !self.floats && !self.is_identifier && self.numbers * 10 >= self.filled * 9
+        self.first_text.is_some() && !self.is_identifier && self.numbers * 10 >= self.filled * 9
     }
 
     /// Whether more than half of its numbers are not whole.
@@ -306,7 +303,7 @@ impl Seen {
 
     /// Whether it begins with a time that stays a text for want of a zone.
     pub(super) fn lacks_zone(&self) -> bool {
-        !self.timestamps && self.first_text.as_deref().and_then(civil).is_some()
+        self.kind() != Kind::Timestamp && self.first_text.as_deref().and_then(civil).is_some()
     }
 
     /// Whether no two rows have the same value; known only of a column that may be the key.
@@ -321,20 +318,12 @@ impl Seen {
 
     /// What the column holds, as far as the rows tell.
     pub(super) fn kind(&self) -> Kind {
-        match self.filled {
-            0 => Kind::Str,
-            _ if self.bools => Kind::Bool,
-            _ if self.is_identifier => Kind::Str,
-            _ if self.ints => Kind::I64,
-            _ if self.floats => Kind::F64,
-            _ if self.timestamps => Kind::Timestamp,
-            _ => Kind::Str,
-        }
+        if self.is_identifier { Kind::Str } else { self.values.text_kind() }
     }
 
     /// Whether a model can take the column for elements of that kind: any as text, as numbers those that hold nothing else.
     pub(super) fn fills(&self, element: ElementKind) -> bool {
-        element == ElementKind::Str || self.bools || self.floats
+        element == ElementKind::Str || self.first_text.is_none() || self.kind() == Kind::Bool
     }
 
     /// Like [`fills`](Self::fills), but less than half of the cells may be texts: the trial names their rows.
@@ -342,19 +331,8 @@ impl Seen {
         self.fills(element) || self.numbers * 2 > self.filled
     }
 
-    /// What the schema calls the column if a model reads it as a number.
-    pub(super) fn number_kind(&self) -> Kind {
-        let is_exact = |number: f64| number.abs() < LARGEST_EXACT || !number.is_finite();
-        match (self.filled, self.ints) {
-            (1.., _) if self.bools => Kind::Bool,
-            // A float would lose digits that other readers may want.
-            (_, true) if !(is_exact(self.min) && is_exact(self.max)) => Kind::I64,
-            _ => Kind::F64,
-        }
-    }
-
     fn key_kind(&self) -> KeyKind {
-        if self.ints && !self.is_identifier && self.words == 0 { KeyKind::I64 } else { KeyKind::Str }
+        if self.kind() == Kind::I64 && self.words == 0 { KeyKind::I64 } else { KeyKind::Str }
     }
 
     /// What the rows held, for a comment.

@@ -1,6 +1,6 @@
 //! Scores JSON rows with a deployed model, and stores nothing.
 //!
-//! The rows come without a schema: one is inferred from the model's inputs and each feature's first value.
+//! The rows come without a schema: one is inferred from the model's inputs and the values of each feature.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,12 +17,12 @@ use super::{
 };
 use crate::offload::offload;
 use embergrid_base::{
-    row::{Column, Kind, Schema, integer_f64, read_json},
+    row::{Column, Kind, Observed, Schema, read_json, special_float},
     types::{CategoryValues, Error, Result, SchemaId},
 };
 use embergrid_core::{
     binding::Score,
-    catalog::{ElementKind, InputSignature, ModelVersion},
+    catalog::{InputSignature, ModelVersion},
 };
 use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::reservation::{FREE_BYTES, charged};
@@ -71,64 +71,74 @@ fn pack(model: &ModelVersion, texts: &[&[u8]], memory: ReceiveShare) -> Result<P
     Ok(Packed { rows: texts.iter().enumerate().map(pack).collect::<Result<_>>()?, schema, memory })
 }
 
-/// The type of a feature, as far as the rows have told it.
+/// A feature of the model, and its values in the rows so far.
 struct Feature {
-    wanted: Kind,
-    found: Option<Kind>,
+    input: Kind,
+    values: Observed,
     /// The last row that named it.
     last_row: Option<usize>,
 }
 
-/// Every row has to name every feature: a misspelt one must not pass for a missing value.
+impl Feature {
+    fn new(input: &InputSignature, feature: usize) -> Self {
+        let categories = input.categories.get(feature).and_then(Option::as_ref);
+        let input = match categories.map(|categories| &categories.values) {
+            Some(CategoryValues::Texts(_)) => Kind::Str,
+            Some(CategoryValues::Integers(_)) => Kind::I64,
+            _ => input.kind.column_kind(),
+        };
+        Feature { input, values: Observed::default(), last_row: None }
+    }
+
+    /// Records the JSON text of a value.
+    fn add(&mut self, value: &str) {
+        match value.as_bytes().first() {
+            Some(b't' | b'f') => self.values.add(Kind::Bool),
+            Some(b'-' | b'0'..=b'9') => match value.parse() {
+                Ok(integer) => self.values.add_integer(integer),
+                Err(_) => self.values.add(Kind::F64),
+            },
+            Some(b'"') if self.input == Kind::Str => self.values.add(Kind::Str),
+            Some(b'"') if special_float(value.trim_matches('"')).is_some() => self.values.add(Kind::F64),
+            Some(b'[') => {
+                let len = serde_json::from_str::<Vec<IgnoredAny>>(value).map_or(0, |elements| elements.len());
+                self.values.add(Kind::Vector(len as u32));
+            }
+            // Null has no type. Anything else is refused when its row is packed.
+            _ => {}
+        }
+    }
+}
+
+/// Every row must name every feature, so that a misspelt name is not taken for a missing value.
 fn infer_schema(model: &ModelVersion, texts: &[&[u8]]) -> Result<Schema> {
     let features = model.inputs.iter().flat_map(|input| {
-        input.features.iter().enumerate().map(move |(at, name)| (name.as_str(), wanted(input, at)))
+        input.features.iter().enumerate().map(move |(at, name)| (name.as_str(), Feature::new(input, at)))
     });
-    let feature = |wanted| Feature { wanted, found: None, last_row: None };
-    let mut features: BTreeMap<&str, Feature> =
-        features.map(|(name, wanted)| (name, feature(wanted))).collect();
+    let mut features: BTreeMap<&str, Feature> = features.collect();
     for (at, text) in texts.iter().enumerate() {
         let read = for_each_member(text, |name, value| {
-            if let Some(Feature { wanted, found, last_row }) = features.get_mut(name) {
-                // A column of floats refuses an integer that it would round.
-                let is_inexact = value.get().parse().is_ok_and(|integer: i64| integer_f64(integer).is_none());
-                *found = if is_inexact {
-                    Some(Kind::I64)
-                } else {
-                    found.or_else(|| kind_of(value.get(), *wanted))
-                };
-                *last_row = Some(at);
+            if let Some(feature) = features.get_mut(name) {
+                feature.add(value.get());
+                feature.last_row = Some(at);
             }
         });
         read.map_err(|error| Error::invalid(format!("row {at} is not a JSON object: {error}")))?;
-        if let Some((name, _)) = features.iter().find(|(_, feature)| feature.last_row != Some(at)) {
-            return Err(Error::invalid(format!("row {at} lacks the feature `{name}`"))
-                .hint("write null for a missing value"));
+        for (name, feature) in &features {
+            if feature.last_row != Some(at) {
+                return Err(Error::invalid(format!("row {at} lacks the feature `{name}`"))
+                    .hint("write null for a missing value"));
+            }
+            feature
+                .values
+                .kind()
+                .map_err(|error| error.within(format_args!("row {at}: the feature `{name}`")))?;
         }
     }
-    let columns = features.into_iter().map(|(name, it)| Column::new(name, it.found.unwrap_or(it.wanted)));
-    Schema::new(SchemaId(0), columns.map(Column::nullable).collect())
-}
-
-/// The type of column that the model takes for a feature.
-fn wanted(input: &InputSignature, feature: usize) -> Kind {
-    let categories = input.categories.get(feature).and_then(Option::as_ref);
-    match (categories.map(|categories| &categories.values), input.kind) {
-        (Some(CategoryValues::Texts(_)), _) | (None, ElementKind::Str) => Kind::Str,
-        (Some(CategoryValues::Integers(_)), _) | (None, ElementKind::I32 | ElementKind::I64) => Kind::I64,
-        _ => Kind::F64,
-    }
-}
-
-/// The type of column for a JSON value; none for null.
-fn kind_of(value: &str, wanted: Kind) -> Option<Kind> {
-    match value.as_bytes().first()? {
-        b'n' => None,
-        b't' | b'f' => Some(Kind::Bool),
-        b'[' => Some(Kind::Vector(serde_json::from_str::<Vec<IgnoredAny>>(value).ok()?.len() as u32)),
-        b'-' | b'0'..=b'9' if wanted == Kind::Str => Some(Kind::I64),
-        _ => Some(wanted),
-    }
+    let columns = features
+        .into_iter()
+        .map(|(name, it)| Ok(Column::new(name, it.values.feature_kind(it.input)?).nullable()));
+    Schema::new(SchemaId(0), columns.collect::<Result<_>>()?)
 }
 
 /// The outputs of one row, by name.
