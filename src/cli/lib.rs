@@ -32,6 +32,7 @@ pub mod payments;
 #[cfg(test)]
 mod reference;
 mod restore;
+mod row_table;
 mod row_text;
 mod rows;
 mod running;

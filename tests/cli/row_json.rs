@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::value::RawValue;
 
-use crate::process::Node;
+use crate::process::{Node, run};
 
 const SCHEMA: &str = r#"
 format = 1
@@ -68,6 +68,11 @@ fn every_interface_writes_a_row_alike() {
     assert_eq!(cli(&["map", "get", "m", KEY, "--affinity", "card-17"]), stored);
     assert_eq!(cli(&["map", "query", "m", "--where", "flag"]), stored);
     assert_eq!(http_get(&node, "rows?where=flag"), format!(r#"{{"rows":[{stored}]}}"#));
+
+    // A pipe gets JSON without `--json`, too.
+    let piped =
+        run(&["--addr", &node.address, "map", "query", "m", "--where", "flag", "--columns", "single,id,big"]);
+    assert_eq!(members(&piped.stdout)["row"], r#"{"single":0.1,"big":-9223372036854775807}"#);
 
     let exported = cli(&["map", "export", "m"]);
     assert!(exported.contains(ROW.trim_matches(['{', '}'])), "{exported}");

@@ -1,33 +1,202 @@
 //! `embergrid map query`
 
+use std::io::{self, IsTerminal, Write};
+
 use clap::Args;
+use console::Term;
 
-use crate::{context::Context, failure::Result, shape};
+use crate::{
+    context::Context,
+    failure::Result,
+    output::Output,
+    row_table::{Cell, RowTable},
+};
+use embergrid_base::{
+    row::{RowRef, Scalar, Schema},
+    types::{self, Key},
+};
+use embergrid_client::{Description, Row, Rows};
+use embergrid_service::row_json::{Contents, Members, Stored, keyed};
 
-/// Print the rows that match a predicate, one a line.
+/// The name of the key in every map, besides the name that its schema may give it.
+const KEY: &str = "__key";
+
+/// Print the rows that match a condition.
+///
+/// A terminal gets a table: the key, the scores, and as many other columns as fit. Long values are truncated. A pipe or a file
+/// gets one JSON object per row, with all values and the lineage of the scores, as does `--json`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  embergrid map query screening --where \"malignant > 0.9\" --limit 5")]
+#[command(
+    after_help = "Example:\n  embergrid map query screening --where \"malignant > 0.9\" --columns malignant,mean_radius --limit 5"
+)]
 pub(super) struct Query {
     /// The map's name.
     map: String,
     /// An SQL condition over the columns and `__key`.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: String,
+    /// Print only these columns, in this order. The key is always printed.
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    columns: Vec<String>,
     /// Stop after this many rows.
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
 }
 
+/// A column of the output.
+#[derive(Debug, PartialEq)]
+enum Field {
+    Key,
+    /// Looked up by name in each row: the schema may gain columns during the query.
+    Column(String),
+    /// The bytes of a plain map.
+    Value,
+}
+
 impl Query {
     pub(super) async fn run(self, context: &Context) -> Result {
         let map = context.map(&self.map).await?;
-        let mut rows = map.query(&self.predicate, self.limit).await?;
-        while let Some((key, row)) = rows.next().await? {
-            let object = shape::stored(&key, &row, map.description().schema.is_none())?;
-            context
-                .output
-                .answer(&object, format_args!("{key} {}{}", object["row"], shape::origins(&row)))?;
+        let description = map.description();
+        let selected = match self.columns.as_slice() {
+            [] => None,
+            names => Some(select(description.require_schema()?, key_name(&description), names)?),
+        };
+        let rows = map.query(&self.predicate, self.limit).await?;
+        if context.output.json() || !io::stdout().is_terminal() {
+            return print_json(rows, selected.as_deref()).await;
         }
-        Ok(())
+        let terminal_width = Term::stdout().size_checked().map(|(_, width)| usize::from(width));
+        // Columns that the user has named are never hidden.
+        let max_width = terminal_width.filter(|_| selected.is_none()).unwrap_or(usize::MAX);
+        let fields = selected.unwrap_or_else(|| default_fields(description.schema.as_deref()));
+        let heading = fields.iter().map(|field| field.heading(key_name(&description))).collect();
+        print_table(context.output, rows, &fields, RowTable::new(heading, max_width)).await
+    }
+}
+
+fn key_name(map: &Description) -> &str {
+    map.key_name.as_deref().unwrap_or(KEY)
+}
+
+/// The key, the scores, and then the other columns.
+fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
+    let Some(schema) = schema else { return vec![Field::Key, Field::Value] };
+    let mut columns: Vec<_> = schema.columns().iter().collect();
+    columns.sort_by_key(|column| !column.is_score);
+    [Field::Key].into_iter().chain(columns.iter().map(|column| Field::Column(column.name.clone()))).collect()
+}
+
+/// Resolves `--columns`. The key comes first unless it is named. Fails for an unknown column, with the nearest name.
+fn select(schema: &Schema, key_name: &str, names: &[String]) -> types::Result<Vec<Field>> {
+    let mut fields = Vec::new();
+    for name in names {
+        let field = match schema.require(name) {
+            Ok(_) => Field::Column(name.clone()),
+            Err(_) if name == key_name || name == KEY => Field::Key,
+            Err(unknown) => return Err(unknown.within("--columns")),
+        };
+        if !fields.contains(&field) {
+            fields.push(field);
+        }
+    }
+    if !fields.contains(&Field::Key) {
+        fields.insert(0, Field::Key);
+    }
+    Ok(fields)
+}
+
+impl Field {
+    fn heading(&self, key_name: &str) -> Cell {
+        Cell::label(match self {
+            Field::Key => key_name,
+            Field::Column(name) => name,
+            Field::Value => "value",
+        })
+    }
+}
+
+fn column<'a>(row: RowRef<'a>, name: &str) -> Scalar<'a> {
+    row.schema().column(name).map_or(Scalar::Null, |at| row.value(at))
+}
+
+async fn print_json(mut rows: Rows, selected: Option<&[Field]>) -> Result {
+    while let Some((key, row)) = rows.next().await? {
+        let mut stored = Stored::of_row(&row)?;
+        if let (Some(fields), &Contents::Columns(values)) = (selected, &stored.row) {
+            let members = fields.iter().filter_map(|field| match field {
+                Field::Column(name) => Some((name.as_str(), column(values, name))),
+                Field::Key | Field::Value => None,
+            });
+            stored.row = Contents::Selected(Members(members.collect()));
+        }
+        Output::new(true).answer(&keyed(&key, stored), "")?;
+    }
+    Ok(())
+}
+
+async fn print_table(output: Output, mut rows: Rows, fields: &[Field], mut table: RowTable) -> Result {
+    let print = |lines: Vec<String>| lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"));
+    while let Some((key, row)) = rows.next().await? {
+        print(table.push(cells(fields, &key, &row)?))?;
+    }
+    print(table.flush())?;
+    if let hidden @ 1.. = table.hidden_columns() {
+        output.note(format_args!(
+            "{hidden} of {} columns hidden: choose with `--columns`, or see all with `--json`",
+            fields.len()
+        ));
+    }
+    Ok(())
+}
+
+fn cells(fields: &[Field], key: &Key, row: &Row) -> Result<Vec<Cell>> {
+    let values = (!row.is_plain()).then(|| row.columns()).transpose()?;
+    let cells = fields.iter().map(|field| match field {
+        Field::Key => Cell::label(&key.to_string()),
+        Field::Column(name) => Cell::value(values.map_or(Scalar::Null, |values| column(values, name))),
+        Field::Value => Cell::value(Scalar::Bytes(row.bytes())),
+    });
+    Ok(cells.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use embergrid_base::{
+        row::{Column, Kind},
+        types::SchemaId,
+    };
+
+    use super::*;
+
+    fn schema() -> Schema {
+        let columns = vec![
+            Column::new("amount", Kind::F64),
+            Column::new("city", Kind::Str),
+            Column::score("fraud", Kind::F32),
+        ];
+        Schema::new(SchemaId(1), columns).unwrap()
+    }
+
+    fn named(name: &str) -> Field {
+        Field::Column(name.to_owned())
+    }
+
+    #[test]
+    fn the_key_and_the_scores_come_first() {
+        assert_eq!(
+            default_fields(Some(&schema())),
+            [Field::Key, named("fraud"), named("amount"), named("city")]
+        );
+        assert_eq!(default_fields(None), [Field::Key, Field::Value]);
+    }
+
+    #[test]
+    fn columns_are_selected_in_the_given_order() {
+        let chosen =
+            |names: &str| select(&schema(), "id", &names.split(',').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(chosen("city,amount,city").unwrap(), [Field::Key, named("city"), named("amount")]);
+        assert_eq!(chosen("fraud,id").unwrap(), [named("fraud"), Field::Key]);
+        let refusal = chosen("amuont").unwrap_err().to_string();
+        assert_eq!(refusal, "--columns: there is no column `amuont` (did you mean `amount`?)");
     }
 }
