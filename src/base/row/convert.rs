@@ -51,7 +51,7 @@ pub(super) fn narrow(number: f64) -> Option<f32> {
 }
 
 /// The 64-bit float that equals an integer of up to 64 bits, signed or not.
-pub fn integer_f64(integer: impl Into<i128>) -> Option<f64> {
+fn integer_f64(integer: impl Into<i128>) -> Option<f64> {
     let integer = integer.into();
     is_exact(integer, f64::MANTISSA_DIGITS).then_some(integer as f64)
 }

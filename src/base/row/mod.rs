@@ -41,7 +41,6 @@ pub use affinity::{require_affinity, with_affinity};
 pub use builder::Builder;
 pub use bulk::{EmptyKeys, require_inputs};
 pub use column::Column;
-pub use convert::integer_f64;
 pub use de::from_row;
 pub use event_order::{EventOrder, SortKey, event_order};
 pub use expiry::Expiry;
