@@ -1,8 +1,8 @@
-//! Columns under a heading, for people.
+//! Plain-text tables for short listings. Query results use [`row_table`](super::row_table), which streams.
 
 use std::fmt;
 
-/// Rows of cells under a heading; as wide as its widest cells.
+/// A table whose columns are as wide as their widest cell.
 #[derive(Debug)]
 pub(super) struct Table {
     heading: Vec<&'static str>,

@@ -1,4 +1,4 @@
-//! What there is of a model and its map already: in the folder that `init` writes to, and in the cluster.
+//! Earlier versions of the model and its map, in the output directory and in the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::folder::ALIAS;
+use super::output_dir::ALIAS;
 use crate::context::{Context, read_text};
 use embergrid_base::{
     row::{
@@ -19,10 +19,10 @@ use embergrid_base::{
 use embergrid_client::wire::v1::OutputDescription;
 use embergrid_core::catalog::{BindingFile, Manifest, OutputRole, OutputSignature};
 
-/// `init` needs no cluster, and does not wait long for one.
-const ASK_WITHIN: Duration = Duration::from_secs(2);
+/// The timeout for the cluster's answer. `init` also works without a cluster.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a new version has to fit.
+/// The definitions that a new version must be compatible with.
 #[derive(Debug, Default)]
 pub(super) struct Existing {
     /// The highest version so far; 0 if there is none.
@@ -53,7 +53,7 @@ pub(super) struct Document {
 }
 
 impl Existing {
-    /// Reads the latest schema and binding of a map in a folder.
+    /// Reads the latest schema and binding of a map from the output directory.
     pub(super) fn of_map(out: &Path, map: &str) -> Result<Self> {
         let (schema, binding) = (latest(out, map, "schema.toml")?, latest(out, map, "binding.toml")?);
         let map = schema
@@ -70,10 +70,10 @@ impl Existing {
         Ok(self.binding.as_ref().map(parse).transpose()?.map(|binding| binding.model.name))
     }
 
-    /// Adds the versions in a model's folder.
-    pub(super) fn read_versions(&mut self, folder: &Path) -> Result<()> {
-        self.version = names(folder).filter_map(|name| name.parse().ok()).max().unwrap_or(0);
-        let path = folder.join(self.version.to_string()).join("manifest.toml");
+    /// Reads the latest version in a model's directory.
+    pub(super) fn read_versions(&mut self, dir: &Path) -> Result<()> {
+        self.version = names(dir).filter_map(|name| name.parse().ok()).max().unwrap_or(0);
+        let path = dir.join(self.version.to_string()).join("manifest.toml");
         if path.exists() {
             let manifest = Manifest::parse(&path.to_string_lossy(), &read_text(&path)?)?;
             self.features = manifest.inputs.into_iter().flat_map(|input| input.features).collect();
@@ -81,14 +81,14 @@ impl Existing {
         Ok(())
     }
 
-    /// Adds what the cluster has, as far as it answers and shows it to this user.
+    /// Adds the cluster's definitions. Those that are unreachable or hidden from this user are ignored.
     pub(super) fn ask_cluster(&mut self, context: &Context, map: &str, model: &str) {
         let alias = format!("{model}@{ALIAS}");
         let asking = async {
             let client = context.connect().await.ok()?;
             Some((client.describe(map).await, client.model(model).await, client.bindings().await))
         };
-        let answer = context.block_on(async { Ok(tokio::time::timeout(ASK_WITHIN, asking).await) });
+        let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
         let bindings = bindings.unwrap_or_default();
         let replaced = bindings.iter().find(|it| it.name == map && it.map == map && it.model == model);
@@ -119,8 +119,8 @@ impl Existing {
         self.version = self.version.max(model.next_version.saturating_sub(1));
     }
 
-    /// Whether `outputs` have what the cluster's version gives, under its standard names and for the same classes. Probabilities will
-    /// do without the predicted class.
+    /// Whether `outputs` cover those of the cluster's version, with the same standard names and classes. The predicted class
+    /// is optional if there are probabilities.
     pub(super) fn is_matched_by(&self, outputs: &[OutputSignature]) -> bool {
         let has_probabilities = outputs.iter().any(|output| output.role == OutputRole::Probabilities);
         let is_optional = |old: &OutputDescription| {
@@ -136,7 +136,7 @@ impl Existing {
         self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
-    /// Whether the map has the column, be it one that the grid adds for rolling features.
+    /// Whether the map has the column, including those that the grid adds for rolling features.
     pub(super) fn has_column(&self, name: &str) -> bool {
         let Some(map) = &self.map else { return false };
         let mut features = map.rolling.iter().flat_map(|rolling| &rolling.features);
@@ -159,11 +159,7 @@ fn latest(out: &Path, stem: &str, ending: &str) -> Result<Option<Document>> {
     Ok(Some(Document { text: read_text(&path)?, path, is_new: false }))
 }
 
-/// None if there is no such folder.
-fn names(folder: &Path) -> impl Iterator<Item = String> {
-    fs::read_dir(folder)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok())
+/// The names of a directory's entries; empty if it cannot be read.
+fn names(dir: &Path) -> impl Iterator<Item = String> {
+    fs::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok())
 }

@@ -1,8 +1,8 @@
-//! Which columns feed which inputs of the model.
+//! Assigns the columns of the sample to the inputs of the model.
 
 use super::{
     matching::{are_texts, by_list, by_port, numbered, trained_column},
-    table::{Seen, Table},
+    table::{ColumnStats, Table},
 };
 use embergrid_base::{
     row::{Kind, Schema},
@@ -12,7 +12,7 @@ use embergrid_core::catalog::{ElementKind, InputFile, Manifest, NullPolicy};
 use embergrid_engine::{Format, Missing, Model, Port};
 use embergrid_node::scoring::{element_kind, kind_of};
 
-/// Which columns feed which inputs of the model.
+/// The columns of each model input.
 #[derive(Debug)]
 pub(super) struct Features {
     pub(super) inputs: Vec<Input>,
@@ -22,30 +22,30 @@ pub(super) struct Features {
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Input {
-    /// The graph's name.
+    /// The input's name in the graph.
     pub(super) name: String,
     pub(super) kind: ElementKind,
     /// Columns in tensor order.
     pub(super) columns: Vec<String>,
     pub(super) found: Found,
-    /// By column: whether its values are texts that the model knows by codes; none if it has no categories.
+    /// For each column, whether its categories are strings (or else integers); `None` if it has no categories.
     text_categories: Vec<Option<bool>>,
-    /// Whether a missing number is passed on: the model knows them, or the file has some.
+    /// Whether null is passed to the model as NaN: the model supports it, or the file has empty cells.
     passes_missing: bool,
-    /// The text that stands for a missing one.
+    /// The string that replaces a missing value.
     pub(super) missing: Option<String>,
 }
 
-/// What a model's file says beside its ports.
+/// Training metadata from the model file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Trained<'a> {
     /// The columns of its inputs in order, if the file or the user names them.
     pub(super) columns: &'a [String],
-    /// What it knows of their categories.
+    /// The categories of each column, if known.
     pub(super) categories: &'a [Option<Categories>],
-    /// Columns with its own predictions, which are no features.
+    /// The columns of `--expect`, which are not features.
     pub(super) expected: &'a [String],
-    /// By input: the value that it takes for a missing one.
+    /// The placeholder for a missing value, for each input.
     pub(super) missing: &'a [Option<Missing>],
 }
 
@@ -61,16 +61,16 @@ impl<'a> Trained<'a> {
     }
 }
 
-/// How the columns of an input were found.
+/// The rule that matched columns to an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     /// The input is named like the column.
     ByName,
-    /// The file has as many numbers as the model takes.
+    /// The file has exactly as many numeric columns as the model takes.
     ByOrder,
-    /// The file has more numbers than the model takes: these came first, or are not named like a target.
+    /// The file has more: these are the first that are not named like a label.
     First,
-    /// The version before takes them.
+    /// They are the features of the previous version.
     Inherited,
 }
 
@@ -90,23 +90,25 @@ impl Features {
                 None => {}
             }
         }
-        inputs.iter().try_for_each(|input| input.refuse_fractions(table, Seen::is_mostly_fractions))?;
+        inputs
+            .iter()
+            .try_for_each(|input| input.refuse_fractions(table, ColumnStats::is_mostly_fractions))?;
         let key = table.key.name();
         let reads_key = inputs.iter().any(|input| input.columns.iter().any(|column| column == key));
         Ok(Features { inputs, key: reads_key.then(|| key.to_owned()) })
     }
 
-    /// Refuses even one fraction for an input of integers if the map has the column as floats already: it would be cut off.
+    /// Refuses any fraction for an integer input if the map already stores the column as floats: it would be truncated.
     pub(super) fn check_existing(&self, table: &Table, schema: &Schema) -> Result<()> {
-        let is_cut = |seen: &Seen| {
+        let is_cut = |seen: &ColumnStats| {
             seen.fractions > 0
                 && schema.named(&seen.name).is_some_and(|column| matches!(column.kind, Kind::F32 | Kind::F64))
         };
         self.inputs.iter().try_for_each(|input| input.refuse_fractions(table, is_cut))
     }
 
-    /// What the schema says of a column: what the model reads it as, whatever the sample happens to hold.
-    pub(super) fn kind_of(&self, column: &Seen) -> Kind {
+    /// The type of a column in the schema. The model's input takes precedence over the sample.
+    pub(super) fn kind_of(&self, column: &ColumnStats) -> Kind {
         let Some((input, at)) = self.reader(column) else {
             return if column.is_epoch { Kind::Timestamp } else { column.kind() };
         };
@@ -119,15 +121,15 @@ impl Features {
     }
 
     /// Whether a cell of the column may be empty.
-    pub(super) fn is_nullable(&self, column: &Seen) -> bool {
+    pub(super) fn is_nullable(&self, column: &ColumnStats) -> bool {
         let takes_null = |(input, _): (&Input, _)| input.passes_missing || input.missing.is_some();
         column.empty > 0 || self.reader(column).is_none_or(takes_null)
     }
 
-    /// The input that reads a column, and the column's place in it.
-    fn reader(&self, column: &Seen) -> Option<(&Input, usize)> {
-        let place = |input: &Input| input.columns.iter().position(|name| *name == column.name);
-        self.inputs.iter().find_map(|input| Some((input, place(input)?)))
+    /// The input that reads a column, and the column's index in it.
+    fn reader(&self, column: &ColumnStats) -> Option<(&Input, usize)> {
+        let index = |input: &Input| input.columns.iter().position(|name| *name == column.name);
+        self.inputs.iter().find_map(|input| Some((input, index(input)?)))
     }
 
     /// Columns in which one of the words for a missing value is a category of the model.
@@ -142,7 +144,7 @@ impl Features {
         self.inputs.iter().flat_map(|input| input.columns.clone()).collect()
     }
 
-    /// Marks the columns as taken over from the version before.
+    /// Marks the columns as inherited from the previous version.
     pub(super) fn inherited(mut self) -> Self {
         self.inputs.iter_mut().for_each(|input| input.found = Found::Inherited);
         self
@@ -153,7 +155,7 @@ impl Features {
         self.inputs.iter().any(|input| input.found != Found::ByName)
     }
 
-    /// The manifest that says so, without what the outputs are called.
+    /// A manifest with these inputs and no outputs.
     pub(super) fn manifest(&self, name: &str, format: Format) -> Manifest {
         let inputs = self.inputs.iter().map(|input| InputFile {
             name: input.name.clone(),
@@ -177,7 +179,7 @@ impl Features {
 }
 
 impl Input {
-    pub(super) fn new(port: &Port, kind: ElementKind, columns: &[&Seen], found: Found) -> Self {
+    pub(super) fn new(port: &Port, kind: ElementKind, columns: &[&ColumnStats], found: Found) -> Self {
         let is_float = matches!(kind, ElementKind::F32 | ElementKind::F64);
         let has_nulls = columns.iter().any(|column| column.empty > 0);
         Input {
@@ -200,7 +202,8 @@ impl Input {
     ) -> Result<Self> {
         let categories = |at: usize| trained.categories.get(at).and_then(Option::as_ref);
         let column = |(at, name): (usize, &String)| trained_column(name, kind, categories(at), table);
-        let columns = trained.columns.iter().enumerate().map(column).collect::<Result<Vec<&Seen>>>()?;
+        let columns =
+            trained.columns.iter().enumerate().map(column).collect::<Result<Vec<&ColumnStats>>>()?;
         let text_categories = trained
             .categories
             .iter()
@@ -209,7 +212,7 @@ impl Input {
         Ok(Input { text_categories, ..Input::new(port, kind, &columns, Found::ByName) })
     }
 
-    /// Null becomes NaN where the model or the rows know missing numbers.
+    /// The null policy for the manifest.
     pub(super) fn null(&self) -> NullPolicy {
         if self.passes_missing { NullPolicy::Nan } else { NullPolicy::Reject }
     }
@@ -219,14 +222,14 @@ impl Input {
     }
 
     /// Refuses the columns that `has_fractions` picks, if this input takes integers.
-    fn refuse_fractions(&self, table: &Table, has_fractions: impl Fn(&Seen) -> bool) -> Result<()> {
-        let is_cut = |column: &&Seen| has_fractions(column) && self.columns.contains(&column.name);
+    fn refuse_fractions(&self, table: &Table, has_fractions: impl Fn(&ColumnStats) -> bool) -> Result<()> {
+        let is_cut = |column: &&ColumnStats| has_fractions(column) && self.columns.contains(&column.name);
         if let Some(column) = table.columns.iter().find(is_cut).filter(|_| self.takes_integers()) {
             return Err(Error::invalid(format!(
-                "the column `{}` has fractions, and the input `{}` takes whole numbers",
+                "the column `{}` has fractions, but the input `{}` takes integers",
                 column.name, self.name
             ))
-            .hint("export the model with an input of floats, or round the column as its training did"));
+            .hint("export the model with a float input, or round the column as in training"));
         }
         Ok(())
     }

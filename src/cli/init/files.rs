@@ -1,4 +1,4 @@
-//! The texts of the files that `init` writes.
+//! Renders the schema, the manifest and the binding.
 
 use std::{
     fmt::Write as _,
@@ -16,7 +16,7 @@ use embergrid_core::catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;
 
-/// Everything that the files say.
+/// The inputs from which the files are rendered.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sketch<'a> {
     pub(super) map: &'a str,
@@ -24,7 +24,7 @@ pub(super) struct Sketch<'a> {
     pub(super) model_bytes: &'a [u8],
     pub(super) format: Format,
     pub(super) rows: &'a Path,
-    /// The folder that is written to.
+    /// The output directory.
     pub(super) out: &'a Path,
     pub(super) table: &'a Table,
     pub(super) features: &'a Features,
@@ -37,13 +37,13 @@ impl Sketch<'_> {
         self.existing.version.saturating_add(1)
     }
 
-    /// `STEM.ENDING` in the folder, or `STEM.vN.ENDING` if that is taken.
+    /// `STEM.ENDING` in the output directory, or `STEM.vN.ENDING` if that is taken.
     pub(super) fn path(&self, stem: &str, ending: &str) -> PathBuf {
         let first = self.out.join(format!("{stem}.{ending}"));
         if first.exists() { self.out.join(format!("{stem}.v{}.{ending}", self.version())) } else { first }
     }
 
-    /// The schema file that is there, unless it lacks columns of the rows or stored `scores`.
+    /// The existing schema file, or a new one if that lacks a column of the sample or a stored score.
     pub(super) fn schema(&self, scores: &[Score]) -> Document {
         let stored = scores.iter().filter(|score| score.stored).map(|score| &score.name);
         let mut names = self.table.columns.iter().map(|column| &column.name).chain(stored);
@@ -55,7 +55,7 @@ impl Sketch<'_> {
         })
     }
 
-    /// Appends the columns, or the scores, that the map has already: they cannot change.
+    /// Appends the columns, or the scores, that the map already has, unchanged.
     fn existing_columns(&self, text: &mut String, are_scores: bool) {
         let columns =
             self.existing.map.iter().flat_map(|map| &map.schema).flat_map(|schema| schema.columns());
@@ -91,18 +91,16 @@ impl Sketch<'_> {
         let map = self.existing.map.as_ref();
         let table = self.table;
         let mut text = format!(
-            "# The map `{}`, after {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
+            "# The map `{}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
              format = 1\nmap = {}\nkind = \"feature\"\n",
             self.map,
             table.rows,
             self.rows.display(),
             literal(self.map)
         );
-        if table.key.is_made_up() {
-            let _ = writeln!(
-                text,
-                "# No column of the file tells its rows apart: a copy in this folder numbers them."
-            );
+        if table.key.is_generated() {
+            let _ =
+                writeln!(text, "# The file has no key column: a copy in this directory numbers its rows.");
         }
         text.push_str(&self.key_line());
         text.extend(map.map(|map| map.expiry.to_toml()));
@@ -134,8 +132,8 @@ impl Sketch<'_> {
 
     pub(super) fn manifest(&self) -> String {
         let mut text = format!(
-            "# How the model is fed and what its outputs are called.\n\
-             format = 1\nname = {}\nversion = {} # equals the folder; never reused\nfile = \"{}\"\nkind = \"{}\"\n",
+            "# The model's inputs and the names of its outputs.\n\
+             format = 1\nname = {}\nversion = {} # equals the directory's name; never reused\nfile = \"{}\"\nkind = \"{}\"\n",
             literal(self.model),
             self.version(),
             self.format.file(self.model_bytes),
@@ -219,7 +217,7 @@ fn manifest_input(text: &mut String, input: &Input) {
     match input.found {
         Found::ByName => {}
         Found::Inherited => text.push_str(
-            "# GUESSED: the model does not name its features, so these are those of the version before.\n",
+            "# GUESSED: the model does not name its features, so these are those of the previous version.\n",
         ),
         Found::ByOrder => text.push_str(
             "# GUESSED: the model does not name its features, so these are the file's columns in order.\n\
@@ -243,13 +241,9 @@ fn manifest_input(text: &mut String, input: &Input) {
     if input.null() == NullPolicy::Nan {
         text.push_str("null = \"nan\" # a missing value is passed on; \"reject\" would refuse such rows\n");
     } else if let Some(missing) = &input.missing {
-        let _ = writeln!(
-            text,
-            "missing = {} # the category that the model has for a missing text",
-            literal(missing)
-        );
+        let _ = writeln!(text, "missing = {} # the model's category for a missing value", literal(missing));
     } else {
-        text.push_str("null = \"reject\" # or \"nan\", where the model knows missing values\n");
+        text.push_str("null = \"reject\" # or \"nan\", if the model supports missing values\n");
     }
 }
 

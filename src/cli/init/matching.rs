@@ -3,14 +3,14 @@
 use super::{
     features::{Found, Input, Trained},
     order,
-    table::{Seen, Table},
+    table::{ColumnStats, Table},
 };
 use embergrid_base::types::{Categories, CategoryValues, Error, Result, nearest};
 use embergrid_core::catalog::ElementKind;
 use embergrid_engine::{Dim, Port};
 use embergrid_node::scoring::find_feature;
 
-/// The names that pandas, XGBoost or LightGBM make up for the columns of a matrix, if the file has them all.
+/// The names that pandas, XGBoost or LightGBM generate for the columns of a matrix, if the file has them all.
 pub(super) fn numbered(table: &Table, ports: &[Port]) -> Option<Vec<String>> {
     let [port] = ports else { return None };
     let known = |name: String| table.columns.iter().any(|column| column.name == name).then_some(name);
@@ -50,18 +50,18 @@ pub(super) fn by_port(
     kinds: Vec<ElementKind>,
     expected: &[String],
 ) -> Result<Vec<Input>> {
-    let mut free: Vec<&Seen> =
+    let mut free: Vec<&ColumnStats> =
         table.columns.iter().filter(|column| !expected.contains(&column.name)).collect();
     let mut named = Vec::new();
     for (port, kind) in ports.iter().zip(&kinds) {
         named.push(take_named(&mut free, table, port, *kind)?);
     }
-    // Where names mean something, an input without a column must not take whatever is left: that may be the label.
+    // If other inputs matched by name, an unmatched one must not take a leftover column: it may be the label.
     let nameless = ports.iter().zip(&named).find(|(port, named)| named.is_none() && width(port) == Some(1));
     if let Some((port, _)) = nameless.filter(|_| named.iter().any(Option::is_some)) {
         return Err(no_column(&format!("the model takes `{}`, which is", port.name), &port.name, table));
     }
-    // Elements of the inputs that no column is named like.
+    // The total width of the inputs that did not match by name.
     let open = |texts: bool| -> Option<usize> {
         let all = ports.iter().zip(&kinds).zip(&named);
         let open = all.filter(|((_, kind), named)| named.is_none() && (**kind == ElementKind::Str) == texts);
@@ -75,19 +75,20 @@ pub(super) fn by_port(
             return Input::new(port, kind, &[column], Found::ByName);
         }
         let (left, found) = if kind == ElementKind::Str { &mut texts } else { &mut numbers };
-        let taken: Vec<&Seen> = left.drain(..width(port).unwrap_or(usize::MAX).min(left.len())).collect();
+        let taken: Vec<&ColumnStats> =
+            left.drain(..width(port).unwrap_or(usize::MAX).min(left.len())).collect();
         Input::new(port, kind, &taken, *found)
     });
     Ok(inputs.collect())
 }
 
-/// The column that a scalar input is named like, no longer free; it may be the key. One of another type is refused.
+/// Removes from `free` the column named like a scalar input, which may be the key. Fails if its type does not fit.
 fn take_named<'t>(
-    free: &mut Vec<&'t Seen>,
+    free: &mut Vec<&'t ColumnStats>,
     table: &'t Table,
     port: &Port,
     kind: ElementKind,
-) -> Result<Option<&'t Seen>> {
+) -> Result<Option<&'t ColumnStats>> {
     if width(port) != Some(1) {
         return Ok(None);
     }
@@ -110,7 +111,7 @@ pub(super) fn trained_column<'t>(
     kind: ElementKind,
     categories: Option<&Categories>,
     table: &'t Table,
-) -> Result<&'t Seen> {
+) -> Result<&'t ColumnStats> {
     let what = format!("the model was trained with `{name}`, which is");
     let Some(column) = find(name, table.columns.iter().chain(&table.key_column)) else {
         return Err(no_column(&what, name, table));
@@ -121,34 +122,37 @@ pub(super) fn trained_column<'t>(
     Ok(column)
 }
 
-/// Whether the model knows texts by codes.
+/// Whether the categories are strings.
 pub(super) fn are_texts(categories: Option<&Categories>) -> bool {
     categories.is_some_and(|known| matches!(known.values, CategoryValues::Texts(_)))
 }
 
 fn no_column(what: &str, name: &str, table: &Table) -> Error {
     if table.ignored.iter().any(|ignored| ignored == name) {
-        return Error::invalid(format!("{what} a name that no column of a map may have"))
+        return Error::invalid(format!("{what} not a valid column name"))
             .hint("rename it in the file, and list the columns in order with `--features`");
     }
-    let error = Error::invalid(format!("{what} no column of the file"));
+    let error = Error::invalid(format!("{what} not a column of the file"));
     match nearest(name, table.columns.iter().map(|column| column.name.as_str())) {
         Some(near) => error.hint(format!("the nearest is `{near}`")),
         None => error.hint("the file needs a column for each feature"),
     }
 }
 
-fn misfit(what: &str, column: &Seen) -> Error {
+fn misfit(what: &str, column: &ColumnStats) -> Error {
     let cell = column.first_text.as_deref().unwrap_or_default();
     let error = Error::invalid(format!("{what} {} here, not a number: it has `{cell:.40}`", column.kind()));
-    error.hint("`--null` names words for missing values, `--decimal` the mark of decimals; of categories this model takes the codes")
+    error.hint("give `--null` for missing values or `--decimal` for the decimal separator; this model takes categories as numeric codes")
 }
 
-fn find<'t>(name: &str, mut columns: impl Iterator<Item = &'t Seen> + Clone) -> Option<&'t Seen> {
+fn find<'t>(
+    name: &str,
+    mut columns: impl Iterator<Item = &'t ColumnStats> + Clone,
+) -> Option<&'t ColumnStats> {
     columns.nth(find_feature(name, columns.clone().map(|column| column.name.as_str()))?)
 }
 
-/// Elements a row, if the shape says so.
+/// The number of elements per row, if the shape is fixed.
 fn width(port: &Port) -> Option<usize> {
     port.shape.iter().skip(1).try_fold(1, |product: usize, dim| match dim {
         Dim::Fixed(size) => product.checked_mul(*size),

@@ -1,11 +1,11 @@
-//! `embergrid init`: from a model and a file of rows to the files that a scored map needs.
+//! `embergrid init`: generates the schema, manifest and binding of a scored map from a model and a CSV file.
 
 mod existing;
 mod features;
 mod files;
-mod folder;
 mod matching;
 mod order;
+mod output_dir;
 mod scores;
 mod survey;
 mod table;
@@ -20,7 +20,7 @@ use self::{
     existing::Existing,
     features::{Features, Trained},
     files::Sketch,
-    folder::Folder,
+    output_dir::OutputDir,
     scores::Scores,
     table::Table,
     trial::{Outcome, Trial},
@@ -40,31 +40,31 @@ use embergrid_node::scoring::Signature;
 
 /// Write the schema, manifest and binding for a model of your own and a CSV file of rows like those it was trained on.
 ///
-/// Features are found by name where the model names them, else by order; what was guessed says so in the files. Every row is
-/// scored on trial, and those that the model cannot take are named. If the folder or the cluster has the model already, its next version is written.
+/// Features are found by name where the model names them, else by order; guesses are marked in the files. Every row is
+/// scored locally, and rows that the model refuses are reported. If the directory or the cluster already has the model, its next version is written.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  embergrid init churn.onnx --rows customers.csv --map customers --out customers"
 )]
 pub(super) struct Init {
-    /// The model: an ONNX file, the safetensors file of a burn module, or what XGBoost or LightGBM saved.
+    /// The model: an ONNX file, the safetensors file of a burn module, or a model file of XGBoost or LightGBM.
     model: PathBuf,
-    /// Rows under a header (CSV).
+    /// A CSV file of sample rows, with a header.
     #[arg(long, value_name = "FILE")]
     rows: PathBuf,
     /// The map that will hold the rows.
     #[arg(long, value_name = "NAME")]
     map: String,
-    /// The folder to write to; nothing in it is overwritten.
+    /// The output directory. Existing files are never overwritten.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// The column that is the key, where its name does not say so.
+    /// The key column [default: a column of unique values with a name such as `id`].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// The model's name [default: the one that the folder's binding names, else that of the file].
+    /// The model's name [default: the model of the binding in the output directory, else the file's name].
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The columns that the model takes, in the order of its training.
+    /// The model's feature columns, in training order.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     features: Vec<String>,
     /// Columns with the predictions of the model's own library, to compare every row with: one for each class, or one with the
@@ -107,17 +107,17 @@ impl Init {
             scores: held.as_ref().unwrap_or(&scores),
             existing: &existing,
         };
-        let mut folder = Folder::new(sketch)?;
+        let mut dir = OutputDir::new(sketch)?;
         let has_outputs = existing.binding.is_some() || existing.is_matched_by(&signature.outputs);
-        if !has_outputs || Trial::new(&folder, &model).is_err() {
-            folder.sketch.scores = &scores;
-            folder.pin();
+        if !has_outputs || Trial::new(&dir, &model).is_err() {
+            dir.sketch.scores = &scores;
+            dir.pin();
         }
-        let outcome = Trial::new(&folder, &model)?.run(&folder, model, &self.expect);
-        finish(context, &folder, &outcome.map_err(|error| error.within(self.rows.display()))?)
+        let outcome = Trial::new(&dir, &model)?.run(&dir, model, &self.expect);
+        finish(context, &dir, &outcome.map_err(|error| error.within(self.rows.display()))?)
     }
 
-    /// The model's name, and what there is of it.
+    /// Resolves the model's name, and looks up its earlier versions and its map.
     fn existing(&self, context: &Context) -> types::Result<(String, Existing)> {
         let mut existing = Existing::of_map(&self.out, &self.map)?;
         let name = self.name.clone().or(existing.bound_model()?).unwrap_or_else(|| self.model_name());
@@ -127,7 +127,7 @@ impl Init {
         Ok((name, existing))
     }
 
-    /// The rows, by the key of the map if that exists and the file has it.
+    /// Reads the sample. The key is that of the existing map, if the file has that column.
     fn table(&self, existing: &Existing) -> types::Result<Table> {
         let read = |key| Table::read(&self.rows, &self.map, key, &self.dialect.dialect());
         let table = read(self.key.as_deref())?;
@@ -139,7 +139,7 @@ impl Init {
         }
     }
 
-    /// As the user lists them, or the model names them; else in the order of the version before, or of the file.
+    /// Takes the features from the first of: `--features`, the model's own names, the previous version, the file's column order.
     fn features(&self, table: &Table, model: &Model, existing: &Existing) -> types::Result<Features> {
         let trained = Trained { expected: &self.expect, ..Trained::of(model) };
         let listed = |columns| Features::find(table, model.inputs(), Trained { columns, ..trained });
@@ -153,7 +153,7 @@ impl Init {
         }
     }
 
-    /// The file's name, unless it says nothing.
+    /// The stem of the model file, or the map's name if the stem is empty or `model`.
     fn model_name(&self) -> String {
         let stem = self.model.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
         let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' || c == '-' { c } else { '-' };
@@ -163,9 +163,9 @@ impl Init {
     }
 }
 
-/// Writes the files, and says what comes next. Scores that differ fail the command after that: the manifest can be corrected.
-fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
-    let (written, commands) = (folder.write()?, folder.commands(outcome));
+/// Writes the files and prints the next commands. A failed `--expect` is reported last, so that the manifest exists and can be corrected.
+fn finish(context: &Context, dir: &OutputDir<'_>, outcome: &Outcome) -> Result {
+    let (written, commands) = (dir.write()?, dir.commands(outcome));
     let mut text = String::new();
     for path in &written {
         let _ = writeln!(text, "wrote {}", path.display());
@@ -174,19 +174,19 @@ fn finish(context: &Context, folder: &Folder<'_>, outcome: &Outcome) -> Result {
     let object = json!({
         "files": written,
         "commands": commands,
-        "rescore": folder.rescore_command(),
-        "version": folder.sketch.version(),
+        "rescore": dir.rescore_command(),
+        "version": dir.sketch.version(),
         "comparison": outcome.report,
         "refused": { "rows": outcome.refused.rows, "reasons": outcome.refused.reasons },
     });
     context.output.answer(&object, text)?;
-    notes(folder, outcome).iter().for_each(|note| context.output.note(note));
+    notes(dir, outcome).iter().for_each(|note| context.output.note(note));
     Ok(outcome.report.iter().try_for_each(|report| report.check())?)
 }
 
-/// What was guessed or may surprise.
-fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
-    let Sketch { map, table, features, existing, .. } = folder.sketch;
+/// Warnings about guesses and surprising results.
+fn notes(dir: &OutputDir<'_>, outcome: &Outcome) -> Vec<String> {
+    let Sketch { map, table, features, existing, .. } = dir.sketch;
     let mut notes = Vec::new();
     if features.are_guessed() {
         notes.push(
@@ -194,19 +194,19 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if let Some(before) = existing.binding.as_ref().filter(|_| folder.binding.is_new) {
+    if let Some(before) = existing.binding.as_ref().filter(|_| dir.binding.is_new) {
         notes.push(format!(
             "{} does not fit this version: carry your edits over to the new binding, which follows no alias.",
             before.path.display()
         ));
     }
-    if let Some(command) = folder.rescore_command() {
+    if let Some(command) = dir.rescore_command() {
         notes.push(format!("Stored rows may keep their earlier scores. To overwrite them all: `{command}`."));
     }
     for scored in &existing.scored_maps {
         if scored != map {
             notes.push(format!(
-                "This version will score `{scored}`, too: `--name` makes another model of it."
+                "This version will score `{scored}`, too: use `--name` to deploy it as a separate model."
             ));
         } else if existing.binding.is_none() {
             notes.push(format!(
@@ -215,11 +215,11 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
         }
     }
     if let Some(key) = table.key_column.as_ref().filter(|key| !key.is_distinct()) {
-        notes.push(format!("Some rows have the same `{}`: of those the last is kept.", key.name));
+        notes.push(format!("Some rows have the same `{}`: only the last of them is kept.", key.name));
     }
     if let Some(column) = table.columns.iter().find(|column| column.lacks_zone()) {
         notes.push(format!(
-            "`{}` has times without a zone and stays text: `--timezone` makes timestamps of them.",
+            "`{}` has times without a zone and stays text: give `--timezone` to read them as timestamps.",
             column.name
         ));
     }
@@ -233,7 +233,7 @@ fn notes(folder: &Folder<'_>, outcome: &Outcome) -> Vec<String> {
     for column in texts.filter(|column| column.words > 0 && !table.dialect.verbatim.contains(&column.name)) {
         let (words, name) = (table.dialect.nulls.join("`, `"), &column.name);
         notes.push(format!(
-            "`{words}` without quotes is null in the texts of `{name}`, too: `--verbatim` would keep it."
+            "`{words}` without quotes is also null in the text column `{name}`: `--verbatim` would keep it."
         ));
     }
     if outcome.not_numbers > 0 {

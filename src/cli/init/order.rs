@@ -1,8 +1,8 @@
-//! Columns for inputs whose features the model does not name: by their order in the file, and never the label.
+//! Matches columns to unnamed features by their order in the file, skipping likely labels.
 
 use super::{
     features::Found,
-    table::{Seen, Table},
+    table::{ColumnStats, Table},
 };
 use embergrid_base::{
     row::Kind,
@@ -11,7 +11,7 @@ use embergrid_base::{
 use embergrid_core::catalog::ElementKind;
 use embergrid_node::scoring::find_feature;
 
-/// Names that people give to what a model predicts, and that pandas gives to its index.
+/// Common names of a label, and the name of pandas' index.
 const NEVER: [&str; 13] = [
     "target",
     "label",
@@ -27,45 +27,45 @@ const NEVER: [&str; 13] = [
     "y_true",
     "Unnamed: 0",
 ];
-/// Names that a label may have, and a feature too.
+/// Names that may be either a label or a feature.
 const UNLIKELY: [&str; 6] = ["y", "class", "response", "default", "price", "index"];
 
-fn is_among(column: &Seen, names: &[&str]) -> bool {
+fn is_among(column: &ColumnStats, names: &[&str]) -> bool {
     find_feature(&column.name, names.iter().copied()).is_some()
 }
 
-/// The first `wanted` columns of texts, or of numbers; all if the model does not say how many.
+/// Picks the first `wanted` text or numeric columns; all of them if `wanted` is `None`.
 pub(super) fn choose<'t>(
-    free: &[&'t Seen],
+    free: &[&'t ColumnStats],
     are_texts: bool,
     wanted: Option<usize>,
     table: &Table,
-) -> Result<(Vec<&'t Seen>, Found)> {
-    let is_able = |column: &&Seen| match are_texts {
+) -> Result<(Vec<&'t ColumnStats>, Found)> {
+    let is_able = |column: &&ColumnStats| match are_texts {
         true => column.kind() == Kind::Str,
-        // A spoilt column keeps its place, or all after it would shift.
+        // A numeric column with a few bad cells keeps its position, or all later features would shift.
         false => column.fills(ElementKind::F64) || column.is_mostly_numbers(),
     };
-    let (labels, mut able): (Vec<&Seen>, Vec<&Seen>) =
+    let (labels, mut able): (Vec<&ColumnStats>, Vec<&ColumnStats>) =
         free.iter().copied().filter(is_able).partition(|column| is_among(column, &NEVER));
     let all = able.len() + labels.len();
-    let is_unlikely = |column: &Seen| is_among(column, &UNLIKELY);
+    let is_unlikely = |column: &ColumnStats| is_among(column, &UNLIKELY);
     let is_identifier_or_empty =
-        |column: &Seen| !are_texts && column.kind() == Kind::Str && !column.is_mostly_numbers();
-    for is_spare in [&is_identifier_or_empty as &dyn Fn(&Seen) -> bool, &is_unlikely] {
+        |column: &ColumnStats| !are_texts && column.kind() == Kind::Str && !column.is_mostly_numbers();
+    for is_spare in [&is_identifier_or_empty as &dyn Fn(&ColumnStats) -> bool, &is_unlikely] {
         if able.iter().filter(|column| !is_spare(column)).count() >= wanted.unwrap_or(0) {
             able.retain(|column| !is_spare(column));
         }
     }
     let wanted = wanted.unwrap_or(able.len());
     if able.len() < wanted {
-        let what = if are_texts { "texts" } else { "numbers" };
+        let what = if are_texts { "text" } else { "numeric" };
         let key = table.key_column.iter().map(|key| format!("the key `{}`", key.name));
         let others: Vec<String> = key.chain(labels.iter().map(|label| format!("`{}`", label.name))).collect();
         let beside =
-            if others.is_empty() { String::new() } else { format!(" beside {}", others.join(" and ")) };
+            if others.is_empty() { String::new() } else { format!(" besides {}", others.join(" and ")) };
         return Err(Error::invalid(format!(
-            "the model takes {wanted} {what} a row, the file has {} columns of {what}{beside}",
+            "expected {wanted} {what} columns for the model, got {}{beside}",
             able.len()
         ))
         .hint("the file needs a column for each feature; `--features A,B,..` names them in order"));

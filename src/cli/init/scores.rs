@@ -1,4 +1,4 @@
-//! Which elements of the model's outputs become score columns.
+//! Chooses the score columns from the model's outputs.
 
 use super::{existing::Existing, table::Table};
 use embergrid_base::{
@@ -7,10 +7,10 @@ use embergrid_base::{
 };
 use embergrid_core::catalog::{ElementKind, OutputSignature, Quantity};
 
-/// The most elements of one output that become columns.
-const MOST: usize = 64;
+/// Outputs with more elements than this get no columns.
+const MAX_ELEMENTS: usize = 64;
 
-/// Which elements of the model's outputs become score columns.
+/// The score columns of the schema and the binding.
 #[derive(Debug)]
 pub(super) struct Scores {
     pub(super) columns: Vec<Score>,
@@ -22,7 +22,7 @@ pub(super) struct Scores {
 pub(super) struct Score {
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// As a binding names it.
+    /// The output element, as a binding names it.
     pub(super) element: String,
     /// Whether it is stored, or only offered in a comment.
     pub(super) stored: bool,
@@ -32,17 +32,17 @@ pub(super) struct Score {
 #[derive(Clone, Copy, PartialEq)]
 enum Stored {
     None,
-    /// Of two classes the second says it all.
+    /// The positive class of a binary classifier.
     Second,
     All,
 }
 
 impl Scores {
-    /// Stores the numbers that the model gives (of two classes the second), or labels where it gives nothing else.
+    /// Stores the float outputs (only the second of two classes), or the labels if there are no floats.
     pub(super) fn choose(table: &Table, outputs: &[OutputSignature]) -> Result<Scores> {
         let mut scores = Scores { columns: Vec::new(), labelled: Vec::new() };
         let few: Vec<_> =
-            outputs.iter().filter(|output| (1..=MOST).contains(&output.elements.len())).collect();
+            outputs.iter().filter(|output| (1..=MAX_ELEMENTS).contains(&output.elements.len())).collect();
         let is_number = |output: &OutputSignature| matches!(output.kind, ElementKind::F32 | ElementKind::F64);
         let has_numbers = few.iter().any(|output| is_number(output));
         let has_label = outputs.iter().any(|output| !is_number(output) && output.elements.len() == 1);
@@ -62,10 +62,12 @@ impl Scores {
             "no output of the model can be a score: for one row {}",
             shown.collect::<Vec<_>>().join(", ")
         ))
-        .hint(format!("a score is one number or label; outputs of more than {MOST} are passed over")))
+        .hint(format!(
+            "a score is one number or label; outputs of more than {MAX_ELEMENTS} elements are skipped"
+        )))
     }
 
-    /// The columns of the cluster's binding in place of these; none if there is no such binding.
+    /// The score columns of the cluster's binding; `None` if there is no such binding.
     pub(super) fn held(&self, existing: &Existing) -> Option<Scores> {
         let schema = existing.map.as_ref()?.schema.as_ref()?;
         let score = |(name, element): (&String, &String)| {
@@ -98,7 +100,7 @@ impl Scores {
         }
     }
 
-    /// A name like this one that no column has.
+    /// Prefixes `name` with `score_` until it is unique.
     fn free_name(&self, table: &Table, mut name: String) -> String {
         let taken = |name: &str| {
             table.key.name() == name
@@ -122,7 +124,7 @@ fn plain(name: &str) -> String {
     }
 }
 
-/// The output's name, unless it is one that exporters give to all of them.
+/// The output's name, or `prediction` for an exporter's default name.
 fn single_name(output: &str) -> &str {
     match output.to_lowercase().as_str() {
         "variable" | "output" | "output_0" | "y" => "prediction",

@@ -1,23 +1,23 @@
-//! How a file writes its numbers and what is missing, found from all its cells: decided only where there is no doubt.
+//! Detects the decimal separator and the null markers of a CSV file from all its cells. An ambiguous separator is an error.
 
 use std::io::Read;
 
 use crate::rows::{Dialect, Records, WORDS};
 use embergrid_base::types::{Error, Result};
 
-/// What the cells of one column look like.
+/// Counts of the cell formats in one column.
 #[derive(Default)]
 struct Column {
     /// Numbers with a point, or without decimals, and bools.
     plain: u64,
     points: u64,
-    /// Numbers if a comma marks their decimals.
+    /// Cells that are numbers with a decimal comma.
     commas: u64,
-    /// One of those that could be of thousands as well, as `1,234`.
+    /// One whose comma could also be a thousands separator, as in `1,234`.
     doubtful: Option<String>,
-    /// Whether one of those can be of nothing but decimals.
+    /// Whether one has a comma that can only be a decimal separator.
     is_certain: bool,
-    /// Words for missing values.
+    /// The null markers seen.
     words: Vec<&'static str>,
     others: u64,
 }
@@ -46,13 +46,13 @@ impl Column {
         }
     }
 
-    /// Whether it holds numbers, and nothing else but what stands for missing ones.
+    /// Whether it holds only numbers and null markers.
     fn is_of_numbers(&self) -> bool {
         self.others == 0 && self.plain + self.commas > 0 && (self.commas == 0 || self.points == 0)
     }
 }
 
-/// The dialect of a file: what was `given`, and what its cells say beyond doubt.
+/// Completes the `given` dialect with the settings that the cells determine.
 pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Dialect> {
     let records = Records::open(Box::new(source), given)?;
     let (names, delimiter) = (records.header.clone(), records.delimiter);
@@ -71,7 +71,7 @@ pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Diale
             return Err(Error::invalid(format!(
                 "the column `{name}` has `{number}`: are these decimals, or thousands?"
             ))
-            .hint("`--decimal ,` says that they are decimals; write thousands without a comma"));
+            .hint("give `--decimal ,` if they are decimals; otherwise remove the thousands separators"));
         }
         dialect.decimal = Some(',');
     }
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(found("id,a\n1,2.5\n2,\n").unwrap(), "");
         assert_eq!(found("id;a\n1;2,04\n2;1,234\n").unwrap(), " --decimal ,");
         assert_eq!(found("id,a,b\n1,NA,x\n2,3,NA\n3,nan,y\n").unwrap(), " --null NA,nan");
-        // A column of texts says nothing: Namibia's code is NA.
+        // Text columns are no evidence: Namibia's code is NA.
         assert_eq!(found("id,country\n1,NA\n2,DE\n").unwrap(), "");
         assert_eq!(found("id;a\n1;2,5\n2;2.5\n").unwrap(), "");
         let doubt = found("id;a\n1;1,234\n").unwrap_err().to_string();

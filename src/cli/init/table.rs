@@ -1,4 +1,4 @@
-//! What a CSV file of rows holds.
+//! Profiles a CSV file: its key, and the type and range of each column.
 
 use std::{collections::HashSet, fs::File, ops::Range, path::Path};
 
@@ -10,15 +10,15 @@ use embergrid_base::{
 };
 use embergrid_core::catalog::ElementKind;
 
-/// A CSV file, read whole once.
+/// The profile of a CSV file.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// Its columns in order, without the key and what cannot be a column.
-    pub(super) columns: Vec<Seen>,
+    /// Its columns in order, without the key and the ignored ones.
+    pub(super) columns: Vec<ColumnStats>,
     pub(super) key: Key,
     /// The column of the key, which a model may read, too.
-    pub(super) key_column: Option<Seen>,
-    /// Columns of the file whose names no schema takes.
+    pub(super) key_column: Option<ColumnStats>,
+    /// Columns whose names are not valid in a schema.
     pub(super) ignored: Vec<String>,
     /// Columns of the file that are scores of the map, as an export has them.
     pub(super) scores: Vec<String>,
@@ -31,56 +31,56 @@ pub(super) struct Table {
 pub(super) enum Key {
     /// A column of the file.
     Column { name: String, kind: KeyKind },
-    /// No column is one: rows are numbered in a copy of the file.
-    Made { name: String },
+    /// Row numbers, added to a copy of a file that has no key column.
+    Generated { name: String },
 }
 
-/// What was seen in one column.
+/// Statistics of one column.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct ColumnStats {
     pub(super) name: String,
     /// The types of its cells.
     pub(super) values: Observed,
     /// Whether its numbers are plausible times in the unit that the user gave.
     pub(super) is_epoch: bool,
-    /// Whether a number is written as no number would be: it tells something apart, as a post code does.
+    /// Whether a cell looks like a code rather than a quantity, such as the postal code `01067`.
     is_identifier: bool,
     pub(super) empty: u64,
     filled: u64,
     min: f64,
     max: f64,
-    /// Cells that count as empty for a word such as `NA`.
+    /// Cells with a null marker such as `NA`. They also count as empty.
     pub(super) words: u64,
     numbers: u64,
-    /// Numbers that are not whole.
+    /// Numbers that are not integers.
     pub(super) fractions: u64,
-    /// The first value that is no number.
+    /// The first value that is not a number.
     pub(super) first_text: Option<String>,
-    /// Hashes of all values, as long as they differ; only where the column may be the key.
+    /// The hashes of a key candidate's values; `None` after the first duplicate.
     distinct: Option<HashSet<u64>>,
 }
 
 impl Key {
     pub(super) fn name(&self) -> &str {
         match self {
-            Key::Column { name, .. } | Key::Made { name } => name,
+            Key::Column { name, .. } | Key::Generated { name } => name,
         }
     }
 
     pub(super) fn kind(&self) -> KeyKind {
         match self {
             Key::Column { kind, .. } => *kind,
-            Key::Made { .. } => KeyKind::I64,
+            Key::Generated { .. } => KeyKind::I64,
         }
     }
 
-    pub(super) fn is_made_up(&self) -> bool {
-        matches!(self, Key::Made { .. })
+    pub(super) fn is_generated(&self) -> bool {
+        matches!(self, Key::Generated { .. })
     }
 }
 
 impl Table {
-    /// Reads the file. The key is `key` if given, else the column whose name says so.
+    /// Reads the file. The key is `key` if given, else guessed from the column names.
     pub(super) fn read(path: &Path, map: &str, key: Option<&str>, given: &Dialect) -> Result<Table> {
         if is_stream(path) {
             return Err(Error::invalid(format!("{}: it can be read only once", path.display()))
@@ -90,15 +90,16 @@ impl Table {
         let dialect = survey::dialect(open()?, given).map_err(|error| error.within(path.display()))?;
         let mut table =
             Table::parse(open()?, map, key, dialect).map_err(|error| error.within(path.display()))?;
-        // That `NA` is null among the numbers does not take its key from Namibia.
-        let is_literal = |key: &&Seen| given.nulls.is_empty() && key.words > 0 && key.is_distinct();
+        // A marker detected in numeric columns must not make a key null: `NA` is also Namibia.
+        let is_literal = |key: &&ColumnStats| given.nulls.is_empty() && key.words > 0 && key.is_distinct();
         table.dialect.verbatim.extend(table.key_column.iter().filter(is_literal).map(|key| key.name.clone()));
         Ok(table)
     }
 
-    /// Sets the columns aside that are scores in `schema`: they are no features, and their names are not taken.
+    /// Removes the columns that are scores in `schema`, so that they are not taken for features.
     pub(super) fn set_scores_aside(&mut self, schema: &Schema) {
-        let is_score = |column: &mut Seen| schema.named(&column.name).is_some_and(|column| column.is_score);
+        let is_score =
+            |column: &mut ColumnStats| schema.named(&column.name).is_some_and(|column| column.is_score);
         self.scores = self.columns.extract_if(.., is_score).map(|column| column.name).collect();
     }
 
@@ -125,7 +126,8 @@ impl Table {
             });
         }
         let may_be_key = |name: &str| key.map_or(rank(name, map).is_some(), |key| key == name);
-        let mut columns: Vec<Seen> = header.iter().map(|name| Seen::new(name, may_be_key(name))).collect();
+        let mut columns: Vec<ColumnStats> =
+            header.iter().map(|name| ColumnStats::new(name, may_be_key(name))).collect();
         let (mut rows, mut blank) = (0, 0);
         for record in records {
             let record = record?;
@@ -140,13 +142,13 @@ impl Table {
                 .for_each(|(column, cell)| column.see(cell.text.trim(), &cells));
         }
         if rows == 0 {
-            return Err(Error::invalid("there are no rows under the header"));
+            return Err(Error::invalid("the file has a header but no rows"));
         }
         let key = match key {
             Some(name) => chosen(&columns, name)?,
             None => guessed(&columns, map),
         };
-        if key.is_made_up() {
+        if key.is_generated() {
             // Once they are numbered, blank lines are rows.
             columns.iter_mut().for_each(|column| column.empty += blank);
         }
@@ -158,20 +160,20 @@ impl Table {
     }
 }
 
-fn chosen(columns: &[Seen], name: &str) -> Result<Key> {
+fn chosen(columns: &[ColumnStats], name: &str) -> Result<Key> {
     match columns.iter().find(|column| column.name == name) {
         Some(column) if column.blanks() > 0 => {
             Err(Error::invalid(format!("the column `{name}` has empty cells: it cannot be the key")))
         }
         Some(column) => Ok(Key::Column { name: name.to_owned(), kind: column.key_kind() }),
-        None => Ok(made_up(columns)),
+        None => Ok(generated(columns)),
     }
 }
 
 /// The years 1990 to 2099: numbers outside of them are not taken for times.
 const USUAL_TIMES: Range<Timestamp> = Timestamp(631_152_000_000)..Timestamp(4_102_444_800_000);
 
-/// Whether a number is written with leading zeros, with a plus, or with more digits than an integer keeps.
+/// Whether a cell is an integer with leading zeros, a plus sign, or too many digits for `i64`.
 fn is_identifier(cell: &str) -> bool {
     let digits = cell.strip_prefix(['+', '-']).unwrap_or(cell);
     let is_whole = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -181,27 +183,27 @@ fn is_identifier(cell: &str) -> bool {
             || cell.parse::<i64>().is_err())
 }
 
-/// The first by likelihood of the columns that tell all rows apart.
-fn guessed(columns: &[Seen], map: &str) -> Key {
+/// Picks the best-ranked column whose values are unique.
+fn guessed(columns: &[ColumnStats], map: &str) -> Key {
     let able = columns.iter().filter(|column| column.empty == 0 && column.distinct.is_some());
     let likely =
         able.filter(|column| column.kind() != Kind::F64).min_by_key(|column| rank(&column.name, map));
     match likely {
         Some(column) => Key::Column { name: column.name.clone(), kind: column.key_kind() },
-        None => made_up(columns),
+        None => generated(columns),
     }
 }
 
-/// A key under a name that the file does not use.
-fn made_up(columns: &[Seen]) -> Key {
+/// A generated key, under a name that the file does not use.
+fn generated(columns: &[ColumnStats]) -> Key {
     let mut name = "id".to_owned();
     while columns.iter().any(|column| column.name == name) {
         name.insert_str(0, "row_");
     }
-    Key::Made { name }
+    Key::Generated { name }
 }
 
-/// How likely a column of this name is the key, 0 first.
+/// Ranks a column name as a key candidate; 0 is the most likely.
 fn rank(name: &str, map: &str) -> Option<usize> {
     let (name, map) = (name.to_lowercase(), map.to_lowercase());
     let singular = map.strip_suffix('s').unwrap_or(&map);
@@ -217,8 +219,8 @@ fn rank(name: &str, map: &str) -> Option<usize> {
     }
 }
 
-/// Sets aside the key and the columns whose names no schema takes.
-fn usable(columns: Vec<Seen>, key: &str) -> (Vec<Seen>, Option<Seen>, Vec<String>) {
+/// Splits the columns into data columns, the key, and those with invalid names.
+fn usable(columns: Vec<ColumnStats>, key: &str) -> (Vec<ColumnStats>, Option<ColumnStats>, Vec<String>) {
     let (mut taken, mut of_key, mut ignored) = (Vec::new(), None, Vec::new());
     for column in columns {
         let fits = check_column(&Column::new(column.name.clone(), Kind::F64)).is_ok();
@@ -232,10 +234,10 @@ fn usable(columns: Vec<Seen>, key: &str) -> (Vec<Seen>, Option<Seen>, Vec<String
     (taken, of_key, ignored)
 }
 
-impl Seen {
+impl ColumnStats {
     fn new(name: &str, may_be_key: bool) -> Self {
         let name = name.trim();
-        Seen {
+        ColumnStats {
             name: name.to_owned(),
             values: Observed::default(),
             is_epoch: false,
@@ -281,7 +283,7 @@ impl Seen {
         self.numbers += 1;
         self.empty += u64::from(number.is_nan());
         self.fractions += u64::from(number.fract().abs() > 0.0);
-        // Codes such as `12E345` read as numbers beyond all floats.
+        // Codes such as `12E345` parse as infinity.
         self.is_identifier |= number.is_infinite() && cell.contains(['e', 'E']);
         (self.min, self.max) = (self.min.min(number), self.max.max(number));
     }
@@ -291,42 +293,42 @@ impl Seen {
         matches!(self.kind(), Kind::I64 | Kind::F64) && is_usual(self.min) && is_usual(self.max)
     }
 
-    /// Whether a few texts spoil a column of numbers.
+    /// Whether at least 90 % of the cells are numbers, but not all.
     pub(super) fn is_mostly_numbers(&self) -> bool {
         self.first_text.is_some() && !self.is_identifier && self.numbers * 10 >= self.filled * 9
     }
 
-    /// Whether more than half of its numbers are not whole.
+    /// Whether more than half of its numbers are not integers.
     pub(super) fn is_mostly_fractions(&self) -> bool {
         self.fractions * 2 > self.numbers
     }
 
-    /// Whether it begins with a time that stays a text for want of a zone.
+    /// Whether it stays text because its times have no time zone.
     pub(super) fn lacks_zone(&self) -> bool {
         self.kind() != Kind::Timestamp && self.first_text.as_deref().and_then(civil).is_some()
     }
 
-    /// Whether no two rows have the same value; known only of a column that may be the key.
+    /// Whether no two rows have the same value; false unless the column is a key candidate.
     pub(super) fn is_distinct(&self) -> bool {
         self.distinct.is_some()
     }
 
-    /// Empty cells, without words that a column of text may mean literally.
+    /// The number of empty cells, excluding null markers.
     pub(super) fn blanks(&self) -> u64 {
         self.empty - self.words
     }
 
-    /// What the column holds, as far as the rows tell.
+    /// The type of the column, unless a model reads it.
     pub(super) fn kind(&self) -> Kind {
         if self.is_identifier { Kind::Str } else { self.values.text_kind() }
     }
 
-    /// Whether a model can take the column for elements of that kind: any as text, as numbers those that hold nothing else.
+    /// Whether every cell can be read as `element`.
     pub(super) fn fills(&self, element: ElementKind) -> bool {
         element == ElementKind::Str || self.first_text.is_none() || self.kind() == Kind::Bool
     }
 
-    /// Like [`fills`](Self::fills), but less than half of the cells may be texts: the trial names their rows.
+    /// Like [`fills`](Self::fills), but tolerates text in less than half of the cells. The trial reports those rows.
     pub(super) fn mostly_fills(&self, element: ElementKind) -> bool {
         self.fills(element) || self.numbers * 2 > self.filled
     }
@@ -335,7 +337,7 @@ impl Seen {
         if self.kind() == Kind::I64 && self.words == 0 { KeyKind::I64 } else { KeyKind::Str }
     }
 
-    /// What the rows held, for a comment.
+    /// The range and the number of empty cells, for a comment in the schema.
     pub(super) fn summary(&self) -> String {
         let range = match self.kind() {
             Kind::I64 | Kind::F64 if self.min == self.max => Some(format!("always {}", self.min)),

@@ -53,7 +53,7 @@ fn columns_are_typed_by_their_cells() {
 #[test]
 fn the_key_is_a_column_that_tells_rows_apart() {
     let key = |text| table(text, None).key;
-    let made = |name: &str| Key::Made { name: name.into() };
+    let made = |name: &str| Key::Generated { name: name.into() };
     let column = |name: &str, kind| Key::Column { name: name.into(), kind };
     assert_eq!(key("x,thing_id\n1,a\n2,b\n"), column("thing_id", KeyKind::Str));
     assert_eq!(key("customer_id,thing_id\n1,a\n2,b\n"), column("thing_id", KeyKind::Str));
@@ -70,7 +70,7 @@ fn the_key_is_a_column_that_tells_rows_apart() {
         refusal("alpha,b\n1,2\n", Some("alhpa")),
         "the header has no column `alhpa` (did you mean `--key alpha`?)"
     );
-    assert_eq!(refusal("a,b\n", None), "there are no rows under the header");
+    assert_eq!(refusal("a,b\n", None), "the file has a header but no rows");
     assert!(refusal("a,b\n1,2\n1,2,3\n", None).contains("line 3"));
 }
 
@@ -112,11 +112,11 @@ fn features_are_found_by_name_then_by_order() {
         |port: Port| Features::find(&table, &[port], Trained::default()).unwrap_err().message.into_owned();
     assert_eq!(
         refusal(port("X", DType::F32, 4)),
-        "the model takes 4 numbers a row, the file has 3 columns of numbers beside the key `id` and `target`"
+        "expected 4 numeric columns for the model, got 3 besides the key `id` and `target`"
     );
     assert_eq!(
         refusal(port("X", DType::Str, 2)),
-        "the model takes 2 texts a row, the file has 1 columns of texts beside the key `id`"
+        "expected 2 text columns for the model, got 1 besides the key `id`"
     );
 }
 
@@ -197,14 +197,14 @@ fn scores_are_the_numbers_that_the_model_gives() {
 
 /// The files for these rows and a classifier of this many features.
 fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) {
-    let folder = tempfile::tempdir().unwrap();
-    let rows = folder.path().join("in.csv");
+    let dir = tempfile::tempdir().unwrap();
+    let rows = dir.path().join("in.csv");
     std::fs::write(&rows, text).unwrap();
     let table = Table::read(&rows, "things", None, &Dialect::default()).unwrap();
     let features = Features::find(&table, &[port("X", DType::F32, width)], Trained::default()).unwrap();
     let outputs = [output("label", ElementKind::I64, &["0"]), output("p", ElementKind::F32, &["no", "yes"])];
     let scores = Scores::choose(&table, &outputs).unwrap();
-    let out = folder.path().join("out");
+    let out = dir.path().join("out");
     let sketch = Sketch {
         map: "things",
         model: "m",
@@ -217,14 +217,14 @@ fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) 
         scores: &scores,
         existing: &Existing::default(),
     };
-    let written = Folder::new(sketch).unwrap().write().unwrap();
-    assert!(Folder::new(sketch).unwrap().write().unwrap_err().message.contains("is there already"));
-    (folder, written)
+    let written = OutputDir::new(sketch).unwrap().write().unwrap();
+    assert!(OutputDir::new(sketch).unwrap().write().unwrap_err().message.contains("already exists"));
+    (dir, written)
 }
 
 #[test]
 fn the_files_say_what_their_readers_read() {
-    let (_folder, written) = write(ROWS, 3);
+    let (_dir, written) = write(ROWS, 3);
     let read = |at: usize| std::fs::read_to_string(&written[at]).unwrap();
     let file = schema_file::parse("s", &read(0)).unwrap();
     assert_eq!(
@@ -268,9 +268,9 @@ fn texts_are_matched_apart_from_numbers() {
     let inputs = Features::find(&table, &ports, trained).unwrap().inputs;
     assert_eq!((inputs[0].columns[0].as_str(), inputs[0].missing.as_deref()), ("note", Some("none")));
     assert_eq!((&inputs[1].columns, inputs[1].found), (&names(&["a", "flag"]), Found::First));
-    // Where other inputs are named like columns, this one must not take whatever is left.
+    // Another input matches by name, so this one must not take a leftover column.
     let ports = [port("words", DType::Str, 1), port("flag", DType::Str, 1)];
-    assert_eq!(refusal(&ports), "the model takes `words`, which is no column of the file");
+    assert_eq!(refusal(&ports), "the model takes `words`, which is not a column of the file");
 }
 
 #[test]
@@ -283,19 +283,21 @@ fn columns_that_the_model_was_trained_with_are_found_by_their_names() {
     assert_eq!(find(&["mean_size", "a"]).unwrap().inputs[0].columns, ["Mean Size", "a"]);
     assert_eq!(
         find(&["mean_size", "b"]).unwrap_err().message,
-        "the model was trained with `b`, which is no column of the file"
+        "the model was trained with `b`, which is not a column of the file"
     );
 }
 
 #[test]
 fn rows_without_a_key_are_numbered() {
-    let (_folder, written) = write("\u{feff}a,b\n1,\"x, y\"\n2,z\n", 1);
+    let (_dir, written) = write("\u{feff}a,b\n1,\"x, y\"\n2,z\n", 1);
     let rows = std::fs::read_to_string(&written[4]).unwrap();
     assert_eq!(rows, "id,a,b\n1,1,\"x, y\"\n2,2,z\n");
-    assert!(std::fs::read_to_string(&written[0]).unwrap().contains("a copy in this folder numbers them"));
+    assert!(
+        std::fs::read_to_string(&written[0]).unwrap().contains("a copy in this directory numbers its rows")
+    );
 }
 
-/// Every bundled model and its data: what `init` writes for them binds as it is.
+/// The files that `init` generates for the bundled models are valid as written.
 #[test]
 fn bundled_models_bind_without_an_edit() {
     for (model, rows, scores) in [
@@ -325,7 +327,7 @@ fn bundled_models_bind_without_an_edit() {
             scores: &chosen,
             existing: &Existing::default(),
         };
-        Trial::new(&Folder::new(sketch).unwrap(), &loaded).unwrap();
+        Trial::new(&OutputDir::new(sketch).unwrap(), &loaded).unwrap();
     }
 }
 

@@ -1,9 +1,9 @@
-//! The file's rows, scored in this process by what `init` writes, as a cluster would score them.
+//! Scores the sample in this process with the generated files, as a cluster would.
 
 use std::{fs::File, sync::Arc};
 
 use super::{
-    folder::{ALIAS, Folder},
+    output_dir::{ALIAS, OutputDir},
     table::Table,
 };
 use crate::{
@@ -22,10 +22,10 @@ use embergrid_core::{
 use embergrid_engine::Model;
 use embergrid_node::scoring::{Batch, Batcher, Loaded, Models, Signature, kind_of};
 
-/// Rows that run together.
-const BATCH: usize = 1024;
-/// The most refused rows that are named.
-const NAMED: usize = 10;
+/// The number of rows per batch.
+const BATCH_ROWS: usize = 1024;
+/// The maximum number of refused rows to report.
+const MAX_REPORTED: usize = 10;
 
 /// A binding that was compiled from the files' texts. Its scores are all elements of all outputs.
 pub(super) struct Trial {
@@ -34,10 +34,10 @@ pub(super) struct Trial {
     shape: Shape,
 }
 
-/// What the scores of all rows were like.
+/// The result of scoring the sample.
 pub(super) struct Outcome {
     pub(super) refused: Refused,
-    /// The file's columns that the grid computes, if `map load` would not pass over them by itself.
+    /// The file's columns that the grid computes, unless `map load` skips them by itself.
     pub(super) computed: Vec<String>,
     /// Rows with a score that is NaN.
     pub(super) not_numbers: u64,
@@ -49,19 +49,19 @@ pub(super) struct Outcome {
 #[derive(Default)]
 pub(super) struct Refused {
     pub(super) rows: u64,
-    /// Why, for the first of them. Each names its line.
+    /// The errors of the first few, with line numbers.
     pub(super) reasons: Vec<Error>,
 }
 
 impl Refused {
     fn add(&mut self, reason: Error) {
         self.rows += 1;
-        if self.reasons.len() < NAMED {
+        if self.reasons.len() < MAX_REPORTED {
             self.reasons.push(reason);
         }
     }
 
-    /// Fails if they are most of all `rows`: then the model does not fit the file.
+    /// Fails if more than half of `rows` were refused: the model does not fit the file.
     fn check(&self, rows: u64) -> Result<()> {
         match self.reasons.first().filter(|_| self.rows * 2 > rows) {
             Some(first) => Err(first.clone().within(format_args!(
@@ -76,9 +76,9 @@ impl Refused {
 
 impl Trial {
     /// Creates the map, adds the model and applies the binding, as a cluster would.
-    pub(super) fn new(folder: &Folder<'_>, model: &Model) -> Result<Self> {
-        let sketch = &folder.sketch;
-        let file = BindingFile::parse("the binding", &folder.binding.text)?;
+    pub(super) fn new(dir: &OutputDir<'_>, model: &Model) -> Result<Self> {
+        let sketch = &dir.sketch;
+        let file = BindingFile::parse("the binding", &dir.binding.text)?;
         let manifest = Manifest::parse("the manifest", &sketch.manifest())?;
         let Signature { inputs, outputs } = Signature::of(model, Some(&manifest))?;
         let version = ModelVersion {
@@ -100,7 +100,7 @@ impl Trial {
         let mut catalog = Catalog::default();
         for command in [
             Command::Found(Founding::alone(1, 1, node)),
-            Command::CreateMap(schema_file::parse("the schema", &folder.schema.text)?),
+            Command::CreateMap(schema_file::parse("the schema", &dir.schema.text)?),
             Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()) },
             Command::ApplyBinding(file.clone()),
         ] {
@@ -118,25 +118,25 @@ impl Trial {
             model_inputs: Vec::new(),
             // An export has the rolling features that were served, and the scores to expect.
             writer: Writer::Grid,
-            dialect: folder.rows().1,
+            dialect: dir.rows().1,
         };
         Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })
     }
 
     /// Scores every row, and compares with the columns `expect`. Fails if most rows are refused.
-    pub(super) fn run(&self, folder: &Folder<'_>, model: Model, expect: &[String]) -> Result<Outcome> {
+    pub(super) fn run(&self, dir: &OutputDir<'_>, model: Model, expect: &[String]) -> Result<Outcome> {
         let schema = &self.shape.schema;
         let columns = expect.iter().map(|name| schema.require(name)).collect::<Result<Vec<_>>>()?;
         let mut comparison =
             (!expect.is_empty()).then(|| Comparison::new(expect, &self.outputs, expect::TOLERANCE));
         let models = Models::default();
         models.insert(self.binding.model.digest, Loaded::new(model, 0));
-        let (path, _) = folder.rows();
+        let (path, _) = dir.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.peekable();
         let (mut not_numbers, mut refused) = (0, Refused::default());
         while lines.peek().is_some() {
-            for line in self.score(&models, lines.by_ref().take(BATCH))? {
+            for line in self.score(&models, lines.by_ref().take(BATCH_ROWS))? {
                 let Some((line, scores)) = line.map_err(|reason| refused.add(reason)).ok() else { continue };
                 let scores = scores.iter().map(|score| score.value.scalar());
                 not_numbers += u64::from(scores.clone().any(|score| score.as_f64().is_some_and(f64::is_nan)));
@@ -148,7 +148,7 @@ impl Trial {
                 comparison.add(&name, &scores.map(scalar_to_json).collect::<Vec<_>>(), &expected);
             }
         }
-        let table = folder.sketch.table;
+        let table = dir.sketch.table;
         refused.check(table.rows)?;
         let report = comparison.map(Comparison::finish).transpose()?;
         Ok(Outcome { refused, computed: self.computed(table), not_numbers, report })
@@ -160,7 +160,7 @@ impl Trial {
         names.filter(|_| !table.is_export()).cloned().collect()
     }
 
-    /// Each line with its scores, or why it has none, in the order of the file.
+    /// Scores a batch of lines. Returns each with its scores or its error, in file order.
     fn score(
         &self,
         models: &Models,
@@ -190,7 +190,7 @@ impl Trial {
     }
 }
 
-/// Names the line, and the option to give if the refusal quotes a word such as `NA`.
+/// Adds the line number to an error, and a hint if it quotes a null marker such as `NA`.
 fn refused(line: u64, error: Error) -> Error {
     let error = error.within(format_args!("line {line}"));
     match WORDS.iter().find(|word| error.message.contains(&format!("{word:?}"))) {

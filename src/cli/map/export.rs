@@ -25,8 +25,8 @@ use embergrid_client::{Cause, Row, Rows, Unscored};
 
 /// Write a map's rows as CSV or JSONL that `map load` reads back, with their scores and versions.
 ///
-/// Beside the key and the columns stand `__affinity`, `__version`, and for each binding `__model.BINDING`. In CSV an empty cell is
-/// null and `""` an empty text. Rows come in no order and without their expiry, and are no snapshot of one moment. A map with rolling
+/// Each row has its key, its columns, `__affinity`, `__version`, and `__model.BINDING` for each binding. In CSV an empty cell is
+/// null and `""` an empty string. Rows are unordered, lack their expiry, and are not a point-in-time snapshot. A map with rolling
 /// features is sorted by `__created`, in memory, so that loading the file from stdin, which is not sorted again, gives the
 /// same features. Rows with null scores are counted by binding and cause, on stderr and in the JSON result.
 #[derive(Debug, Args)]
@@ -36,10 +36,10 @@ use embergrid_client::{Cause, Row, Rows, Unscored};
 pub(super) struct Export {
     /// The map's name.
     map: String,
-    /// The file, or `-` for stdout. An earlier file is replaced only when the new one is complete.
+    /// The file, or `-` for stdout. An existing file is replaced only when the new one is complete.
     #[arg(value_name = "FILE|-", default_value = "-")]
     file: PathBuf,
-    /// The file's format, where its name does not say it; stdout is CSV, or JSONL with `--json`.
+    /// The file's format [default: from its extension; for stdout CSV, or JSONL with `--json`].
     #[arg(long, value_enum)]
     format: Option<FormatArg>,
     /// Only the rows that satisfy an SQL condition.
@@ -83,7 +83,7 @@ impl Export {
                 tokio::select! {
                     written = writing => written?,
                     () = interrupt.wait() => {
-                        return Err(Error::unavailable(format!("stopped: {} is as it was", self.file.display())).into());
+                        return Err(Error::unavailable(format!("interrupted: {} is unchanged", self.file.display())).into());
                     }
                 }
             }
@@ -104,7 +104,7 @@ struct Summary {
 #[derive(Serialize)]
 struct NullScores {
     rows: u64,
-    /// With the reason of the first of them.
+    /// The binding, the cause, and the reason given for the first such row.
     #[serde(flatten)]
     first: Unscored,
 }
@@ -134,7 +134,7 @@ impl Summary {
 
 async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_terminal: bool) -> Result<Summary> {
     let mut out = BufWriter::new(out);
-    // Values may come from anybody, and a terminal obeys some.
+    // Values are untrusted: escape control characters on a terminal.
     let mut line =
         |text: String| writeln!(out, "{}", if is_terminal { visible(&text) } else { text.as_str().into() });
     layout.header().map(&mut line).transpose()?;
@@ -154,7 +154,7 @@ async fn write(mut rows: Rows, layout: &ExportLayout, out: impl Write, is_termin
     Ok(written)
 }
 
-/// The place of a row among the events of its partition.
+/// The row's position among the events of its partition; `None` unless the map has rolling features.
 fn created(row: &Row) -> Option<i64> {
     let row = row.columns().ok()?;
     row.i64(row.schema().column(CREATED)?)

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::{context::Context, failure::Result};
 use embergrid_base::{row::features_to_json, types::Timestamp};
 
-/// Read the rolling features of an entity: what its next event would get.
+/// Read the rolling features that an entity's next event would get.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map features payments card-17")]
 pub(super) struct Features {
@@ -15,7 +15,7 @@ pub(super) struct Features {
     /// The entity: a value of the map's affinity column.
     #[arg(allow_hyphen_values = true)]
     entity: String,
-    /// Where the windows end (RFC 3339, or a date for its midnight in UTC); now by default.
+    /// The end of the windows: an RFC 3339 time, or a date for its midnight in UTC [default: now].
     #[arg(long, value_name = "TIME", value_parser = Timestamp::from_time_or_date)]
     at: Option<Timestamp>,
 }
@@ -25,7 +25,7 @@ impl Features {
         let row = context.map(&self.map).await?.get_features_at(&self.entity, self.at).await?;
         let row = row.columns()?;
         if self.at.is_some() && row.features().all(|(_, value)| value.is_null()) {
-            context.output.note("features are null for a time that is more than the lateness before the entity's newest event");
+            context.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
         }
         let features = features_to_json(row);
         let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();

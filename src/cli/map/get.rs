@@ -14,7 +14,7 @@ pub(super) struct Get {
     /// The row's key.
     #[arg(allow_hyphen_values = true)]
     key: String,
-    /// The affinity that the row was put with; it is part of the key.
+    /// The affinity that the row was written with; it is part of the key.
     #[arg(long)]
     affinity: Option<String>,
 }
@@ -26,7 +26,9 @@ impl Get {
         let row = map.get_raw(&key).await?.ok_or_else(|| {
             let error = Error::not_found(format!("the map {} has no row {key}", self.map));
             match self.affinity {
-                None => error.hint("if it was put with an affinity, say `--affinity`: it is part of the key"),
+                None => {
+                    error.hint("if it was written with an affinity, give `--affinity`: it is part of the key")
+                }
                 Some(_) => error,
             }
         })?;

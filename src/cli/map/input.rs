@@ -11,19 +11,19 @@ use embergrid_base::{
 };
 use embergrid_client::Description;
 
-/// A file of rows, and how it is read.
+/// An input file and its parsing options.
 #[derive(Debug, Args)]
 pub(super) struct Input {
-    /// The file, or `-` for stdin. A pipe is treated as stdin is.
+    /// The file, or `-` for stdin. A named pipe is read like stdin.
     #[arg(value_name = "FILE|-")]
     pub(super) file: PathBuf,
-    /// The column that is the key [default: the one that the map's schema names].
+    /// The key column [default: the key's name in the map's schema].
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// The file's format, where its name does not say it; stdin is CSV unless told.
+    /// The file's format [default: from its extension; CSV for stdin].
     #[arg(long, value_enum)]
     format: Option<FormatArg>,
-    /// Columns of the file that are not to be written.
+    /// Columns of the file to skip.
     #[arg(long, value_name = "A,B", value_delimiter = ',', allow_hyphen_values = true)]
     ignore_columns: Vec<String>,
     #[command(flatten)]
@@ -35,12 +35,12 @@ impl Input {
         choose_format(self.format, &self.file)
     }
 
-    /// The shape by which its lines become whole rows of a map.
+    /// The settings for reading the file as complete rows of `map`.
     pub(super) fn shape(&self, map: &Description) -> Result<Shape> {
         let schema = map.require_schema()?.clone();
         let key = self.key.as_ref().or(map.key_name.as_ref()).cloned().ok_or_else(|| {
             Error::invalid(format!("the map `{}` does not name its key", map.name))
-                .hint("`--key COLUMN` says which column of the file it is")
+                .hint("give the file's key column with `--key COLUMN`")
         })?;
         Ok(Shape {
             schema,

@@ -25,13 +25,13 @@ pub(super) struct Put {
     /// The row's key.
     #[arg(allow_hyphen_values = true)]
     key: String,
-    /// The row as a JSON object; for a plain map, the value as it is.
+    /// The row as a JSON object; for a plain map, a JSON string of base64.
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     row: String,
     /// Keep the row in the partition of this affinity; it is part of the key. A map with an affinity column takes it from the row.
     #[arg(long)]
     affinity: Option<String>,
-    /// The unit of times that are numbers since 1970: `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
+    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
     /// Store nothing: print the row with the rolling features and the scores that it would get.
@@ -79,7 +79,7 @@ impl Put {
     }
 }
 
-/// One line of a binding's scores.
+/// Formats the scores of one binding.
 fn score_line(score: &Score) -> String {
     let values: Vec<String> = score.values().map(|(name, value)| format!("{name} = {value}")).collect();
     let binding = &score.binding;

@@ -1,4 +1,4 @@
-//! Comma-separated rows under a header.
+//! The CSV reader: maps the header to the schema, and packs each record.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +18,11 @@ pub(super) struct Lines {
     plan: Plan,
     cells: Cells,
     empty_keys: EmptyKeys,
-    /// The usual words for a missing value that earlier lines had as their key.
+    /// The common null markers that earlier lines used as their key.
     word_keys: BTreeSet<&'static str>,
 }
 
-/// Which cells of a line become what.
+/// The role of each cell, by its index in a record.
 #[derive(Debug, PartialEq)]
 struct Plan {
     key: usize,
@@ -69,7 +69,7 @@ impl Lines {
         Ok(key)
     }
 
-    /// Refuses a key that is a word of `--null`. Other words for a missing value may be a key, but only once: `NA` is Namibia.
+    /// Refuses a key that is a marker of `--null`. Any other common marker is a valid key, but only once: `NA` is Namibia.
     fn check_null_word(&mut self, cell: Cell<'_>) -> Result<()> {
         let (text, column) = (cell.text.trim(), &self.shape.key);
         if cell.is_quoted || self.shape.dialect.verbatim.contains(column) {
@@ -78,7 +78,7 @@ impl Lines {
         let why = if self.cells.is_null(text) {
             "stands for null"
         } else if WORDS.into_iter().any(|word| word == text && !self.word_keys.insert(word)) {
-            "usually stands for null, and an earlier row has it, too"
+            "usually stands for null, and an earlier row has the same key"
         } else {
             return Ok(());
         };
@@ -163,7 +163,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Finds out what the column `name` of the file means.
+    /// Assigns a role to the header's column `name` at index `at`.
     fn add(&mut self, at: usize, name: &str, shape: &Shape) -> Result<()> {
         let schema = &shape.schema;
         if let Some(column) = schema.column(name) {
@@ -200,13 +200,13 @@ impl Plan {
         let (cells, _) = &mut self.vectors[found];
         if cells.len() != index {
             return Err(Error::invalid(format!("the column `{name}` is out of order"))
-                .hint("the elements of a vector stand in order, from _0"));
+                .hint("list the elements of a vector in order, starting with _0"));
         }
         cells.push(at);
         Ok(())
     }
 
-    /// A column without which no line can be stored or scored is told now, not once a line.
+    /// Fails if the header lacks a required column or a model input, so that this is not reported for every line.
     fn nothing_missing(&self, shape: &Shape) -> Result<()> {
         let schema = &shape.schema;
         let given = |column: usize| {
@@ -221,7 +221,7 @@ impl Plan {
     }
 }
 
-/// The vector column and the element that `name_0` means.
+/// Resolves a name such as `v_0` to a vector column and an element index.
 fn element(name: &str, schema: &Schema) -> Option<(usize, usize)> {
     let (base, index) = name.rsplit_once('_')?;
     let column = schema.column(base)?;

@@ -1,4 +1,4 @@
-//! How a CSV file is written: what separates its cells, what marks decimals, which words stand for a missing value.
+//! CSV dialects: delimiter, decimal separator, null markers, time zone and encoding.
 
 use std::{
     borrow::Cow,
@@ -18,33 +18,33 @@ use embergrid_base::{
     types::{Error, Result, TimeUnit, Timestamp},
 };
 
-/// Words that programs write where a value is missing.
+/// Common null markers.
 pub const WORDS: [&str; 14] =
     ["NA", "N/A", "n/a", "#N/A", "<NA>", "NaT", "NaN", "nan", "NULL", "null", "None", "\\N", "-", "?"];
 
-/// How a CSV file is written.
+/// The conventions of a CSV file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Dialect {
-    /// What separates the cells. The default is one of `,`, `;`, `|` and tab, as the header has it.
+    /// The cell delimiter. By default, one of `,`, `;`, `|` and tab is detected from the header.
     pub delimiter: Option<char>,
-    /// What marks decimals. The default is `.`.
+    /// The decimal separator. The default is `.`.
     pub decimal: Option<char>,
-    /// Words that stand for a missing value, as an empty cell does. A text in quotes is none of them.
+    /// Null markers, besides the empty cell. A quoted string is never null.
     pub nulls: Vec<String>,
-    /// Columns of text in which these words mean themselves, as `NA` does for Namibia.
+    /// Text columns in which null markers are ordinary values, such as `NA` for Namibia.
     pub verbatim: Vec<String>,
-    /// The time zone of times that do not say theirs, as `Europe/Paris`.
+    /// The time zone of times without an offset, such as `Europe/Paris`.
     pub timezone: Option<String>,
-    /// The unit of times that are numbers since 1970: `s`, `ms`, `us` or `ns`. The default is `ms`, where that is plausible.
+    /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns`. The default is `ms`, where that is plausible.
     pub time_unit: Option<TimeUnit>,
-    /// The file's encoding, as `windows-1252`. The default is UTF-8, or UTF-16 if the file says so.
+    /// The file's encoding, such as `windows-1252`. The default is UTF-8, or UTF-16 after its byte order mark.
     pub encoding: Option<String>,
 }
 
 /// A file in UTF-8, its header read ahead.
 pub(super) type Decoded<R> = Chain<Cursor<Vec<u8>>, DecodeReaderBytes<R, Vec<u8>>>;
 
-/// What cells mean, in a dialect that was checked.
+/// Interprets cells by a validated dialect.
 #[derive(Clone, Debug)]
 pub struct Cells {
     decimal: char,
@@ -54,12 +54,12 @@ pub struct Cells {
 }
 
 impl Dialect {
-    /// Decodes a file, and finds out what separates its cells.
+    /// Decodes a file to UTF-8, and detects its delimiter.
     pub(super) fn open<R: Read>(&self, source: R) -> Result<(Decoded<R>, u8)> {
         let encoding = match &self.encoding {
             Some(name) => Some(Encoding::for_label(name.as_bytes()).ok_or_else(|| {
                 Error::invalid(format!("there is no encoding `{name}`"))
-                    .hint("as in `--encoding windows-1252`")
+                    .hint("for example `--encoding windows-1252`")
             })?),
             None => None,
         };
@@ -68,21 +68,20 @@ impl Dialect {
             header::head(&mut decoded).map_err(|error| Error::invalid(format!("line 1: {error}")))?;
         let announced = header::take_announced(&mut head);
         let delimiter = match self.delimiter {
-            Some(delimiter) => u8::try_from(delimiter)
-                .ok()
-                .filter(u8::is_ascii)
-                .ok_or_else(|| Error::invalid(format!("`{delimiter}` cannot separate cells")))?,
+            Some(delimiter) => u8::try_from(delimiter).ok().filter(u8::is_ascii).ok_or_else(|| {
+                Error::invalid(format!("expected an ASCII character as the delimiter, got `{delimiter}`"))
+            })?,
             None => announced.map_or_else(|| header::find_delimiter(&head), Ok)?,
         };
         Ok((Cursor::new(head).chain(decoded), delimiter))
     }
 
-    /// What its cells mean.
+    /// Returns the interpreter of cells. Fails for an unknown time zone.
     pub fn cells(&self) -> Result<Cells> {
         let zone = |name: &String| {
             TimeZone::get(name).map_err(|_| {
                 Error::invalid(format!("there is no time zone `{name}`"))
-                    .hint("as in `--timezone Europe/Paris`")
+                    .hint("for example `--timezone Europe/Paris`")
             })
         };
         Ok(Cells {
@@ -95,15 +94,15 @@ impl Dialect {
 }
 
 impl Cells {
-    /// A cell of a column of text; empty for a missing value.
+    /// The value of a cell in a text column; empty for null.
     pub fn text<'c>(&self, cell: Cell<'c>, column: &str) -> &'c str {
         let is_null =
             !cell.is_quoted && self.is_null(cell.text) && !self.verbatim.iter().any(|name| name == column);
         if is_null { "" } else { cell.text }
     }
 
-    /// A cell as a column of this type reads it: of a number the decimal mark is a point, a time has its zone, and what stands for a
-    /// missing value is empty.
+    /// Normalizes a cell for a column of type `kind`: a number gets a decimal point, a time gets its offset, and a null
+    /// marker becomes empty. Fails for an ambiguous number or time.
     pub fn read<'c>(&self, cell: &'c str, kind: Kind) -> Result<Cow<'c, str>> {
         // Seconds with a fraction, as `1709251198,25`.
         let is_epoch = kind == Kind::Timestamp && cell.contains(self.decimal) && !cell.contains(':');
@@ -112,13 +111,13 @@ impl Cells {
             return Ok(Cow::Borrowed(""));
         }
         if is_number && self.decimal != '.' {
-            // `1.234` would become a fraction, and may be a thousand.
+            // The point in `1.234` may be a thousands separator.
             return match cell.contains('.') {
                 true => Err(Error::invalid(format!(
-                    "`{cell}` has a point, and `{}` marks the decimals",
+                    "`{cell}` has a point, but the decimal separator is `{}`",
                     self.decimal
                 ))
-                .hint("write numbers without separators of thousands")),
+                .hint("write numbers without thousands separators")),
                 false => Ok(Cow::Owned(cell.replace(self.decimal, "."))),
             };
         }
@@ -130,21 +129,21 @@ impl Cells {
         })
     }
 
-    /// Whether a column of timestamps takes the cell for a time.
+    /// Whether the cell is a time with an offset, or one in the dialect's time zone.
     pub fn is_time(&self, cell: &str) -> bool {
         Timestamp::from_rfc3339(cell).is_some() || (self.zone.is_some() && civil(cell).is_some())
     }
 
-    /// Adds to the refusal of a cell which option may have been left out.
+    /// Adds a hint about the option that would make a refused cell valid.
     pub fn explain(&self, error: Error, cell: &str) -> Error {
         let cell = cell.trim();
         let is_number = |text: &str| text.parse::<f64>().is_ok();
         if self.decimal == '.' && !is_number(cell) && is_number(&cell.replacen(',', ".", 1)) {
-            error.hint("if commas mark the decimals: `--decimal ,`")
+            error.hint("if the comma is a decimal separator: `--decimal ,`")
         } else if WORDS.contains(&cell) && !self.is_null(cell) {
             error.hint(format!("if `{cell}` stands for a missing value: `--null {cell}`"))
         } else if self.zone.is_none() && civil(cell).is_some() {
-            error.hint("the time has no zone: `--timezone Europe/Paris` says which it is")
+            error.hint("the time has no zone: give one, such as `--timezone Europe/Paris`")
         } else {
             error
         }
@@ -161,10 +160,10 @@ impl Cells {
     }
 }
 
-/// A date or time without a zone; none if it has one, or is no time.
+/// Parses a date or time without an offset; `None` for anything else.
 pub fn civil(cell: &str) -> Option<DateTime> {
     let cell = cell.trim();
-    // The parser would also take what has an offset, and numbers such as 20240301.
+    // The parser would also accept times with an offset, and numbers such as 20240301.
     let has_offset = cell.get(11..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
     if has_offset || cell.get(4..5) != Some("-") { None } else { cell.parse().ok() }
 }
@@ -176,7 +175,7 @@ fn zoned(time: DateTime, zone: &TimeZone) -> Result<String> {
         _ => Err(Error::invalid(format!(
             "{time} is skipped or repeated when the clocks change in this time zone"
         ))
-        .hint("write it with its offset, as `+02:00`")),
+        .hint("write it with its offset, such as `+02:00`")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind each binding's scores.
 //!
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is loaded, `""` is an
-//! empty text and not null, and what the grid computes is passed over.
+//! empty string and not null, and computed columns are skipped.
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ use embergrid_client::{Description, Lineage, Row};
 pub(super) const AFFINITY: &str = "__affinity";
 /// The column of a row's version, which marks a file as an export.
 pub const VERSION: &str = "__version";
-/// Before the name of a binding.
+/// The prefix of the column with a binding's model.
 const MODEL: &str = "__model.";
-/// Before the name of a binding, in the result of a Python query.
+/// The prefix of the column with the reason for a binding's null scores, in the result of a Python query.
 const UNSCORED: &str = "__unscored.";
-/// Before an affinity that is not written as text.
+/// The prefix of an affinity that is encoded as base64.
 const BASE64: &str = "base64:";
 
 /// Writes the rows of one map as lines.
@@ -91,7 +91,7 @@ fn cell_text(json: String) -> Option<String> {
     if json.starts_with('"') { serde_json::from_str(&json).ok() } else { (json != "null").then_some(json) }
 }
 
-/// Whether this column of an export or a query describes the row, and is none of the map's.
+/// Whether this column of an export or a query is row metadata rather than a column of the map.
 pub(super) fn is_metadata(name: &str) -> bool {
     name == VERSION || name.starts_with(MODEL) || name.starts_with(UNSCORED)
 }
@@ -103,7 +103,7 @@ fn affinity_text(affinity: &[u8]) -> String {
     }
 }
 
-/// The key with the affinity that a file gives it; an empty text is none.
+/// Adds the affinity from a file to a key. An empty string means no affinity.
 pub(super) fn with_affinity(key: Key, text: &str) -> Result<Key> {
     let affinity = match text.strip_prefix(BASE64) {
         Some(encoded) => STANDARD

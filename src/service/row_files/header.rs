@@ -1,4 +1,4 @@
-//! The beginning of a CSV file: what separates its cells, and what its columns are called.
+//! The header of a CSV file: delimiter detection and column names.
 
 use std::{
     collections::HashMap,
@@ -7,15 +7,15 @@ use std::{
 
 use embergrid_base::types::{Error, Result};
 
-/// What separates cells, where nobody says it.
+/// The delimiters that are detected.
 pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
-/// How far the end of the first row is looked for.
-const LONGEST_HEAD: usize = 1 << 20;
+/// The maximum number of bytes read ahead to detect the delimiter.
+const MAX_HEAD_BYTES: usize = 1 << 20;
 
 /// Reads up to the end of the second line, or a little further.
 pub(super) fn head(source: &mut impl Read) -> io::Result<Vec<u8>> {
     let (mut head, mut part, mut lines) = (Vec::new(), [0; 4096], 0);
-    while head.len() < LONGEST_HEAD && lines < 2 {
+    while head.len() < MAX_HEAD_BYTES && lines < 2 {
         let read = source.read(&mut part)?;
         if read == 0 {
             break;
@@ -33,7 +33,7 @@ pub(super) fn take_announced(head: &mut Vec<u8>) -> Option<u8> {
     Some(delimiter)
 }
 
-/// The only usual delimiter outside of quotes in the header; of several, the only one that the first row has as often.
+/// Detects the delimiter outside of quotes in the header. Of several candidates, exactly one must occur as often in the first row.
 pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
     let mut is_quoted = false;
     let unquoted: Vec<u8> = head
@@ -56,12 +56,12 @@ pub(super) fn find_delimiter(head: &[u8]) -> Result<u8> {
         ([other, one, ..], _) => {
             let (one, other) = (one.escape_ascii(), other.escape_ascii());
             Err(Error::invalid(format!("the header may be separated by `{one}` or by `{other}`"))
-                .hint(format!("say which: `--delimiter '{one}'`")))
+                .hint(format!("choose one, such as `--delimiter '{one}'`")))
         }
     }
 }
 
-/// Names under which the columns of a header are known: of equal ones the second is `name.1`, as pandas has it.
+/// Makes the names of a header unique as pandas does: the second `name` becomes `name.1`.
 pub(super) fn column_names<'h>(header: impl IntoIterator<Item = &'h str>) -> Vec<String> {
     let mut repeats: HashMap<String, usize> = HashMap::new();
     let distinct = |name: &str| {

@@ -30,43 +30,46 @@ pub use sort::OrderCheck;
 /// The bytes of a file. It is a trait object so that the parsers are compiled once, in this crate.
 pub type Source<'a> = Box<dyn Read + Send + 'a>;
 
-/// How rows stand in a file.
+/// The format of a row file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Comma-separated, with a header.
     Csv,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Jsonl,
 }
 
 impl Format {
-    /// What the file's name says.
+    /// Infers the format from the extension. Fails for an unknown one.
     pub fn of(path: &Path) -> Result<Self> {
         match path.extension().and_then(|extension| extension.to_str()).map(str::to_lowercase).as_deref() {
             Some("csv" | "tsv") => Ok(Format::Csv),
             Some("jsonl" | "ndjson") => Ok(Format::Jsonl),
-            _ => Err(Error::invalid(format!("{}: its name does not say its format", path.display()))
-                .hint("add `--format csv` or `--format jsonl`")),
+            _ => Err(Error::invalid(format!(
+                "{}: cannot infer the format from the file's extension",
+                path.display()
+            ))
+            .hint("add `--format csv` or `--format jsonl`")),
         }
     }
 }
 
-/// What the columns of a file mean.
+/// Maps the columns of a file to those of a map.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// The map's present schema.
+    /// The map's current schema.
     pub schema: Arc<Schema>,
-    /// The column of the file that is the key.
+    /// The name of the file's key column.
     pub key: String,
-    /// What keys of the map are; text unless told.
+    /// The type of the map's keys; `None` reads them as strings.
     pub key_kind: Option<KeyKind>,
-    /// Columns of the file that the map does not have.
+    /// Columns of the file to skip.
     pub ignored: Vec<String>,
     /// The columns that every row must name, because models read them.
     pub model_inputs: Vec<usize>,
     /// [`Writer::Grid`] reads rolling features and scores from the file, too.
     pub writer: Writer,
-    /// Of a CSV file; the unit of times holds for JSONL, too.
+    /// The CSV dialect. Its time unit also applies to JSONL.
     pub dialect: Dialect,
 }
 
@@ -76,8 +79,8 @@ impl Shape {
         Builder::of(&self.schema, self.writer).with_time_unit(self.dialect.time_unit)
     }
 
-    /// Whether a column of the file is passed over: it is ignored, has no name (pandas' index), describes the row, or is
-    /// what the grid has computed for an exported row.
+    /// Whether a column of the file is skipped: it is ignored, unnamed (pandas' index), row metadata, or
+    /// a computed column of an export.
     fn skips(&self, name: &str, is_export: bool) -> bool {
         // The command line has split a name at its commas.
         let parts = name.split(',');
@@ -102,12 +105,12 @@ pub struct Line {
     pub row: Vec<u8>,
 }
 
-/// Why a line gave no row. The error names the line and the column.
+/// A failure to read a line. The error names the line and the column.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// This line alone is broken, and may be skipped.
+    /// Only this line is invalid; it may be skipped.
     Line(Error),
-    /// The fault concerns more than one row. Skipping it would lose rows that nobody has counted, or score them wrongly.
+    /// More than one row is affected. Skipping the line would silently lose rows, or score them wrongly.
     File(Error),
 }
 
@@ -133,10 +136,10 @@ impl From<Fault> for Error {
     }
 }
 
-/// What one line came to.
+/// The result of parsing one line.
 pub type Parsed = std::result::Result<Line, Fault>;
 
-/// The lines of `source`. Fails if the header does not fit the map.
+/// Reads the rows of `source`. Fails if the header does not fit the map.
 pub fn read(
     source: Source<'static>,
     format: Format,
@@ -148,7 +151,7 @@ pub fn read(
     })
 }
 
-/// The lines of a file.
+/// Opens a file and reads its rows, as [`read`] does.
 pub fn read_path(
     path: &Path,
     format: Format,
@@ -158,18 +161,17 @@ pub fn read_path(
     read(Box::new(file), format, shape).map_err(|error| error.within(path.display()))
 }
 
-/// Why a file that the user named cannot be read.
+/// The error for a file that cannot be read.
 pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     let shown = path.display();
     match error.kind() {
-        io::ErrorKind::NotFound => {
-            Error::not_found(format!("{shown}: no such file")).hint("paths start from the current folder")
-        }
+        io::ErrorKind::NotFound => Error::not_found(format!("{shown}: no such file"))
+            .hint("relative paths start from the current directory"),
         _ => Error::invalid(format!("{shown}: cannot be read: {error}")),
     }
 }
 
-/// Why a file cannot be written.
+/// The error for a file that cannot be written.
 pub fn unwritable(path: &Path, error: &io::Error) -> Error {
     Error::invalid(format!("{}: cannot be written: {error}", path.display()))
 }

@@ -19,10 +19,10 @@ pub struct PatchLine {
     pub patch: Patch,
 }
 
-/// What one line came to.
+/// The result of parsing one line.
 pub type ParsedPatch = std::result::Result<PatchLine, Fault>;
 
-/// The lines of a file.
+/// The updates of a file, in order.
 pub type Patches = Box<dyn Iterator<Item = ParsedPatch> + Send>;
 
 /// The updates in `source`: they set the columns of the CSV header, or the members of each JSON object. The shape has the

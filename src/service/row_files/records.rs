@@ -1,4 +1,4 @@
-//! The records of a CSV file, read and written with their quotes: `"NA"` is a text where `NA` is a missing value.
+//! The records of a CSV file, read and written with their quotes: `"NA"` is a string, while `NA` may be null.
 
 use std::{
     borrow::Cow,
@@ -28,14 +28,14 @@ pub struct Cell<'a> {
 /// The cells of one line, or of several if a quoted cell has line breaks.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// Where it begins, from 1.
+    /// The number of its first line, counted from 1.
     pub line: u64,
     text: String,
-    /// The place of each cell in the text, and whether it was quoted.
+    /// The byte range of each cell in `text`, and whether it was quoted.
     cells: Vec<(Range<usize>, bool)>,
 }
 
-/// The records under a header.
+/// Iterates over the records after the header.
 pub struct Records<'a> {
     /// The names of the columns, made distinct.
     pub header: Vec<String>,
@@ -54,10 +54,10 @@ impl<'a> Cell<'a> {
 }
 
 impl Record {
-    /// The cell at this place; empty if there is none.
+    /// The cell at index `at`; empty if there is none.
     pub fn cell(&self, at: usize) -> Cell<'_> {
-        let Some((place, is_quoted)) = self.cells.get(at) else { return Cell::default() };
-        Cell { text: self.text.get(place.clone()).unwrap_or_default(), is_quoted: *is_quoted }
+        let Some((range, is_quoted)) = self.cells.get(at) else { return Cell::default() };
+        Cell { text: self.text.get(range.clone()).unwrap_or_default(), is_quoted: *is_quoted }
     }
 
     /// All cells, in order.
@@ -67,7 +67,7 @@ impl Record {
 
     /// Whether all cells are empty, as in the lines that spreadsheets leave at the end.
     pub fn is_blank(&self) -> bool {
-        self.cells.iter().all(|(place, _)| place.is_empty())
+        self.cells.iter().all(|(range, _)| range.is_empty())
     }
 }
 
@@ -91,11 +91,11 @@ impl<'a> Records<'a> {
         })?;
         record.text = String::from_utf8(bytes).map_err(|error| {
             let cell =
-                record.cells.partition_point(|(place, _)| place.end <= error.utf8_error().valid_up_to());
+                record.cells.partition_point(|(range, _)| range.end <= error.utf8_error().valid_up_to());
             Error::invalid(format!("line {}: cell {} is not UTF-8", record.line, cell + 1))
-                .hint("say what it is, as in `--encoding windows-1252`")
+                .hint("give the file's encoding, such as `--encoding windows-1252`")
         })?;
-        // A writer that quotes everything says nothing by it.
+        // Quotes carry no meaning if every cell has them.
         if record.cells.iter().all(|(_, is_quoted)| *is_quoted) {
             record.cells.iter_mut().for_each(|(_, is_quoted)| *is_quoted = false);
         }
@@ -116,7 +116,7 @@ impl<'a> Records<'a> {
             let (start, is_quoted) = (bytes.len(), self.source.fill_buf()?.starts_with(b"\""));
             let Some(is_last) = self.cell(is_quoted, &mut part, &mut bytes)? else { return Ok(bytes) };
             record.cells.push((start..bytes.len(), is_quoted));
-            // Keeps broken characters of two cells from making a whole one.
+            // Prevents invalid UTF-8 at the ends of two cells from joining into a valid character.
             bytes.push(b',');
             if is_last {
                 return Ok(bytes);
@@ -124,7 +124,7 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Appends one cell to `bytes`, and says whether it ends its record; none at the end of the file.
+    /// Appends one cell to `bytes`, and returns whether it ends its record; `None` at the end of the file.
     fn cell(&mut self, is_quoted: bool, part: &mut [u8], bytes: &mut Vec<u8>) -> io::Result<Option<bool>> {
         let mut is_open = false;
         loop {
@@ -135,7 +135,7 @@ impl<'a> Records<'a> {
             let (result, read, written) = self.parser.read_field(input, part);
             if is_quoted && !follow_quotes(&input[..read], self.delimiter, &mut is_open) {
                 return Err(io::Error::other(
-                    "a quoted cell goes on after its closing quote (is a quote left open, or one within the cell not doubled?)",
+                    "a quoted cell continues after its closing quote (is a quote left open, or one within the cell not doubled?)",
                 ));
             }
             self.source.consume(read);
@@ -172,10 +172,12 @@ impl Iterator for Records<'_> {
             if len == expected {
                 return Ok(record);
             }
-            let error =
-                Error::invalid(format!("line {} has {len} cells, the header {expected}", record.line))
-                    .hint("is a comma not quoted, or a quote left open?");
-            // Over several lines it may have swallowed other rows.
+            let error = Error::invalid(format!(
+                "line {}: expected {expected} cells as in the header, got {len}",
+                record.line
+            ))
+            .hint("is a comma not quoted, or a quote left open?");
+            // A record that spans lines may contain other rows.
             Err(if record.text.contains(['\r', '\n']) { Fault::File(error) } else { Fault::Line(error) })
         }))
     }

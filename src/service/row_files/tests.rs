@@ -61,7 +61,10 @@ fn a_broken_line_is_named_and_the_next_is_read() {
     let lines = lines(text, Format::Csv);
     assert_eq!(lines[1], "line 3: column `id`: the key \"x\" is not an integer (the map's keys are i64)");
     assert!(lines[2].starts_with("line 4: the column `amount` is f64, not"), "{}", lines[2]);
-    assert_eq!(lines[3], "line 5 has 1 cells, the header 2 (is a comma not quoted, or a quote left open?)");
+    assert_eq!(
+        lines[3],
+        "line 5: expected 2 cells as in the header, got 1 (is a comma not quoted, or a quote left open?)"
+    );
     assert!(lines[4].starts_with("line 6: the column `amount`"), "{}", lines[4]);
     let with_crlf = "id,amount\r\n1,2\r\nx,3\r\n";
     assert!(self::lines(with_crlf, Format::Csv)[1].starts_with("line 3: column `id`"));
@@ -91,7 +94,7 @@ fn a_header_that_does_not_fit_is_refused_at_once() {
         ("id,amount,v_0\n", "the header has 1 elements of the column `v`, which is vector<f32,2> ()"),
         (
             "id,amount,v_1,v_0\n",
-            "the column `v_1` is out of order (the elements of a vector stand in order, from _0)",
+            "the column `v_1` is out of order (list the elements of a vector in order, starting with _0)",
         ),
     ] {
         assert_eq!(lines(text, Format::Csv), [refusal]);
@@ -140,7 +143,7 @@ fn the_name_of_a_file_says_its_format() {
     assert!(Format::of(Path::new("b.txt")).is_err());
 }
 
-/// What each line comes to: a row, a fault of the line, or one of the file.
+/// One letter per line: `r` for a row, `l` for a fault of the line, `F` for a fault of the file.
 fn outcomes(text: &'static str, format: Format, shape: &Shape) -> String {
     let letter = |line: Parsed| match line {
         Ok(_) => 'r',

@@ -12,9 +12,9 @@ use std::{
 /// The read buffer of each run, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// What can be sorted on disk.
+/// An item that can be spilled to disk.
 pub(super) trait Spill: Ord + Send + Sized + 'static {
-    /// The memory that it takes, in bytes.
+    /// Its size in memory, in bytes.
     fn bytes(&self) -> usize;
     fn write(&self, to: &mut impl Write) -> io::Result<()>;
     fn read(from: &mut impl Read) -> io::Result<Self>;
@@ -28,9 +28,9 @@ pub(super) struct Sorter<T> {
     run_bytes: usize,
     items: Vec<T>,
     bytes: usize,
-    /// It has no name, so it goes with the process. None before the first run.
+    /// An unnamed file, which is deleted when it is closed. `None` before the first run.
     file: Option<Arc<File>>,
-    /// The place of each run in the file, and its number of items.
+    /// The byte range of each run in the file, and its number of items.
     runs: Vec<(Range<u64>, usize)>,
 }
 
@@ -64,9 +64,9 @@ impl<T: Spill> Sorter<T> {
         self.items.sort_unstable();
         let mut runs: Vec<Sorted<T>> = vec![Box::new(self.items.into_iter().map(Ok))];
         if let Some(file) = self.file {
-            runs.extend(self.runs.into_iter().map(|(place, count)| -> Sorted<T> {
+            runs.extend(self.runs.into_iter().map(|(range, count)| -> Sorted<T> {
                 let mut reader =
-                    BufReader::with_capacity(BUFFER_BYTES, Section { file: file.clone(), place });
+                    BufReader::with_capacity(BUFFER_BYTES, Section { file: file.clone(), range });
                 Box::new((0..count).map(move |_| T::read(&mut reader)))
             }));
         }
@@ -76,18 +76,18 @@ impl<T: Spill> Sorter<T> {
     }
 }
 
-/// A part of a file that others read too, from the same thread.
+/// A byte range of a file whose cursor is shared with other readers on the same thread.
 struct Section {
     file: Arc<File>,
-    place: Range<u64>,
+    range: Range<u64>,
 }
 
 impl Read for Section {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut file = &*self.file;
-        file.seek(SeekFrom::Start(self.place.start))?;
-        let read = file.take(self.place.end - self.place.start).read(into)?;
-        self.place.start += read as u64;
+        file.seek(SeekFrom::Start(self.range.start))?;
+        let read = file.take(self.range.end - self.range.start).read(into)?;
+        self.range.start += read as u64;
         Ok(read)
     }
 }

@@ -14,12 +14,12 @@ use embergrid_base::{
 };
 use external::{Sorted, Sorter, Spill};
 
-/// The memory for the rows of one sort, in bytes. Two are under way at a time.
+/// The memory for the rows of one sort, in bytes. Two sorts are active at a time.
 const RUN_BYTES: usize = 64 << 20;
 /// A file with more entities at one time is sorted rather than checked.
 const MAX_TIED_ENTITIES: usize = 1 << 16;
 
-/// Finds out whether a file needs sorting: it does not if times never decrease, and nor do an entity's keys at one time.
+/// Checks whether a file is already sorted: times never decrease, nor do the keys of an entity within one time.
 pub struct OrderCheck {
     order: EventOrder,
     time: Timestamp,
@@ -34,7 +34,7 @@ impl OrderCheck {
         OrderCheck { order, time: Timestamp(i64::MIN), tied: BTreeMap::new(), is_sorted: true }
     }
 
-    /// Takes the next line.
+    /// Checks the next line.
     pub fn push(&mut self, line: &Line) {
         self.is_sorted = self.is_sorted && self.follows(self.order.sort_key(&line.key, &line.row));
     }
@@ -49,7 +49,7 @@ impl OrderCheck {
             && self.tied.len() <= MAX_TIED_ENTITIES
     }
 
-    /// The same lines, read once more, in order. If they have to be sorted, broken lines come first.
+    /// Sorts a second pass over the same lines, if necessary. Invalid lines then come first.
     ///
     /// A failure of the temporary file is a [`Fault::File`].
     pub fn sort(
@@ -103,11 +103,11 @@ impl Iterator for Sorting {
 
     fn next(&mut self) -> Option<Parsed> {
         self.try_next().unwrap_or_else(|error| {
-            let folder = std::env::temp_dir();
+            let dir = std::env::temp_dir();
             let error =
-                Error::internal(format!("the rows cannot be sorted in {}: {error}", folder.display()));
+                Error::internal(format!("failed to sort the rows in {}: {error}", dir.display()));
             let hint =
-                "set TMPDIR to a folder with room for twice the rows, or sort the file by time and key";
+                "set TMPDIR to a directory with free space for twice the rows, or sort the file by time and key";
             Some(Err(Fault::File(error.hint(hint))))
         })
     }

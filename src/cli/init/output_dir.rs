@@ -1,4 +1,4 @@
-//! The files of one run of `init`, and the commands that take them to a cluster.
+//! The files of one run of `init`, and the commands that apply them to a cluster.
 
 use std::{
     fs::{self, File},
@@ -20,22 +20,22 @@ use embergrid_core::catalog::BindingFile;
 pub(super) const ALIAS: &str = "champion";
 
 /// Files that are ready to be written.
-pub(super) struct Folder<'a> {
+pub(super) struct OutputDir<'a> {
     pub(super) sketch: Sketch<'a>,
     pub(super) schema: Document,
     pub(super) binding: Document,
     /// Whether the binding names the version by its number.
     is_pinned: bool,
-    /// The rows with a key, if the file has none, and the place for them.
+    /// A temporary copy of the rows with a generated key, and its destination. `None` if the file has a key.
     numbered: Option<(NamedTempFile, PathBuf)>,
 }
 
-impl<'a> Folder<'a> {
+impl<'a> OutputDir<'a> {
     pub(super) fn new(sketch: Sketch<'a>) -> Result<Self> {
-        let numbered = sketch.table.key.is_made_up().then(|| number_rows(&sketch)).transpose()?;
-        // A binding that is kept fills the columns that it has, whatever this version calls its outputs.
+        let numbered = sketch.table.key.is_generated().then(|| number_rows(&sketch)).transpose()?;
+        // An existing binding keeps its score columns, regardless of this version's output names.
         let has_scores = sketch.existing.binding.is_some() && sketch.existing.map.is_some();
-        Ok(Folder {
+        Ok(OutputDir {
             sketch,
             schema: sketch.schema(if has_scores { &[] } else { &sketch.scores.columns }),
             binding: sketch.existing.binding.clone().unwrap_or_else(|| sketch.binding(ALIAS)),
@@ -44,14 +44,14 @@ impl<'a> Folder<'a> {
         })
     }
 
-    /// Binds the version by its number: the alias cannot move to it under a binding that does not fit it.
+    /// Binds the version by number, because the alias cannot move to a version that the existing binding does not fit.
     pub(super) fn pin(&mut self) {
         self.schema = self.sketch.schema(&self.sketch.scores.columns);
         self.binding = self.sketch.binding(&self.sketch.version().to_string());
         self.is_pinned = true;
     }
 
-    /// Where the rows can be read now, and how they are written.
+    /// The current path and dialect of the rows.
     pub(super) fn rows(&self) -> (&Path, Dialect) {
         let dialect = self.sketch.table.dialect.clone();
         match &self.numbered {
@@ -64,7 +64,7 @@ impl<'a> Folder<'a> {
         self.sketch.out.join(self.sketch.model).join(self.sketch.version().to_string())
     }
 
-    /// Writes all new files, or none if one of them is there already.
+    /// Writes all new files, or none if one of them exists.
     pub(super) fn write(&self) -> Result<Vec<PathBuf>> {
         let (sketch, version, manifest) = (&self.sketch, self.version_path(), self.sketch.manifest());
         let mut files: Vec<(PathBuf, Box<dyn Read + '_>)> = Vec::new();
@@ -85,8 +85,8 @@ impl<'a> Folder<'a> {
             ));
         }
         if let Some((there, _)) = files.iter().find(|(path, _)| path.exists()) {
-            return Err(Error::conflict(format!("{} is there already", there.display()))
-                .hint("choose another folder with --out, or move it away"));
+            return Err(Error::conflict(format!("{} already exists", there.display()))
+                .hint("choose another directory with `--out`, or move the file"));
         }
         fs::create_dir_all(&version).map_err(|error| unwritable(&version, &error))?;
         for (path, content) in &mut files {
