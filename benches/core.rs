@@ -232,10 +232,10 @@ fn catalog() -> Catalog {
     let mut catalog = Catalog::default();
     for command in [
         Command::Found(Founding::alone(1, PARTITIONS as u16, node)),
-        Command::CreateMap(MapFile::plain("plain")),
-        Command::CreateMap(MapFile { schema: Some(schema), ..MapFile::plain("cards") }),
+        Command::apply_map(&MapFile::plain("plain")),
+        Command::apply_map(&MapFile { schema: Some(schema), ..MapFile::plain("cards") }),
         Command::AddModel { version, alias: None },
-        Command::ApplyBinding(BindingFile::parse("risk", binding).expect("a sound binding")),
+        Command::apply_binding(&BindingFile::parse("risk", binding).expect("a sound binding")),
     ] {
         catalog.apply(&command).expect("the commands fit");
     }

@@ -10,13 +10,14 @@
 //! |---|---|---|---|
 //! | `base` | `types` | keys, ids, positions, time, error classes | |
 //! | | `row` | schema and packed row | types |
+//! | | `resource` | specs and statuses of maps, models, bindings and users; their files | types, row |
 //! | | `topology` | PURE: key to partition to replicas | types, mutant |
 //! | | `session` | PURE: a client's session: what leaves for which node, and what is tried again | types, topology, mutant |
 //! | | `mutant` | faults that can be switched on, for the simulator to catch | |
 //! | `core` | `expr` | SQL scalar expressions over rows | types, row |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, topology, mutant, rolling |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, rolling |
 //! | | `binding` | PURE: a binding compiled for one catalog version | types, row, expr, catalog |
 //! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, catalog, binding |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
@@ -24,7 +25,7 @@
 //! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
-//! | `client` | `wire` | generated protobuf; the one codec | types, row |
+//! | `client` | `wire` | generated protobuf; the one codec | types, row, resource |
 //! | | `client` | the SDK | base, wire |
 //! | `node` | `telemetry` | tracing, metrics | types |
 //! | | `net` | QUIC between nodes | types, telemetry |
@@ -72,6 +73,7 @@ pub mod docs {
     /// [settings]: reference::settings
     /// [metrics]: reference::metrics
     /// [limits]: reference::limits
+    /// [resources]: reference::resources
     #[doc = include_str!("docs/operations.md")]
     pub mod operations {}
 
@@ -85,10 +87,12 @@ pub mod docs {
 
         /// [expressions]: expressions
         /// [rolling features]: super::rolling
+        /// [resources]: resources
         #[doc = include_str!("docs/reference/files.md")]
         pub mod files {}
 
         /// [metrics]: metrics
+        /// [resources]: resources
         #[doc = include_str!("docs/reference/http.md")]
         pub mod http {}
 
@@ -98,6 +102,9 @@ pub mod docs {
 
         #[doc = include_str!("docs/reference/metrics.md")]
         pub mod metrics {}
+
+        #[doc = include_str!("docs/reference/resources.md")]
+        pub mod resources {}
 
         #[doc = include_str!("docs/reference/settings.md")]
         pub mod settings {}

@@ -6,6 +6,7 @@
 // The futures of the server nest deeper than the default limit.
 #![recursion_limit = "256"]
 
+mod apply;
 mod backup;
 mod bench;
 mod binding;
@@ -14,11 +15,13 @@ mod cluster;
 pub mod config;
 mod confirm;
 mod context;
+mod delete;
 mod demo;
 mod execute;
 mod expect;
 mod failure;
 mod figures;
+mod get;
 mod health;
 mod init;
 mod interrupt;
@@ -98,6 +101,9 @@ enum Command {
     Demo(demo::Demo),
     Node(node::Node),
     Init(init::Init),
+    Apply(apply::Apply),
+    Get(get::Get),
+    Delete(delete::Delete),
     Map(map::Map),
     Model(model::Model),
     Binding(binding::Binding),
@@ -135,6 +141,9 @@ impl Command {
         match self {
             Command::Demo(command) => command.run(context),
             Command::Node(command) => command.run(context),
+            Command::Apply(command) => context.block_on(command.run(context)),
+            Command::Get(command) => context.block_on(command.run(context)),
+            Command::Delete(command) => context.block_on(command.run(context)),
             Command::Map(command) => context.block_on(command.run(context)),
             Command::Binding(command) => context.block_on(command.run(context)),
             Command::Job(command) => context.block_on(command.run(context)),

@@ -1,10 +1,13 @@
-//! Administration of maps, models, bindings and the cluster.
+//! Administration: shorthands for the resources `map`, `model` and `binding`, deploys, and the cluster itself.
 
 use bytes::Bytes;
 
-use super::{Binding, Client, Defined, Description, channel};
+use super::{Client, Description, channel, resources::targeting};
 use crate::wire::v1::{self, deploy_request::Part};
-use embergrid_base::types::{Result, Timestamp};
+use embergrid_base::{
+    resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
+    types::{Class, Result, Timestamp},
+};
 
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -32,36 +35,23 @@ impl Client {
     /// A plain map with settings such as `ttl` or `max_idle` takes a file with `kind = "plain"`. An existing map takes new
     /// nullable columns, other rolling features, and the file's `ttl`, `max_idle`, `lateness`, `keep` and `future`; any other
     /// difference is a conflict. The same definition again changes nothing, so the call is repeated if its connection breaks; it may
-    /// then report its own change as [`Unchanged`](super::MapOutcome::Unchanged).
-    pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Defined> {
-        let request =
-            v1::CreateMapRequest { name: name.to_string(), schema: schema.map(ToString::to_string) };
-        let created = self.call_idempotent(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).create_map(request).await }
-        });
-        created.await?.try_into()
+    /// then report its own change as [`Unchanged`](crate::resource::Outcome::Unchanged).
+    pub async fn create_map(&self, name: &str, schema: Option<&str>) -> Result<Applied> {
+        let text = schema.unwrap_or(r#"kind = "plain""#).to_owned();
+        self.apply_one("schema", text, targeting(MapSpec::KIND, Some(name)), true).await
     }
 
     /// Drops a map and its rows.
     pub async fn drop_map(&self, name: &str) -> Result<()> {
-        let request = v1::DropMapRequest { name: name.to_string() };
-        let dropped = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).drop_map(request).await }
-        });
-        dropped.await.map(drop)
+        self.delete(MapSpec::KIND, name).await
     }
 
     /// All maps.
-    pub async fn maps(&self) -> Result<Vec<Description>> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_maps(v1::ListMapsRequest {}).await
-        });
-        listed.await?.maps.into_iter().map(Description::new).collect()
+    pub async fn maps(&self) -> Result<Vec<Typed<MapSpec>>> {
+        self.list::<MapSpec>().await
     }
 
-    /// One map.
+    /// The ids and the schema that encode the rows of a map.
     pub async fn describe(&self, name: &str) -> Result<Description> {
         let request = v1::DescribeMapRequest { name: name.to_string() };
         let described = self.call_idempotent(|channel| {
@@ -91,37 +81,25 @@ impl Client {
     }
 
     /// All models.
-    pub async fn models(&self) -> Result<Vec<v1::ModelDescription>> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_models(v1::ListModelsRequest {}).await
-        });
-        Ok(listed.await?.models)
+    pub async fn models(&self) -> Result<Vec<Typed<ModelSpec>>> {
+        self.list::<ModelSpec>().await
     }
 
     /// One model.
-    pub async fn model(&self, name: &str) -> Result<v1::ModelDescription> {
-        let request = v1::DescribeModelRequest { name: name.to_string() };
-        let described = self.call_idempotent(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).describe_model(request).await }
-        });
-        described.await
+    pub async fn model(&self, name: &str) -> Result<Typed<ModelSpec>> {
+        self.get::<ModelSpec>(name).await
     }
 
     /// Moves a model's alias to a version.
-    pub async fn set_alias(&self, model: &str, alias: &str, version: u32) -> Result<v1::ModelDescription> {
-        let request = v1::SetAliasRequest { model: model.to_string(), alias: alias.to_string(), version };
-        let moved = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).set_alias(request).await }
-        });
-        moved.await
+    pub async fn set_alias(&self, model: &str, alias: &str, version: u32) -> Result<Applied> {
+        self.apply_spec(model, &ModelSpec::alias(alias, version)).await
     }
 
     /// Removes one version of a model, or with `None` the whole model. Every node frees its memory and its file.
     ///
     /// A conflict while a binding uses it, or an alias names that one version.
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<()> {
+        let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await };
         let request = v1::RemoveModelRequest { name: name.to_string(), version };
         let removed = self.call_once(|channel| {
             let request = request.clone();
@@ -130,33 +108,29 @@ impl Client {
         removed.await.map(drop)
     }
 
-    /// Applies the text of a binding file. Returns the binding and the number of stored rows without its score.
-    pub async fn apply_binding(&self, definition: &str) -> Result<(Binding, u64)> {
-        let request = v1::ApplyBindingRequest { definition: definition.to_string() };
-        let applied = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).apply_binding(request).await }
-        });
-        let reply = applied.await?;
-        Ok((Binding::new(reply.binding.unwrap_or_default()), reply.unscored))
+    /// Applies the text of a binding file. Returns the binding and the number of stored rows without its score, which is 0 for a
+    /// caller who may not read the map.
+    pub async fn apply_binding(&self, definition: &str) -> Result<(Typed<BindingSpec>, u64)> {
+        let applied = self
+            .apply_one("binding", definition.to_owned(), targeting(BindingSpec::KIND, None), false)
+            .await?;
+        let binding = applied.resource.typed::<BindingSpec>()?;
+        let counted = async { self.map(&binding.spec.map).await?.unscored(&binding.name).await };
+        match counted.await {
+            Ok(unscored) => Ok((binding, unscored)),
+            Err(error) if error.class == Class::Denied => Ok((binding, 0)),
+            Err(error) => Err(error.within("the binding is applied, but stored rows were not counted")),
+        }
     }
 
     /// All bindings.
-    pub async fn bindings(&self) -> Result<Vec<Binding>> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_bindings(v1::ListBindingsRequest {}).await
-        });
-        Ok(listed.await?.bindings.into_iter().map(Binding::new).collect())
+    pub async fn bindings(&self) -> Result<Vec<Typed<BindingSpec>>> {
+        self.list::<BindingSpec>().await
     }
 
     /// Deletes a binding. Stored scores are kept.
     pub async fn delete_binding(&self, name: &str) -> Result<()> {
-        let request = v1::DeleteBindingRequest { name: name.to_string() };
-        let deleted = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).delete_binding(request).await }
-        });
-        deleted.await.map(drop)
+        self.delete(BindingSpec::KIND, name).await
     }
 
     /// The status of the cluster, and if requested of each partition.

@@ -52,6 +52,7 @@ mod options;
 mod predict;
 mod read;
 mod remove_where;
+mod resources;
 mod rolling;
 mod row;
 mod score;
@@ -67,9 +68,10 @@ mod writer;
 pub use admin::Deployment;
 pub use backup::{BackupSummary, Restored};
 pub use cluster::Client;
-pub use description::{Defined, Description, MapOutcome};
+pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
+    resource,
     row::{Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };

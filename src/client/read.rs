@@ -80,7 +80,16 @@ impl Map {
 
     /// The number of rows.
     pub async fn size(&self) -> Result<u64> {
-        let request = v1::SizeRequest { map: self.name() };
+        self.count(None).await
+    }
+
+    /// How many rows have no score of a binding: they were stored before it, refused, or scored by a former definition.
+    pub async fn unscored(&self, binding: &str) -> Result<u64> {
+        self.count(Some(binding.to_owned())).await
+    }
+
+    async fn count(&self, without_score: Option<String>) -> Result<u64> {
+        let request = v1::SizeRequest { map: self.name(), without_score };
         let counted = self.client().call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).size(request).await }

@@ -1,6 +1,6 @@
 //! Scores, and the bindings that compute them.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use serde::Serialize;
 
@@ -10,7 +10,7 @@ use embergrid_base::{
     types::BindingId,
 };
 
-/// A binding: it computes scores for the rows of a map with a model.
+/// A binding as scores and lineage refer to it. [`Client::bindings`](super::Client::bindings) returns the whole definitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binding {
     /// Its id.
@@ -23,14 +23,8 @@ pub struct Binding {
     pub model: String,
     /// The version of the model that is in use.
     pub model_version: u32,
-    /// The model reference of its file: `name@alias` or `name@1`.
-    pub reference: String,
-    /// `sync` or `async`.
-    pub mode: String,
     /// The score columns that it writes.
     pub columns: Vec<String>,
-    /// The model output in each column, such as `probabilities.fraud` or `prediction`.
-    pub outputs: BTreeMap<String, String>,
 }
 
 impl Binding {
@@ -41,10 +35,7 @@ impl Binding {
             map: wire.map,
             model: wire.model_name,
             model_version: wire.model_version,
-            reference: wire.model,
-            mode: wire.mode,
             columns: wire.columns,
-            outputs: wire.outputs.into_iter().collect(),
         }
     }
 

@@ -64,7 +64,7 @@ impl Client {
         self.call(call, false).await
     }
 
-    async fn call<T, F>(&self, call: impl Fn(Channel) -> F, is_idempotent: bool) -> Result<T>
+    pub(super) async fn call<T, F>(&self, call: impl Fn(Channel) -> F, is_idempotent: bool) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
     {

@@ -2,32 +2,31 @@
 
 use std::time::Duration;
 
-use super::{Client, channel};
+use super::{Client, channel, resources::targeting};
 use crate::wire::v1;
-use embergrid_base::types::{AccessToken, Error, Result};
+use embergrid_base::{
+    resource::{ApplyOptions, Json, Spec, Typed, user::UserSpec},
+    types::{AccessToken, Error, Result},
+};
 
 impl Client {
-    /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read later.
+    /// Adds a user with grants such as `write:payments`. Returns its access token, which cannot be read later. A user that
+    /// exists is a conflict: [`apply_spec`](Self::apply_spec) changes its grants.
     pub async fn add_user(
         &self,
         name: &str,
         grants: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<AccessToken> {
-        let grants = grants.into_iter().map(Into::into).collect();
-        let request = v1::AddUserRequest { name: name.to_string(), grants };
-        let added = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).add_user(request).await }
-        });
-        read(&added.await?)
+        let grants = grants.into_iter().map(|grant| grant.into().parse()).collect::<Result<_>>()?;
+        let options = ApplyOptions { create_only: true, ..targeting(UserSpec::KIND, Some(name)) };
+        let applied =
+            self.apply_one("spec", Json::of(&UserSpec { grants }).to_string(), options, false).await?;
+        applied.token.ok_or_else(|| Error::internal("the node sent no access token"))
     }
 
     /// All users.
-    pub async fn users(&self) -> Result<Vec<v1::UserDescription>> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_users(v1::ListUsersRequest {}).await
-        });
-        Ok(listed.await?.users)
+    pub async fn users(&self) -> Result<Vec<Typed<UserSpec>>> {
+        self.list::<UserSpec>().await
     }
 
     /// Gives a user a new access token. The present one stays valid for the `overlap`.
@@ -38,21 +37,12 @@ impl Client {
             let request = request.clone();
             async move { channel::admin(channel).rotate_token(request).await }
         });
-        read(&rotated.await?)
+        let token = rotated.await?.token.parse();
+        token.map_err(|_| Error::internal("the node sent an access token that this client cannot read"))
     }
 
     /// Removes a user. Its sessions and subscriptions end.
     pub async fn remove_user(&self, name: &str) -> Result<()> {
-        let request = v1::RemoveUserRequest { name: name.to_string() };
-        let removed = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).remove_user(request).await }
-        });
-        removed.await.map(drop)
+        self.delete(UserSpec::KIND, name).await
     }
-}
-
-fn read(reply: &v1::AccessToken) -> Result<AccessToken> {
-    let token = reply.token.parse();
-    token.map_err(|_| Error::internal("the node sent an access token that this client cannot read"))
 }

@@ -5,9 +5,9 @@ use std::{io::Read, sync::Arc};
 use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
-use super::offload::offload;
 use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::offload::offload;
 
 /// The highest compression ratio of DEFLATE.
 const MAX_RATIO: usize = 1_032;

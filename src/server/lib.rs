@@ -17,7 +17,6 @@ mod grpc;
 mod hosts;
 mod http;
 mod inflate;
-mod offload;
 mod receive;
 #[cfg(test)]
 mod reference;

@@ -48,7 +48,7 @@ fn reference_of_http() {
         let (code, status) = (to_status(error.clone()).code(), Refusal(error).into_response().status());
         writeln!(page, "| `{}` | {} | {code:?} |", class.name(), status.as_u16()).unwrap();
     }
-    page.push_str("\n[metrics]: metrics.md\n");
+    page.push_str("\n[metrics]: metrics.md\n[resources]: resources.md\n");
     expect_file!["../docs/reference/http.md"].assert_eq(&page);
 }
 
@@ -96,7 +96,7 @@ These are fixed. [Settings] has those that can be changed. A request that exceed
 |---|---|
 ";
 
-fn limits() -> [(&'static str, usize); 18] {
+fn limits() -> [(&'static str, usize); 19] {
     [
         ("bytes of a key", MAX_KEY_BYTES),
         ("bytes of a row or value", MAX_ROW_BYTES),
@@ -117,7 +117,8 @@ fn limits() -> [(&'static str, usize); 18] {
         ("users", catalog::MAX_USERS),
         ("grants of a user", catalog::MAX_GRANTS),
         ("nodes", catalog::MAX_NODES),
-        ("bytes of a schema, manifest or binding", MAX_DOCUMENT_BYTES),
+        ("bytes of a manifest, or of all documents of one apply", MAX_DOCUMENT_BYTES),
+        ("resources of one apply", catalog::MAX_APPLIED_RESOURCES),
         ("unanswered writes of one SDK connection; further ones wait", MAX_OUTSTANDING as usize),
     ]
 }

@@ -1,32 +1,37 @@
-//! Defines a map, and starts the backfill of the rolling features that this adds to it.
+//! Backfills: jobs that compute added rolling features for the stored rows of a map.
 
 use super::{access::Caller, service::Service, size, trial};
-use embergrid_base::types::{Error, JobId, Result};
-use embergrid_core::catalog::{Catalog, Command, Map, MapFile, MapOutcome, Response};
+use embergrid_base::{
+    resource::{Spec, map::MapSpec},
+    types::{JobId, Result},
+};
+use embergrid_core::catalog::{Catalog, ChangeSet, Map};
 
 impl Service {
-    /// Creates a map, or brings it to what its file says.
-    pub(super) async fn define_map(&self, caller: &Caller, file: MapFile) -> Result<MapOutcome> {
-        let command = match file.rolling {
-            Some(_) => self.try_rolling_map(caller, file).await?,
-            None => Command::CreateMap(file),
-        };
-        match self.grid.propose(command).await? {
-            Response::Map { outcome, .. } => Ok(outcome),
-            _ => Err(Error::internal("unexpected kind of reply to the definition of a map")),
-        }
+    /// Makes the set start a backfill in every map to which it adds rolling features.
+    pub(super) fn request_backfills(&self, set: &mut ChangeSet) {
+        let maps = set.definitions.iter().filter(|definition| definition.kind == MapSpec::KIND);
+        set.backfills = maps.map(|map| (map.name.clone(), 0)).collect();
+        set.at = self.grid.time_of_day();
     }
 
-    /// The command that defines a map with rolling features, once they have passed their trial.
-    async fn try_rolling_map(&self, caller: &Caller, file: MapFile) -> Result<Command> {
-        let catalog = self.grid.catalog();
-        let mut next = Catalog::clone(&catalog);
-        next.apply(&Command::CreateMap(file.clone()))?;
-        let (before, after) = (catalog.map(&file.map).ok().map(|map| &**map), next.map(&file.map)?);
-        trial::check(&self.grid, caller, before, after).await?;
-        let adds_features = !after.features_added(before).is_empty();
-        let rows = if adds_features { size::size(&self.grid, after.id).await? } else { 0 };
-        Ok(Command::CreateRollingMap { file, rows, at: self.grid.time_of_day() })
+    /// Tries the set's rolling features on stored rows, and counts the rows for its backfills. `after` is the catalog with the set.
+    pub(super) async fn prepare_backfills(
+        &self,
+        caller: &Caller,
+        set: &mut ChangeSet,
+        before: &Catalog,
+        after: &Catalog,
+    ) -> Result<()> {
+        for (name, rows) in &mut set.backfills {
+            let (before, after) = (before.map(name).ok().map(|map| &**map), after.map(name)?);
+            let tried = trial::check(&self.grid, caller, before, after).await;
+            tried.map_err(|error| error.within(format_args!("map `{name}`")))?;
+            if !after.features_added(before).is_empty() {
+                *rows = size::size(&self.grid, after.id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts a job that computes these features for the rows that the map has now.

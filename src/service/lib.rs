@@ -10,7 +10,8 @@
 //! | many rows | [`Bulk`], [`Service::open_session`] |
 //! | scans and changes | [`Service::query`], [`Service::count`], [`Service::subscribe`] |
 //! | models | [`Service::predict`], [`Service::infer`], [`Service::deploy`] |
-//! | administration | [`Service::status`], [`Service::start_job`], [`Service::add_user`], [`Service::backup`] and others |
+//! | resources | [`Service::apply`], [`Service::get_resource`], [`Service::list_resources`], [`Service::delete_resource`] |
+//! | administration | [`Service::status`], [`Service::start_job`], [`Service::rotate_token`], [`Service::backup`] and others |
 //! | status and jobs as JSON | [`report`] |
 //! | rows in messages and files | [`rows`], [`row_json`], [`row_files`] |
 //!
@@ -18,7 +19,7 @@
 //!
 //! # Errors
 //! Every method that takes a [`Caller`] fails with `denied` if the caller lacks the grant, and with `unauthenticated` if its
-//! token has been revoked. The audit log names a call as gRPC does (`Admin/DropMap`), whichever protocol it came by.
+//! token has been revoked. The audit log names a call as gRPC does (`Admin/Delete`), whichever protocol it came by.
 
 // The futures of the pipeline nest deeper than the default limit.
 #![recursion_limit = "256"]
@@ -34,6 +35,7 @@ mod gather;
 pub mod inference;
 mod limits;
 mod memory;
+pub mod offload;
 mod peers;
 mod pipeline;
 mod query;
@@ -56,7 +58,6 @@ mod turn;
 
 pub use self::{
     access::{Caller, model_of},
-    admin::describe,
     limits::Limits,
     pipeline::{ANSWER_BYTES, Bulk, Done, schema_to_update},
     query::{Query, RowForm, complete_key},

@@ -9,7 +9,7 @@ use super::{
     scan::{Order, PartitionScan},
     turn::Turns,
 };
-use embergrid_base::types::{BindingId, MapId, PartitionId, Result, Timestamp};
+use embergrid_base::types::{BindingId, Error, MapId, PartitionId, Result, Timestamp, shown_name};
 use embergrid_core::{
     catalog::{Action, Map},
     expr::StepBudget,
@@ -68,17 +68,22 @@ pub(super) async fn size(grid: &Grid, map: MapId) -> Result<u64> {
     count(grid, Count::all(grid, map)).await
 }
 
-/// The number of rows of a map that have no score of the binding.
-pub(super) async fn count_unscored(grid: &Grid, map: MapId, binding: BindingId) -> Result<u64> {
-    count(grid, Count { without_score: Some(binding), ..Count::all(grid, map) }).await
-}
-
 impl Service {
     /// The number of rows of a map that satisfy a SQL condition, or of all. Each partition counts once, or the call fails.
     pub async fn count(&self, caller: &Caller, map: &Map, condition: Option<&str>) -> Result<u64> {
         caller.check("Grid/Size", Action::Read(&map.name))?;
         let all = Count::all(&self.grid, map.id);
         count(&self.grid, Count { condition: condition.map(str::to_owned), ..all }).await
+    }
+
+    /// The number of rows of a map that have no score of one of its bindings.
+    pub async fn count_unscored(&self, caller: &Caller, map: &Map, binding: &str) -> Result<u64> {
+        caller.check("Grid/Size", Action::Read(&map.name))?;
+        let found = self.grid.catalog().bindings_of(map.id).find(|one| one.name == binding).map(|one| one.id);
+        let missing =
+            || Error::not_found(format!("the map `{}` has no binding `{}`", map.name, shown_name(binding)));
+        let without_score = Some(found.ok_or_else(missing)?);
+        count(&self.grid, Count { without_score, ..Count::all(&self.grid, map.id) }).await
     }
 }
 

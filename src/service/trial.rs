@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     access::Caller,
+    admin::APPLY,
     gather::{self, PartitionRequest, Parts, gather},
     scan::{Order, PartitionScan},
     turn::Turns,
@@ -45,7 +46,7 @@ pub(super) async fn check(grid: &Grid, caller: &Caller, before: Option<&Map>, ma
         return Ok(());
     }
     // The outcome of the trial and of the backfill tells about the rows.
-    caller.check("Admin/CreateMap", Action::Read(&map.name))?;
+    caller.check(APPLY, Action::Read(&map.name))?;
     let features = rolling.active().filter(|feature| added.contains(&feature.name)).cloned().collect();
     let rolling = Rolling { features, ..rolling.clone() };
     let trial = Trial { map: map.id, key: map.key_kind, schema: schema.clone(), rolling };

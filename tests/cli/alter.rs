@@ -30,7 +30,7 @@ fn the_answer_says_what_was_altered_and_what_holds() {
     }
     let answer =
         create(&node, "max_idle = '2d'", "lateness = '2h'\nkeep = 500", &COUNT.replace("'n'", "'m'"));
-    assert_eq!(answer["outcome"], "altered");
+    assert_eq!(answer["outcome"], "changed");
     let expected = [
         "`ttl` is none, was 1h: stored rows keep their expiry",
         "`max_idle` is 2d, was none",

@@ -109,10 +109,10 @@ fn init_in_a_new_folder_fills_the_columns_of_the_champion() {
         }
         let listed = run("binding list");
         let binding = &listed["bindings"][0];
-        assert_eq!(binding["model"], "risk@champion");
-        assert_eq!(binding["model_version"], version);
+        assert_eq!(binding["spec"]["model"], "risk@champion");
+        assert_eq!(binding["status"]["model_version"], version);
         let outputs =
             serde_json::json!({ "prediction_0": "probabilities.0", "prediction_1": "probabilities.1" });
-        assert_eq!(binding["outputs"], outputs);
+        assert_eq!(binding["status"]["outputs"], outputs);
     }
 }

@@ -17,6 +17,7 @@ mod memory;
 mod node;
 mod process;
 mod removal;
+mod resources;
 mod row_json;
 mod storage;
 mod texts;

@@ -72,7 +72,7 @@ fn rows_survive_a_restart_and_the_folder_has_one_node() {
     assert_eq!(node.running.wait(), Some(0));
     let again = Node::start(&["--data-dir", data]);
     let maps = again.run(&["map", "list"]).json();
-    assert_eq!(maps["maps"][0]["map"], "notes");
+    assert_eq!(maps["maps"][0]["name"], "notes");
     assert_eq!(again.run(&["map", "size", "notes"]).json(), json!({ "size": 1 }));
 }
 

@@ -16,9 +16,9 @@ columns = [{ name = "user", type = "str" }, { name = "time", type = "timestamp" 
 #[test]
 fn rows_of_a_plain_map_expire() {
     let node = Node::start(&[]);
-    for (flag, field) in [("--ttl", "ttl_ms"), ("--max-idle", "max_idle_ms")] {
+    for (flag, field) in [("--ttl", "ttl"), ("--max-idle", "max_idle")] {
         node.run(&["map", "create", "cache", "--plain", flag, "50ms"]).json();
-        assert_eq!(node.run(&["map", "list"]).json()["maps"][0][field], 50);
+        assert_eq!(node.run(&["map", "list"]).json()["maps"][0]["spec"][field], "50ms");
         assert_eq!(node.run(&["map", "create", "cache", "--schema", "s.toml", flag, "1s"]).code, Some(2));
         node.run(&["map", "put", "cache", "a", "\"AAAA\""]).json();
         assert!((0..600).any(|_| {

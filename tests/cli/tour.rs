@@ -31,7 +31,10 @@ pub(crate) fn screening() -> Node {
     let file = folder.path().join("binding.toml");
     fs::write(&file, patient_binding()).unwrap();
     let applied = node.run(&["binding", "apply", file.to_str().unwrap()]).json();
-    assert_eq!((&applied["binding"], &applied["unscored"]), (&json!("screening-malignant"), &json!(0)));
+    assert_eq!(
+        (&applied["resource"]["name"], &applied["unscored"]),
+        (&json!("screening-malignant"), &json!(0))
+    );
     node
 }
 
@@ -116,18 +119,16 @@ fn single_rows(node: &Node) {
 
 fn definitions(node: &Node) {
     let maps = node.run(&["map", "list"]).json();
-    assert_eq!(maps["maps"][0]["bindings"], json!(["screening-malignant"]));
+    assert_eq!(maps["maps"][0]["status"]["bindings"], json!(["screening-malignant"]));
     let models = node.run(&["model", "list"]).json();
-    assert_eq!(
-        models["models"],
-        json!([{ "name": "breast-cancer", "versions": [1], "aliases": { "champion": 1 } }])
-    );
+    assert_eq!(models["models"][0]["spec"], json!({ "aliases": { "champion": 1 } }));
     let shown = node.run(&["model", "show", "breast-cancer"]).json();
-    assert_eq!(shown["versions"][0]["inputs"][0]["features"].as_array().unwrap().len(), 30);
+    assert_eq!(models["models"], json!([shown]));
+    assert_eq!(shown["status"]["versions"][0]["inputs"][0]["features"].as_array().unwrap().len(), 30);
     let alias = node.run(&["model", "alias", "breast-cancer", "canary", "1"]).json();
     assert_eq!(alias, json!({ "name": "breast-cancer", "alias": "canary", "version": 1 }));
     let bindings = node.run(&["binding", "list"]).json();
-    assert_eq!(bindings["bindings"][0]["model"], "breast-cancer@champion");
+    assert_eq!(bindings["bindings"][0]["spec"]["model"], "breast-cancer@champion");
     assert_eq!(node.run(&["binding", "delete", "screening-malignant"]).code, Some(0));
     let unasked = node.run(&["map", "drop", "screening"]).refusal(2);
     assert_eq!(unasked["message"], "this drops the map screening and its 568 rows: nothing was done");

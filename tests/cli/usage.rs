@@ -12,6 +12,9 @@ fn every_help_ends_with_its_example() {
         vec!["demo"],
         vec!["init"],
         vec!["node"],
+        vec!["apply"],
+        vec!["get"],
+        vec!["delete"],
         vec!["map"],
         vec!["map", "create"],
         vec!["map", "list"],
@@ -67,6 +70,9 @@ fn every_help_ends_with_its_example() {
 fn wrong_usage_is_2_and_says_so_in_json() {
     for arguments in [
         vec!["frob"],
+        vec!["apply"],
+        vec!["get"],
+        vec!["delete"],
         vec!["map"],
         vec!["map", "create", "m"],
         vec!["map", "get"],

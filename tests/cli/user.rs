@@ -30,12 +30,10 @@ fn users_are_added_listed_rotated_and_removed() {
     assert_eq!(as_admin(&["map", "create", "payments", "--plain"]).code, Some(0));
     let checkout =
         token(&as_admin(&["user", "add", "checkout", "--can", "write:payments", "--can", "read:pay*"]));
+    let user = |name: &str, grants: &[&str]| json!({ "kind": "user", "name": name, "spec": { "grants": grants }, "status": { "previous_token_expires_at": null } });
     assert_eq!(
         as_admin(&["user", "list"]).json()["users"],
-        json!([
-            { "user": "checkout", "can": ["read:pay*", "write:payments"], "previous_token_expires_at": null },
-            { "user": "ops", "can": ["all"], "previous_token_expires_at": null },
-        ])
+        json!([user("checkout", &["read:pay*", "write:payments"]), user("ops", &["all"])])
     );
     let as_checkout = |arguments: &[&str]| run_as(&checkout, &node.address, arguments);
     assert_eq!(as_checkout(&["map", "put", "payments", "a", "\"aGk=\""]).code, Some(0));
@@ -55,7 +53,9 @@ fn users_are_added_listed_rotated_and_removed() {
     for valid in [&checkout, rotated.trim()] {
         assert_eq!(run_as(valid, &node.address, &["map", "get", "payments", "a"]).code, Some(0));
     }
-    assert!(as_admin(&["user", "list"]).json()["users"][0]["previous_token_expires_at"].is_string());
+    assert!(
+        as_admin(&["user", "list"]).json()["users"][0]["status"]["previous_token_expires_at"].is_string()
+    );
     assert_eq!(as_admin(&["user", "remove", "checkout"]).json(), json!({ "user": "checkout" }));
     assert_eq!(as_checkout(&["map", "get", "payments", "a"]).refusal(1)["class"], "unauthenticated");
     assert_eq!(as_admin(&["user", "remove", "ops"]).refusal(1)["class"], "conflict");
@@ -114,7 +114,7 @@ fn a_node_that_others_reach_has_an_administrator_from_the_start() {
         .env("EMBERGRID_TOKEN_FILE", &file)
         .output()
         .unwrap();
-    assert_eq!(Ended::from(by_file).json()["users"][0]["user"], "admin");
+    assert_eq!(Ended::from(by_file).json()["users"][0]["name"], "admin");
     let audit = fs::read_to_string(folder.path().join("audit.log"));
     assert!(audit.is_ok(), "{audit:?}");
 
@@ -146,5 +146,5 @@ fn a_cluster_without_users_is_served_to_others_only_if_that_is_insisted_on() {
     assert!(refusal["hint"].as_str().unwrap().contains("--insecure"), "{refusal}");
     let node = Node::from_command(everywhere(folder.path(), &["--insecure"]));
     let maps: Value = run(&["--json", "--addr", &local(&node), "map", "list"]).json();
-    assert_eq!(maps["maps"][0]["map"], "notes");
+    assert_eq!(maps["maps"][0]["name"], "notes");
 }

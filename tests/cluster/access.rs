@@ -10,6 +10,7 @@ use std::{
 use embergrid_base::types::Class;
 use embergrid_client::{
     AccessToken, Client, Options, Subscribe,
+    resource::{ApplyOptions, Json, Source},
     wire::{
         ClientFrame, inference as v2,
         v1::{self, deploy_request::Part},
@@ -124,7 +125,12 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let (map, model, name) = (|| MAP.to_owned(), || MODEL.to_owned(), || "nobody".to_owned());
     let hello = ClientFrame { hello: Some(v1::Hello::default()), goodbye: true, ..Default::default() };
     let head = v1::DeployHead { name: model(), ..Default::default() };
-    let definition = text("cluster/screening.binding.toml");
+    let resource =
+        |kind: &str, name: &str| v1::ResourceName { kind: kind.into(), name: name.into() }.encode_to_vec();
+    let apply = |text: &str| {
+        let documents = vec![v1::Document { place: "test".into(), text: text.into() }];
+        v1::ApplyRequest { documents, ..Default::default() }.encode_to_vec()
+    };
     vec![
         ("Grid/Session", hello.encode_to_vec(), "users"),
         ("Grid/WatchTopology", v1::WatchTopologyRequest {}.encode_to_vec(), "users"),
@@ -138,7 +144,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
         ("Grid/Forget", v1::ForgetRequest { map: map(), entities: None }.encode_to_vec(), "both"),
-        ("Grid/Size", v1::SizeRequest { map: map() }.encode_to_vec(), "reader both"),
+        ("Grid/Size", v1::SizeRequest { map: map(), without_score: None }.encode_to_vec(), "reader both"),
         (
             "Grid/Subscribe",
             v1::SubscribeRequest { map: map(), ..Default::default() }.encode_to_vec(),
@@ -149,33 +155,31 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::PredictRequest { model: format!("{MODEL}@1"), ..Default::default() }.encode_to_vec(),
             "predictor deployer",
         ),
-        ("Admin/CreateMap", v1::CreateMapRequest { name: map(), schema: None }.encode_to_vec(), "definer"),
+        ("Admin/Apply", apply("[map.screening]\nkind = 'plain'"), "definer"),
+        ("Admin/Apply", apply("[model.breast-cancer]\naliases = { nobody = 9 }"), "deployer"),
+        ("Admin/Apply", apply(&text("cluster/screening.binding.toml")), "binder"),
+        ("Admin/Apply", apply("[user.nobody]\ngrants = []"), "operator"),
+        ("Admin/Get", resource("map", MAP), "reader writer both definer"),
+        ("Admin/Get", resource("model", MODEL), "predictor deployer monitor operator"),
+        ("Admin/Get", resource("binding", BINDING), "reader writer both definer"),
+        ("Admin/Get", resource("user", "reader"), "operator"),
+        ("Admin/List", v1::ListResourcesRequest { kind: None }.encode_to_vec(), "users"),
+        ("Admin/List", v1::ListResourcesRequest { kind: Some("user".into()) }.encode_to_vec(), "operator"),
+        ("Admin/Delete", resource("map", MAP), "definer"),
+        ("Admin/Delete", resource("model", MODEL), "deployer"),
+        ("Admin/Delete", resource("user", "nobody"), "operator"),
         ("Admin/DropMap", v1::DropMapRequest { name: map() }.encode_to_vec(), "definer"),
-        ("Admin/ListMaps", v1::ListMapsRequest {}.encode_to_vec(), "users"),
         (
             "Admin/DescribeMap",
             v1::DescribeMapRequest { name: map() }.encode_to_vec(),
             "reader writer both definer",
         ),
         ("Admin/Deploy", v1::DeployRequest { part: Some(Part::Head(head)) }.encode_to_vec(), "deployer"),
-        ("Admin/ListModels", v1::ListModelsRequest {}.encode_to_vec(), "users"),
-        (
-            "Admin/DescribeModel",
-            v1::DescribeModelRequest { name: model() }.encode_to_vec(),
-            "predictor deployer monitor operator",
-        ),
-        (
-            "Admin/SetAlias",
-            v1::SetAliasRequest { model: model(), alias: name(), version: 9 }.encode_to_vec(),
-            "deployer",
-        ),
         (
             "Admin/RemoveModel",
-            v1::RemoveModelRequest { name: model(), version: Some(9) }.encode_to_vec(),
+            v1::RemoveModelRequest { name: model(), version: 9 }.encode_to_vec(),
             "deployer",
         ),
-        ("Admin/ApplyBinding", v1::ApplyBindingRequest { definition }.encode_to_vec(), "binder"),
-        ("Admin/ListBindings", v1::ListBindingsRequest {}.encode_to_vec(), "users"),
         (
             "Admin/StartJob",
             v1::StartJobRequest { map: map(), binding: name(), r#where: None, backfill: false }
@@ -200,18 +204,15 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::ForgetNodeRequest { node: name(), force: false }.encode_to_vec(),
             "operator",
         ),
-        ("Admin/AddUser", v1::AddUserRequest { name: name(), grants: vec![] }.encode_to_vec(), "operator"),
-        ("Admin/ListUsers", v1::ListUsersRequest {}.encode_to_vec(), "operator"),
         (
             "Admin/RotateToken",
             v1::RotateTokenRequest { name: name(), overlap_ms: 0 }.encode_to_vec(),
             "operator",
         ),
-        ("Admin/RemoveUser", v1::RemoveUserRequest { name: name() }.encode_to_vec(), "operator"),
         ("Admin/ListAuthorities", v1::ListAuthoritiesRequest {}.encode_to_vec(), "users"),
         ("Admin/SwitchAuthority", v1::SwitchAuthorityRequest {}.encode_to_vec(), "operator"),
         ("Admin/RenewAuthority", v1::RenewAuthorityRequest {}.encode_to_vec(), "operator"),
-        ("Admin/DeleteBinding", v1::DeleteBindingRequest { name: BINDING.into() }.encode_to_vec(), "definer"),
+        ("Admin/Delete", resource("binding", BINDING), "definer"),
     ]
 }
 
@@ -363,6 +364,7 @@ async fn lists_leave_out_what_a_user_may_not_see() {
                 http::request_with(&guarded.node.address, method, path, &header, "").await.1.parse().unwrap();
             assert_eq!(answer.pointer(list).unwrap().as_array().unwrap().len(), count, "{path} by {grant}");
         }
+        assert_eq!(user.resources(None).await.unwrap().len(), maps + models + bindings);
         (maps, models, bindings)
     };
     assert_eq!(counts("read:notes").await, (1, 0, 0));
@@ -376,7 +378,7 @@ async fn lists_leave_out_what_a_user_may_not_see() {
     let token = client.add_user("notes", ["admin:notes", "predict:*"]).await.unwrap();
     let refused = guarded.client(&token).await.apply_binding(&other).await.unwrap_err();
     assert_eq!(refused.class, Class::Denied, "{refused}");
-    assert_eq!(client.bindings().await.unwrap()[0].map, "screening");
+    assert_eq!(client.bindings().await.unwrap()[0].spec.map, "screening");
     guarded.stop().await;
 }
 
@@ -412,6 +414,7 @@ async fn errors_name_nothing_that_a_user_may_not_list() {
     for error in [
         owner.job(job).await.unwrap_err(),
         owner.delete_binding(BINDING).await.unwrap_err(),
+        owner.resource("binding", BINDING).await.unwrap_err(),
         owner.remove_model(MODEL, None).await.unwrap_err(),
         owner.deploy(embergrid_client::Deployment { manifest, ..model() }).await.unwrap_err(),
     ] {
@@ -552,6 +555,36 @@ async fn a_token_is_replaced_at_once_or_after_a_while() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn apply_reveals_a_token_once_and_changes_grants() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    let apply = async |client: &Client, grant: &str, dry_run| {
+        let text = format!("[map.notes]\nkind = 'plain'\n[user.app]\ngrants = ['{grant}']");
+        let options = ApplyOptions { dry_run, ..ApplyOptions::default() };
+        client.apply(&[Source { place: "test".into(), text }], &options).await.map(|mut all| all.remove(1))
+    };
+    assert_eq!(apply(&client, "admin:*", true).await.unwrap().token, None);
+    let token = apply(&client, "admin:*", false).await.unwrap().token.unwrap();
+    let app = guarded.client(&token).await;
+    assert_eq!(apply(&app, "all", false).await.unwrap_err().class, Class::Denied);
+    assert_eq!(app.status(false).await.unwrap_err().class, Class::Denied);
+
+    let changed = apply(&client, "monitor", false).await.unwrap();
+    assert_eq!((changed.token, changed.diff.len()), (None, 2));
+    soon(async {
+        while app.status(false).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    assert_eq!(app.drop_map("notes").await.unwrap_err().class, Class::Denied);
+
+    let listed = Json::of(&client.resources(None).await.unwrap());
+    let seen = format!("{listed} {:?}", guarded.stop().await);
+    assert!(!seen.contains(&token.reveal()) && !seen.contains(&token.digest().to_string()), "{seen}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_act_whose_client_hangs_up_is_noted() {
     let guarded = Guarded::start().await;
     let client = guarded.client(&admin()).await;
@@ -565,7 +598,7 @@ async fn an_act_whose_client_hangs_up_is_noted() {
     let lines = guarded.stop().await;
     let noted: BTreeSet<&str> = lines.iter().filter_map(|line| line["on"].as_str()).collect();
     for name in created {
-        assert!(noted.contains(&*name), "{name} is there, and {noted:?} are noted");
+        assert!(noted.contains(&*format!("map {name}")), "{name} is there, and {noted:?} are noted");
     }
 }
 
@@ -624,9 +657,9 @@ async fn acts_and_refusals_are_noted_without_secrets() {
         lines.iter().filter(is_it).map(|line| line["count"].as_u64().unwrap()).sum::<u64>()
     };
     let (admin_, checkout) = (json!("admin"), json!("checkout"));
-    assert_eq!(noted(admin_.clone(), "Admin/CreateMap", json!("payments"), "done"), 1, "{lines:?}");
-    assert_eq!(noted(admin_.clone(), "Admin/DropMap", json!("paymnts"), "not_found"), 20, "{lines:?}");
-    assert_eq!(noted(admin_, "Admin/AddUser", json!("checkout: write:payments"), "done"), 1, "{lines:?}");
+    assert_eq!(noted(admin_.clone(), "Admin/Apply", json!("map payments"), "done"), 1, "{lines:?}");
+    assert_eq!(noted(admin_.clone(), "Admin/Delete", json!("map paymnts"), "not_found"), 20, "{lines:?}");
+    assert_eq!(noted(admin_, "Admin/Apply", json!("user checkout: write:payments"), "done"), 1, "{lines:?}");
     assert_eq!(noted(checkout.clone(), "get", json!("payments"), "denied"), 20, "{lines:?}");
     assert_eq!(noted(checkout, "Grid/Query", json!("payments"), "denied"), 1, "{lines:?}");
     assert!(noted(Value::Null, "Grid/WatchTopology", Value::Null, "unauthenticated") >= 1, "{lines:?}");

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use embergrid_base::{row::schema_file, types::Class};
+use embergrid_base::{row::schema_file::MapFile, types::Class};
 use embergrid_client::{
     BackupSummary, Client, Options,
     wire::v1::{BackupPiece, admin_client::AdminClient},
@@ -98,7 +98,7 @@ async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
     pay(&client.map("payments").await.unwrap(), 0..1, now).await;
     // The feature is added without a job, as if that had been cancelled.
     let added = schema(r#"{ name = "amounts", agg = "distinct", of = "amount", over = "1d" },"#);
-    source.grid(0).propose(Command::CreateMap(schema_file::parse("schema", &added).unwrap())).await.unwrap();
+    source.grid(0).propose(Command::apply_map(&MapFile::parse("schema", &added).unwrap())).await.unwrap();
     client.backup(folder.path(), drop).await.unwrap();
     assert_eq!(BackupSummary::read(folder.path()).await.unwrap().awaiting_backfill, ["payments"]);
 

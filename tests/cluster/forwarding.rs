@@ -122,7 +122,8 @@ async fn answers(address: &str, ops: Vec<v1::Op>) -> BTreeMap<u32, Answer> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_at_one_node_reaches_the_rows_of_all() {
     let cluster = Cluster::found(3).await;
-    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().map.id.0;
+    cluster.client(0).await.create_map("blobs", None).await.unwrap();
+    let map = cluster.grid(0).catalog().map("blobs").unwrap().id.0;
     let value = |number: u64| Bytes::from(format!("value {number}"));
     // Each under its own number, and again under the same: what was answered first is answered again.
     let puts: Vec<v1::Op> = (1..101).map(|number| put(map, number, value(number))).collect();
@@ -146,7 +147,8 @@ async fn a_session_at_one_node_reaches_the_rows_of_all() {
 #[tokio::test(flavor = "multi_thread")]
 async fn many_long_values_pass_through_one_node_within_its_credit() {
     let cluster = Cluster::found(3).await;
-    let map = cluster.client(0).await.create_map("blobs", None).await.unwrap().map.id.0;
+    cluster.client(0).await.create_map("blobs", None).await.unwrap();
+    let map = cluster.grid(0).catalog().map("blobs").unwrap().id.0;
     let value = Bytes::from(vec![7; 100 << 10]);
     let (sender, mut replies) = session(&cluster.nodes[0].address).await;
     let sending = tokio::spawn(async move {
@@ -210,7 +212,7 @@ async fn a_query_at_any_node_gives_every_row_once() {
             assert_eq!(found.len() as u64, limit);
         }
         assert!(keys(&mut grid, ask("amount < 0", 0)).await.is_empty());
-        let size = v1::SizeRequest { map: "payments".into() };
+        let size = v1::SizeRequest { map: "payments".into(), without_score: None };
         assert_eq!(soon(grid.size(size)).await.unwrap().into_inner().size, LONG as u64);
     }
 }
@@ -405,7 +407,7 @@ async fn rows_of_a_node_that_was_killed_are_never_answered_as_missing() {
     let count = async {
         loop {
             let mut grid = grid.clone();
-            match grid.size(v1::SizeRequest { map: "payments".into() }).await {
+            match grid.size(v1::SizeRequest { map: "payments".into(), without_score: None }).await {
                 Ok(size) => return size.into_inner().size,
                 Err(status) => assert_eq!(status.code(), Code::Unavailable),
             }
@@ -440,7 +442,8 @@ async fn a_partition_that_nobody_has_is_an_error_at_every_node() {
     let read = async { while json_of(address, "GET", &path(kept[0]), "").await.0 != 200 {} };
     soon(read).await;
     let mut admin = GridClient::new(channel(address).await);
-    let size = soon(admin.size(v1::SizeRequest { map: "payments".into() })).await.unwrap_err();
+    let size =
+        soon(admin.size(v1::SizeRequest { map: "payments".into(), without_score: None })).await.unwrap_err();
     assert_eq!(size.code(), Code::Unavailable);
     let mut pages = soon(admin.query(v1::QueryRequest { map: "payments".into(), ..Default::default() }))
         .await

@@ -67,7 +67,7 @@ async fn requests_that_wait_are_forwarded_under_their_ids() {
     let cluster = Cluster::found_with(3, Options { backup_count: 1, ..options() }).await;
     let grid = cluster.grid(0);
     let file = MapFile { key_kind: Some(KeyKind::I64), ..MapFile::plain("m") };
-    soon(grid.propose(Command::CreateMap(file))).await.unwrap();
+    soon(grid.propose(Command::apply_map(&file))).await.unwrap();
     let map = grid.catalog().map("m").unwrap().id;
     let here = (0..).filter(|key| grid.is_here(grid.partition_of(&Key::from(*key))));
     let writing: JoinSet<_> = here.take(CALLERS).map(|key| write(grid.clone(), map, key)).collect();

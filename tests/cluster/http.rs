@@ -116,6 +116,34 @@ async fn batches_queries_and_counts_reach_the_rows_of_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn resources_of_any_kind_share_their_routes() {
+    let node = node::start().await;
+    let ask = async |method, path: &str, body: &str| {
+        json_of(&node.address, method, &format!("/v1/{path}"), body).await
+    };
+    let document = r#"{"map": {"a": {"kind": "plain"}, "b": {"kind": "plain", "ttl": "1d"}}}"#;
+    for path in ["apply?dry_run=true", "apply"] {
+        assert_eq!(ask("GET", "resources/map/b", "").await.0, 404);
+        assert_eq!(ask("POST", path, document).await.1["applied"][1]["outcome"], "created");
+    }
+    let all = ask("GET", "resources", "").await.1;
+    assert_eq!(ask("POST", "apply", &all.to_string()).await.1["applied"][1]["outcome"], "unchanged");
+    let mut resource = ask("GET", "resources/map/b", "").await.1;
+    assert_eq!((&resource, &resource), (&all["resources"][1], &ask("GET", "maps/b", "").await.1));
+
+    resource["spec"]["ttl"] = Value::Null;
+    assert_eq!(ask("PUT", "resources/map/a", &resource.to_string()).await.0, 400);
+    assert_eq!(
+        ask("PUT", "resources/map/b", &resource.to_string()).await.1["diff"],
+        json!(["- ttl = \"1d\""])
+    );
+    assert_eq!(request(&node.address, "DELETE", "/v1/resources/map/a", "").await.0, 204);
+    assert_eq!(ask("GET", "resources/map", "").await.1["resources"][0]["name"], "b");
+    assert_eq!(ask("GET", "resources/maps", "").await.1["hint"], "did you mean `map`?");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_plain_maps_values_are_base64() {
     let node = node::start().await;
     node.blobs().await;

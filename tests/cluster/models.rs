@@ -76,7 +76,7 @@ async fn a_version_inherits_or_says_what_changed_and_is_removed_when_nothing_nam
         assert_eq!(client.remove_model(MODEL, in_use).await.unwrap_err().class, Class::Conflict);
     }
     client.remove_model(MODEL, Some(3)).await.unwrap();
-    assert_eq!(client.model(MODEL).await.unwrap().next_version, 4);
+    assert_eq!(client.model(MODEL).await.unwrap().status.next_version, 4);
     client.delete_binding("screening-malignant").await.unwrap();
     client.remove_model(MODEL, None).await.unwrap();
     assert!(client.models().await.unwrap().is_empty());

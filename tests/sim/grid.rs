@@ -51,14 +51,14 @@ fn commands() -> Vec<Command> {
     let alias = || Some("champion".to_owned());
     vec![
         Command::Found(Founding::alone(9, 1, node)),
-        Command::CreateMap(MapFile::plain(PLAIN)),
-        Command::CreateMap(feature_map(STRICT)),
-        Command::CreateMap(feature_map(LENIENT)),
+        Command::apply_map(&MapFile::plain(PLAIN)),
+        Command::apply_map(&feature_map(STRICT)),
+        Command::apply_map(&feature_map(LENIENT)),
         Command::AddModel { version: model(1), alias: alias() },
-        Command::ApplyBinding(binding(STRICT, "reject")),
-        Command::ApplyBinding(binding(LENIENT, "store_unscored")),
+        Command::apply_binding(&binding(STRICT, "reject")),
+        Command::apply_binding(&binding(LENIENT, "store_unscored")),
         Command::AddModel { version: model(2), alias: None },
-        Command::SetAlias { model: "risk".into(), alias: "champion".into(), version: 2 },
+        Command::set_alias("risk", "champion", 2),
     ]
 }
 
@@ -69,10 +69,11 @@ pub(crate) fn configuration() -> Configuration {
 
 /// What a cluster of several nodes has from the beginning.
 pub(crate) fn birth(founding: Founding) -> Vec<Command> {
-    let plain = [PLAIN, TALLIES, MEMBERS].map(|name| Command::CreateMap(MapFile::plain(name)));
-    let feature = [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::CreateMap(feature_map(name)));
+    let plain = [PLAIN, TALLIES, MEMBERS].map(|name| Command::apply_map(&MapFile::plain(name)));
+    let feature =
+        [COUNTERS, LISTS, STRICT, LENIENT, LATER].map(|name| Command::apply_map(&feature_map(name)));
     let bindings = [binding(STRICT, "reject"), binding(LENIENT, "store_unscored"), later()];
-    let bindings = bindings.map(Command::ApplyBinding);
+    let bindings = bindings.each_ref().map(Command::apply_binding);
     let model = Command::AddModel { version: model(1), alias: Some("champion".to_owned()) };
     std::iter::once(Command::Found(founding))
         .chain(plain)
@@ -129,7 +130,9 @@ pub(crate) fn binding(map: &str, on_deadline: &str) -> BindingFile {
 }
 
 fn later() -> BindingFile {
-    BindingFile { mode: Mode::Async, ..binding(LATER, "store_unscored") }
+    let mut file = binding(LATER, "store_unscored");
+    file.spec.mode = Mode::Async;
+    file
 }
 
 /// What a version of the model gives for an amount below 1,000: exact in `f32`.

@@ -1,8 +1,8 @@
 //! The map with rolling features, as a table from which both its schema file and the oracle's values are made.
 
-use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file};
+use embergrid_base::row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile};
 use embergrid_base::types::Timestamp;
-use embergrid_core::catalog::{BindingFile, Command, Map};
+use embergrid_core::catalog::{Command, Map};
 
 use crate::grid;
 
@@ -77,8 +77,9 @@ impl Payment {
 
 /// The map and its binding. The model reads a feature, so it cannot take a row that is too late to have any.
 pub(crate) fn birth() -> [Command; 2] {
-    let features = [("amount".to_owned(), "amount + earlier".to_owned())].into();
-    [define(1), Command::ApplyBinding(BindingFile { features, ..grid::binding(MAP, "store_unscored") })]
+    let mut binding = grid::binding(MAP, "store_unscored");
+    binding.spec.features = [("amount".to_owned(), "amount + earlier".to_owned())].into();
+    [define(1), Command::apply_binding(&binding)]
 }
 
 /// What the model is given for a row.
@@ -113,7 +114,7 @@ pub(crate) fn define(stages: usize) -> Command {
         future = '{future}'
         features = [{features}]"
     );
-    Command::CreateMap(schema_file::parse("payments.toml", &text).unwrap())
+    Command::apply_map(&MapFile::parse("payments.toml", &text).unwrap())
 }
 
 /// The features of the first so many stages.

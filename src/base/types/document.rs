@@ -1,9 +1,12 @@
 //! TOML documents: the files users write.
 
+use std::borrow::Cow;
+
 use serde::de::DeserializeOwned;
+use toml::de::DeTable;
 use toml_parser::{Source, lexer::TokenKind};
 
-use super::{Error, Result, nearest};
+use super::{Error, Result, nearest, transcode::json_to_toml};
 
 /// The largest TOML document read, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
@@ -16,8 +19,79 @@ const MAX_TABLES: usize = 8_192;
 ///
 /// `origin` names the document in errors, which say `origin:line` and suggest the nearest key.
 pub fn read_toml<T: DeserializeOwned>(origin: &str, text: &str) -> Result<T> {
-    check_size(text).map_err(|error| error.within(origin))?;
-    toml::from_str(text).map_err(|error| explain(&error, text).within(position(origin, text, &error)))
+    Document::toml(origin, text.into(), true)?.read()
+}
+
+/// A TOML or JSON document whose size has been checked.
+#[derive(Debug)]
+pub struct Document<'a> {
+    origin: &'a str,
+    toml: Cow<'a, str>,
+    /// False for transcoded JSON, whose lines are not the author's.
+    has_lines: bool,
+}
+
+impl<'a> Document<'a> {
+    /// Takes TOML, or the same as a JSON object: no TOML document begins with a brace. `origin` names the document in errors.
+    pub fn new(origin: &'a str, text: &'a str) -> Result<Self> {
+        if text.len() > MAX_DOCUMENT_BYTES || !text.trim_start().starts_with('{') {
+            return Document::toml(origin, text.into(), true);
+        }
+        let toml =
+            json_to_toml(text).map_err(|error| Error::invalid(format!("{origin}: invalid JSON: {error}")))?;
+        Document::toml(origin, toml.into(), false)
+    }
+
+    fn toml(origin: &'a str, toml: Cow<'a, str>, has_lines: bool) -> Result<Self> {
+        check_size(&toml).map_err(|error| error.within(origin))?;
+        Ok(Document { origin, toml, has_lines })
+    }
+
+    /// Deserializes the document, with the errors of [`read_toml`].
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T> {
+        toml::from_str(&self.toml).map_err(|error| self.locate(&error))
+    }
+
+    /// `origin:line` for an offset. Offset 0 stands for the whole document, which has no line.
+    pub fn position(&self, offset: usize) -> String {
+        match self.toml.as_bytes().get(..offset).filter(|before| self.has_lines && !before.is_empty()) {
+            Some(before) => {
+                format!("{}:{}", self.origin, 1 + before.iter().filter(|byte| **byte == b'\n').count())
+            }
+            None => self.origin.to_owned(),
+        }
+    }
+
+    /// The syntax tree, with the offset of each key and value.
+    pub(crate) fn root(&self) -> Result<DeTable<'_>> {
+        DeTable::parse(&self.toml).map(|root| root.into_inner()).map_err(|error| self.locate(&error))
+    }
+
+    /// A parser's error in our words, without its position.
+    pub(crate) fn explain(&self, error: &toml::de::Error) -> Error {
+        explain(error, &self.toml)
+    }
+
+    /// A parser's error in our words, with its position.
+    pub(crate) fn locate(&self, error: &toml::de::Error) -> Error {
+        let offset = error.span().unwrap_or(0..0).start;
+        let located = self.explain(error).within(self.position(offset));
+        match self.earlier_header(offset).filter(|_| error.message() == "duplicate key") {
+            Some(first) => located.hint(format!("the first is at {}", self.position(first))),
+            None => located,
+        }
+    }
+
+    /// An offset in the first line that has the same table header as the line at `offset`.
+    fn earlier_header(&self, offset: usize) -> Option<usize> {
+        let (before, rest) = self.toml.split_at(self.toml.get(..offset)?.rfind('\n')? + 1);
+        let header =
+            rest.trim_start().split_inclusive(']').next().filter(|header| header.starts_with('['))?;
+        let begins_line = |at: &usize| {
+            matches!(before[..*at].trim_end_matches([' ', '\t']).chars().last(), None | Some('\n'))
+        };
+        before.match_indices(header).map(|(at, _)| at).find(begins_line).map(|at| at + 1)
+    }
 }
 
 /// Bounds the parser's tree before it is built: it may take several hundred times the memory of the text.
@@ -34,15 +108,6 @@ fn check_size(text: &str) -> Result<()> {
         matches!(kind, TokenKind::LeftCurlyBracket | TokenKind::LeftSquareBracket | TokenKind::Dot)
     };
     check("opening brackets and dots", tokens().filter(opens_table).count(), MAX_TABLES)
-}
-
-fn position(origin: &str, text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.as_bytes().get(..span.start));
-    match before {
-        // A missing key spans the whole document: it has no line.
-        Some([]) | None => origin.to_owned(),
-        Some(before) => format!("{origin}:{}", 1 + before.iter().filter(|byte| **byte == b'\n').count()),
-    }
 }
 
 /// Serde tells an unknown key only as text: `` unknown field `a`, expected one of `b`, `c` ``.

@@ -21,7 +21,7 @@ pub const MAX_KEY_BYTES: usize = 1024;
 const WITH_AFFINITY: u8 = 0x80;
 
 /// The type of a map's keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyKind {
     /// A 64-bit signed integer.

@@ -15,11 +15,12 @@ mod resume;
 mod text;
 mod time;
 mod time_unit;
+mod transcode;
 
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
 pub use categories::{Categories, CategoryValues, TruncatedText};
-pub use document::{MAX_DOCUMENT_BYTES, read_toml};
+pub use document::{Document, MAX_DOCUMENT_BYTES, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
 pub use id::{
     BindingId, CatalogVersion, Digest, Epoch, Generation, Incarnation, JobId, JobsVersion, JoinId, MapId,
@@ -34,3 +35,4 @@ pub use resume::ResumeToken;
 pub use text::{escape, from_hex, is_deceptive, shown_name, visible};
 pub use time::{Now, Timestamp, rough_duration};
 pub use time_unit::{TimeUnit, WrongUnit};
+pub(crate) use transcode::toml_string;

@@ -11,6 +11,7 @@ use crate::{
     failure::Result,
     figures::count,
 };
+use embergrid_base::resource::Resource;
 
 /// Apply a binding file: from now on a write to its map is scored.
 ///
@@ -26,22 +27,14 @@ impl Apply {
     pub(super) async fn run(self, context: &Context) -> Result {
         let definition = read_text(&self.file)?;
         let (binding, unscored) = context.connect().await?.apply_binding(&definition).await?;
-        let job = format!("job score {} --binding {}", binding.map, binding.name);
-        let object = json!({
-            "binding": binding.name,
-            "map": binding.map,
-            "model": binding.model,
-            "model_version": binding.model_version,
-            "outputs": binding.outputs,
-            "unscored": unscored,
-            "job": job,
-        });
+        let Resource { name, spec, status, .. } = &binding;
+        let job = format!("job score {} --binding {name}", spec.map);
+        let object = json!({ "resource": binding, "unscored": unscored, "job": job });
         let text = format!(
-            "{} scores {} with {} version {}; stored rows without its score: {}",
-            binding.name,
-            binding.map,
-            binding.model,
-            binding.model_version,
+            "{name} scores {} with {} version {}; stored rows without its score: {}",
+            spec.map,
+            spec.model.name,
+            status.model_version,
             count(unscored)
         );
         context.output.answer(&object, text)?;

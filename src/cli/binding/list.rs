@@ -1,10 +1,11 @@
 //! `embergrid binding list`
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
-use serde_json::{Value, json};
-
 use crate::{context::Context, failure::Result, table::Table};
+use embergrid_base::resource::Resource;
 
 /// List the bindings.
 #[derive(Debug, Args)]
@@ -14,26 +15,17 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut table = Table::new(["BINDING", "MAP", "MODEL", "VERSION", "MODE", "COLUMNS"]);
-        let mut bindings: Vec<Value> = Vec::new();
-        for binding in context.connect().await?.bindings().await? {
-            bindings.push(json!({
-                "binding": binding.name,
-                "map": binding.map,
-                "model": binding.reference,
-                "model_version": binding.model_version,
-                "mode": binding.mode,
-                "columns": binding.columns,
-                "outputs": binding.outputs,
-            }));
+        let bindings = context.connect().await?.bindings().await?;
+        for Resource { name, spec, status, .. } in &bindings {
             table.row([
-                binding.name,
-                binding.map,
-                binding.reference,
-                binding.model_version.to_string(),
-                binding.mode,
-                binding.columns.join(", "),
+                name.clone(),
+                spec.map.clone(),
+                spec.model.to_string(),
+                status.model_version.to_string(),
+                spec.mode.name().to_owned(),
+                spec.outputs.keys().cloned().collect::<Vec<_>>().join(", "),
             ]);
         }
-        Ok(context.output.answer(&json!({ "bindings": bindings }), table)?)
+        Ok(context.output.answer(&BTreeMap::from([("bindings", bindings)]), table)?)
     }
 }

@@ -10,13 +10,10 @@ use std::{
 use super::output_dir::ALIAS;
 use crate::context::{Context, read_text};
 use embergrid_base::{
-    row::{
-        CREATED,
-        schema_file::{self, MapFile},
-    },
-    types::{Result, is_same_class},
+    resource::{Json, map::MapSpec, model::OutputStatus, toml_section},
+    row::{CREATED, schema_file::MapFile},
+    types::{Error, Result, is_same_class},
 };
-use embergrid_client::wire::v1::OutputDescription;
 use embergrid_core::catalog::{BindingFile, Manifest, OutputRole, OutputSignature};
 
 /// The timeout for the cluster's answer. `init` also works without a cluster.
@@ -30,7 +27,7 @@ pub(super) struct Existing {
     /// The features of that version, in order.
     pub(super) features: Vec<String>,
     /// The outputs of the cluster's version: the one that scores the map, else the latest.
-    pub(super) outputs: Vec<OutputDescription>,
+    pub(super) outputs: Vec<OutputStatus>,
     /// The model output of each score column in the cluster's binding of this model that a new binding replaces.
     pub(super) held: BTreeMap<String, String>,
     /// The maps that the cluster scores with the model's alias.
@@ -58,16 +55,16 @@ impl Existing {
         let (schema, binding) = (latest(out, map, "schema.toml")?, latest(out, map, "binding.toml")?);
         let map = schema
             .as_ref()
-            .map(|file| schema_file::parse(&file.path.to_string_lossy(), &file.text))
+            .map(|file| MapFile::parse(&file.path.to_string_lossy(), &file.text))
             .transpose()?;
-        let rolling = map.as_ref().and_then(|map| Some(map.rolling.as_ref()?.to_toml(map.schema.as_ref()?)));
+        let rolling = map.as_ref().and_then(|map| rolling_section(&MapSpec::of(map)));
         Ok(Existing { map, rolling, schema, binding, ..Existing::default() })
     }
 
     /// The model that the binding file names.
     pub(super) fn bound_model(&self) -> Result<Option<String>> {
         let parse = |file: &Document| BindingFile::parse(&file.path.to_string_lossy(), &file.text);
-        Ok(self.binding.as_ref().map(parse).transpose()?.map(|binding| binding.model.name))
+        Ok(self.binding.as_ref().map(parse).transpose()?.map(|binding| binding.spec.model.name))
     }
 
     /// Reads the latest version in a model's directory.
@@ -86,23 +83,27 @@ impl Existing {
         let alias = format!("{model}@{ALIAS}");
         let asking = async {
             let client = context.connect().await.ok()?;
-            Some((client.describe(map).await, client.model(model).await, client.bindings().await))
+            let described = async {
+                Ok::<_, Error>((client.describe(map).await?, client.get::<MapSpec>(map).await?.spec))
+            };
+            Some((described.await, client.model(model).await, client.bindings().await))
         };
         let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
         let Ok(Ok(Some((described, versions, bindings)))) = answer else { return };
         let bindings = bindings.unwrap_or_default();
-        let replaced = bindings.iter().find(|it| it.name == map && it.map == map && it.model == model);
-        let serving = replaced.map(|binding| binding.model_version);
-        self.held = replaced.map(|binding| binding.outputs.clone()).unwrap_or_default();
-        let following = bindings.into_iter().filter(|binding| binding.reference == alias);
-        self.scored_maps = following.map(|binding| binding.map).collect();
-        if let Ok(map) = described {
-            let rolling = map.rolling;
+        let replaced =
+            bindings.iter().find(|it| it.name == map && it.spec.map == map && it.spec.model.name == model);
+        let serving = replaced.map(|binding| binding.status.model_version);
+        self.held = replaced.map(|binding| binding.status.outputs.clone()).unwrap_or_default();
+        let following = bindings.into_iter().filter(|binding| binding.spec.model.to_string() == alias);
+        self.scored_maps = following.map(|binding| binding.spec.map).collect();
+        if let Ok((map, spec)) = described {
+            let rolling = rolling_section(&spec);
             let map = MapFile {
                 key_name: map.key_name,
                 key_kind: map.key_kind,
                 schema: map.schema.as_deref().cloned(),
-                expiry: map.expiry,
+                expiry: spec.expiry().unwrap_or_default(),
                 ..MapFile::plain(map.name)
             };
             let mut columns = map.schema.iter().flat_map(|schema| schema.columns());
@@ -110,7 +111,7 @@ impl Existing {
                 (self.map, self.rolling, self.schema) = (Some(map), rolling, None);
             }
         }
-        let Ok(mut model) = versions else { return };
+        let Ok(mut model) = versions.map(|model| model.status) else { return };
         let serving = model.versions.iter().find(|version| Some(version.version) == serving);
         self.outputs = serving.or(model.versions.last()).map(|it| it.outputs.clone()).unwrap_or_default();
         if let Some(latest) = model.versions.pop().filter(|latest| latest.version > self.version) {
@@ -123,10 +124,10 @@ impl Existing {
     /// is optional if there are probabilities.
     pub(super) fn is_matched_by(&self, outputs: &[OutputSignature]) -> bool {
         let has_probabilities = outputs.iter().any(|output| output.role == OutputRole::Probabilities);
-        let is_optional = |old: &OutputDescription| {
-            has_probabilities && old.standard_name() == "label" && self.outputs.len() > 1
+        let is_optional = |old: &OutputStatus| {
+            has_probabilities && old.standard_name.as_deref() == Some("label") && self.outputs.len() > 1
         };
-        let matches = |old: &OutputDescription, new: &OutputSignature| {
+        let matches = |old: &OutputStatus, new: &OutputSignature| {
             let labels = if old.classes.is_empty() { &old.elements } else { &old.classes };
             old.standard_name.as_deref() == new.standard_name(outputs)
                 && (old.standard_name.is_some() || old.name == new.name)
@@ -144,6 +145,11 @@ impl Existing {
             || features.any(|feature| feature.name == name)
             || (map.rolling.is_some() && name == CREATED)
     }
+}
+
+/// The `[rolling]` section of a schema file, if the map has one.
+fn rolling_section(spec: &MapSpec) -> Option<String> {
+    toml_section("rolling", &Json::of(spec.rolling.as_ref()?)).ok()
 }
 
 /// `STEM.vN.ENDING` with the highest number, else `STEM.ENDING`.

@@ -3,7 +3,7 @@ use std::path::Path;
 use super::{features::Found, scores::Score, table::Key, *};
 use crate::rows::{Dialect, dialect_options};
 use embergrid_base::{
-    row::{Column, Kind, Schema, schema_file},
+    row::{Column, Kind, Schema, schema_file::MapFile},
     types::{KeyKind, SchemaId},
 };
 use embergrid_core::catalog::{BindingFile, ElementKind, Manifest, OutputRole, OutputSignature};
@@ -226,7 +226,7 @@ fn write(text: &'static str, width: usize) -> (tempfile::TempDir, Vec<PathBuf>) 
 fn the_files_say_what_their_readers_read() {
     let (_dir, written) = write(ROWS, 3);
     let read = |at: usize| std::fs::read_to_string(&written[at]).unwrap();
-    let file = schema_file::parse("s", &read(0)).unwrap();
+    let file = MapFile::parse("s", &read(0)).unwrap();
     assert_eq!(
         (file.map.as_str(), file.key_name.as_deref(), file.key_kind),
         ("things", Some("id"), Some(KeyKind::I64))
@@ -252,7 +252,7 @@ fn the_files_say_what_their_readers_read() {
     assert!(read(2).contains("GUESSED"));
     let binding = BindingFile::parse("b", &read(3)).unwrap();
     assert_eq!(
-        binding.outputs.into_iter().collect::<Vec<_>>(),
+        binding.spec.outputs.into_iter().collect::<Vec<_>>(),
         [("yes".to_owned(), "probabilities.yes".to_owned())]
     );
     assert_eq!(written.len(), 4);

@@ -12,7 +12,7 @@ use crate::{
     rows::{self, Fault, Format, Line, Parsed, Shape, WORDS, unreadable},
 };
 use embergrid_base::{
-    row::{Column, RowRef, Writer, scalar_to_json, schema_file},
+    row::{Column, RowRef, Writer, scalar_to_json, schema_file::MapFile},
     types::{Digest, Error, NodeId, Result},
 };
 use embergrid_core::{
@@ -100,9 +100,9 @@ impl Trial {
         let mut catalog = Catalog::default();
         for command in [
             Command::Found(Founding::alone(1, 1, node)),
-            Command::CreateMap(schema_file::parse("the schema", &dir.schema.text)?),
+            Command::apply_map(&MapFile::parse("the schema", &dir.schema.text)?),
             Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()) },
-            Command::ApplyBinding(file.clone()),
+            Command::apply_binding(&file),
         ] {
             catalog.apply(&command)?;
         }

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 
-use serde_json::json;
-
 use crate::{
     context::{Context, read_text},
     failure::Result,
 };
-use embergrid_base::row::Expiry;
-use embergrid_client::{Defined, MapOutcome};
+use embergrid_base::{
+    resource::{
+        Outcome,
+        map::{MapSpec, ValueKind},
+    },
+    row::Expiry,
+};
 
 /// Create or alter a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
@@ -46,7 +49,8 @@ impl Create {
     pub(super) async fn run(self, context: &Context) -> Result {
         let schema = self.schema.as_deref().map(read_text).transpose()?.or_else(|| self.plain_schema());
         let client = context.connect().await?;
-        let Defined { map, outcome, changes } = client.create_map(&self.map, schema.as_deref()).await?;
+        let applied = client.create_map(&self.map, schema.as_deref()).await?;
+        let map = applied.resource.clone().typed::<MapSpec>()?;
         let jobs = client.jobs().await.unwrap_or_default();
         if let Some(job) =
             jobs.iter().find(|job| job.map == map.name && !job.features.is_empty() && job.state == "running")
@@ -57,17 +61,18 @@ impl Create {
                 job.features.join(", ")
             ));
         }
-        let columns = map.schema.as_ref().map_or(0, |schema| schema.columns().len());
-        let kind = if map.schema.is_some() { "feature" } else { "plain" };
-        let size = if map.schema.is_some() { format!(" with {columns} columns") } else { String::new() };
-        let mut text = match outcome {
-            MapOutcome::Created => format!("created the {kind} map {}{size}", map.name),
-            MapOutcome::Altered => format!("altered the {kind} map {}", map.name),
-            MapOutcome::Unchanged => format!("the {kind} map {} is unchanged", map.name),
+        let kind = map.spec.kind.name();
+        let size = match map.spec.kind {
+            ValueKind::Feature => format!(" with {} columns", super::column_count(&map)),
+            ValueKind::Plain => String::new(),
         };
-        text.extend(changes.iter().map(|change| format!("\n  {change}")));
-        let answer = json!({ "map": map.name, "kind": kind, "columns": columns, "outcome": outcome.name(), "changes": changes });
-        Ok(context.output.answer(&answer, text)?)
+        let mut text = match applied.outcome {
+            Outcome::Created => format!("created the {kind} map {}{size}", map.name),
+            Outcome::Changed => format!("altered the {kind} map {}", map.name),
+            Outcome::Unchanged => format!("the {kind} map {} is unchanged", map.name),
+        };
+        text.extend(applied.changes.iter().map(|change| format!("\n  {change}")));
+        Ok(context.output.answer(&applied, text)?)
     }
 
     /// The schema file of a plain map, which says what its flags say; none without any.

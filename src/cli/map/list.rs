@@ -1,10 +1,11 @@
 //! `embergrid map list`
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
-use serde_json::{Value, json};
-
 use crate::{context::Context, failure::Result, figures::count, table::Table};
+use embergrid_base::types::Error;
 
 /// List the maps with their kind and size.
 #[derive(Debug, Args)]
@@ -15,34 +16,19 @@ impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
         let mut table = Table::new(["MAP", "KIND", "KEY", "COLUMNS", "BINDINGS", "EXPIRY", "ROWS"]);
-        let mut maps: Vec<Value> = Vec::new();
-        for map in client.maps().await? {
-            let size = client.map(&map.name).await?.size().await?;
-            let kind = if map.schema.is_some() { "feature" } else { "plain" };
-            let columns = map.schema.as_ref().map_or(0, |schema| schema.columns().len());
-            let bindings: Vec<&str> = map.bindings.iter().map(|binding| binding.name.as_str()).collect();
-            let key = map.key_name.clone().unwrap_or_else(|| "-".to_owned());
+        let maps = client.maps().await?;
+        // The JSON has no sizes: counting takes the grant `read`, and every partition.
+        for map in maps.iter().filter(|_| !context.output.json()) {
             table.row([
                 map.name.clone(),
-                kind.to_owned(),
-                key,
-                columns.to_string(),
-                bindings.join(", "),
-                map.expiry.to_string(),
-                count(size),
+                map.spec.kind.name().to_owned(),
+                map.spec.key.as_ref().map_or("-", |key| &key.name).to_owned(),
+                super::column_count(map).to_string(),
+                map.status.bindings.join(", "),
+                map.spec.expiry().map_err(Error::from)?.to_string(),
+                count(client.map(&map.name).await?.size().await?),
             ]);
-            maps.push(json!({
-                "map": map.name,
-                "kind": kind,
-                "key": map.key_name,
-                "key_type": map.key_kind,
-                "columns": columns,
-                "bindings": bindings,
-                "ttl_ms": map.expiry.ttl_ms,
-                "max_idle_ms": map.expiry.max_idle_ms,
-                "size": size,
-            }));
         }
-        Ok(context.output.answer(&json!({ "maps": maps }), table)?)
+        Ok(context.output.answer(&BTreeMap::from([("maps", maps)]), table)?)
     }
 }

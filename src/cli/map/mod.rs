@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{context::Context, failure::Result};
+use embergrid_base::resource::{Typed, map::MapSpec};
 
 mod create;
 mod drop;
@@ -62,4 +63,9 @@ impl Map {
             Command::Query(command) => command.run(context).await,
         }
     }
+}
+
+/// The number of columns of a map, with its scores and rolling features.
+fn column_count(map: &Typed<MapSpec>) -> usize {
+    map.spec.columns.len() + map.spec.scores.len() + map.status.rolling_columns.len()
 }

@@ -20,9 +20,9 @@ pub(super) struct Alias {
 
 impl Alias {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let model = context.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
-        let object = json!({ "name": model.name, "alias": self.alias, "version": self.version });
-        let text = format!("{}@{} is version {}", model.name, self.alias, self.version);
+        context.connect().await?.set_alias(&self.name, &self.alias, self.version).await?;
+        let object = json!({ "name": self.name, "alias": self.alias, "version": self.version });
+        let text = format!("{}@{} is version {}", self.name, self.alias, self.version);
         Ok(context.output.answer(&object, text)?)
     }
 }

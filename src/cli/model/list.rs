@@ -1,8 +1,8 @@
 //! `embergrid model list`
 
-use clap::Args;
+use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use clap::Args;
 
 use crate::{context::Context, failure::Result, table::Table};
 
@@ -14,13 +14,12 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut table = Table::new(["MODEL", "VERSIONS", "ALIASES"]);
-        let mut models: Vec<Value> = Vec::new();
-        for model in context.connect().await?.models().await? {
-            let versions: Vec<u32> = model.versions.iter().map(|version| version.version).collect();
-            let shown: Vec<String> = versions.iter().map(ToString::to_string).collect();
-            table.row([model.name.clone(), shown.join(", "), super::aliases(&model).join(", ")]);
-            models.push(json!({ "name": model.name, "versions": versions, "aliases": model.aliases }));
+        let models = context.connect().await?.models().await?;
+        for model in &models {
+            let versions: Vec<String> =
+                model.status.versions.iter().map(|one| one.version.to_string()).collect();
+            table.row([model.name.clone(), versions.join(", "), super::aliases(&model.spec).join(", ")]);
         }
-        Ok(context.output.answer(&json!({ "models": models }), table)?)
+        Ok(context.output.answer(&BTreeMap::from([("models", models)]), table)?)
     }
 }

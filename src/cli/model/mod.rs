@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{context::Context, failure::Result};
-use embergrid_client::wire::v1::ModelDescription;
+use embergrid_base::resource::model::ModelSpec;
 
 mod alias;
 mod bench;
@@ -61,9 +61,6 @@ impl Model {
 }
 
 /// A model's aliases, each with the version that it names.
-fn aliases(model: &ModelDescription) -> Vec<String> {
-    let mut aliases: Vec<String> =
-        model.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();
-    aliases.sort();
-    aliases
+fn aliases(spec: &ModelSpec) -> Vec<String> {
+    spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect()
 }

@@ -4,10 +4,8 @@ use std::path::Path;
 
 use clap::Args;
 
-use serde_json::{Value, json};
-
 use crate::{context::Context, failure::Result, figures::count};
-use embergrid_client::wire::v1::{InputDescription, ModelDescription, OutputDescription, VersionDescription};
+use embergrid_base::resource::{Typed, model::ModelSpec};
 
 /// Show a deployed model's versions, aliases, inputs and outputs and what differs between versions, or what a model file holds.
 ///
@@ -29,40 +27,13 @@ impl Show {
 
     pub(super) async fn run(self, context: &Context) -> Result {
         let model = context.connect().await?.model(&self.model).await?;
-        let object = json!({
-            "name": model.name,
-            "aliases": model.aliases,
-            "versions": model.versions.iter().map(version).collect::<Value>(),
-        });
-        Ok(context.output.answer(&object, text(&model))?)
+        Ok(context.output.answer(&model, text(&model))?)
     }
 }
 
-fn version(version: &VersionDescription) -> Value {
-    let input = |input: &InputDescription| json!({ "name": input.name, "type": input.r#type, "features": input.features, "null": input.null, "missing": input.missing });
-    let output = |output: &OutputDescription| {
-        json!({
-            "name": output.name,
-            "type": output.r#type,
-            "elements": output.elements,
-            "standard_name": output.standard_name,
-            "classes": output.classes,
-        })
-    };
-    json!({
-        "version": version.version,
-        "digest": version.digest,
-        "kind": version.kind,
-        "bytes": version.bytes,
-        "changes": version.changes,
-        "inputs": version.inputs.iter().map(input).collect::<Value>(),
-        "outputs": version.outputs.iter().map(output).collect::<Value>(),
-    })
-}
-
-fn text(model: &ModelDescription) -> String {
-    let mut lines = vec![format!("{}  {}", model.name, super::aliases(model).join(", "))];
-    for version in &model.versions {
+fn text(model: &Typed<ModelSpec>) -> String {
+    let mut lines = vec![format!("{}  {}", model.name, super::aliases(&model.spec).join(", "))];
+    for version in &model.status.versions {
         let digest = version.digest.get(..12).unwrap_or(&version.digest);
         lines.push(format!(
             "version {}  {}, {} bytes, {digest}",
@@ -75,7 +46,7 @@ fn text(model: &ModelDescription) -> String {
             lines.push(format!(
                 "  input  {} {}: {} (null: {null})",
                 input.name,
-                input.r#type,
+                input.kind,
                 input.features.join(", ")
             ));
         }
@@ -83,12 +54,7 @@ fn text(model: &ModelDescription) -> String {
             let labels = if output.classes.is_empty() { &output.elements } else { &output.classes };
             let standard = output.standard_name.as_ref().filter(|name| **name != output.name);
             let standard = standard.map(|name| format!(" (in bindings: {name})")).unwrap_or_default();
-            lines.push(format!(
-                "  output {} {}: {}{standard}",
-                output.name,
-                output.r#type,
-                labels.join(", ")
-            ));
+            lines.push(format!("  output {} {}: {}{standard}", output.name, output.kind, labels.join(", ")));
         }
         lines.extend(version.changes.iter().map(|change| format!("  changed: {change}")));
     }

@@ -1,7 +1,7 @@
 //! Tests that the simulation is deterministic and that its card histories are correct.
 
 use super::*;
-use embergrid_base::row::{Scalar, schema_file};
+use embergrid_base::row::{Scalar, schema_file::MapFile};
 
 #[test]
 fn a_seed_is_a_stream() {
@@ -53,7 +53,7 @@ fn allows((history, payment): &(History, Payment), column: &str, value: Scalar<'
 #[test]
 fn every_rolling_feature_of_the_schema_is_checked() {
     let text = include_str!("../../../cluster/payments.schema.toml");
-    let schema = schema_file::parse("payments.schema.toml", text).unwrap().schema.unwrap();
+    let schema = MapFile::parse("payments.schema.toml", text).unwrap().schema.unwrap();
     let card = history([-2, -1]);
     let sent = card.1.columns().map(|(name, _)| name);
     for column in schema.columns() {

@@ -8,7 +8,7 @@ use crate::{context::Context, failure::Result};
 /// Add a user, and print its access token.
 ///
 /// The first user must be an administrator (`--can all` or `--can operate`). From then on every client needs a token, and those
-/// that are connected without one are cut off. What a user may do stays as it is until the user is removed.
+/// that are connected without one are cut off. `embergrid apply` changes the grants of a user that exists.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user add checkout --can write:payments --can read:customers")]
 pub(super) struct Add {

@@ -1,10 +1,10 @@
 //! `embergrid user list`
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use serde_json::{Value, json};
 
 use crate::{context::Context, failure::Result, table::Table};
-use embergrid_client::Timestamp;
 
 /// List the users and what they may do.
 #[derive(Debug, Args)]
@@ -14,13 +14,12 @@ pub(super) struct List {}
 impl List {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut table = Table::new(["USER", "CAN", "FORMER TOKEN UNTIL"]);
-        let mut users: Vec<Value> = Vec::new();
-        for user in context.connect().await?.users().await? {
-            let expires = user.previous_token_expires_ms.map(|ms| Timestamp(ms).to_string());
-            users
-                .push(json!({ "user": user.name, "can": user.grants, "previous_token_expires_at": expires }));
-            table.row([user.name, user.grants.join(", "), expires.unwrap_or_default()]);
+        let users = context.connect().await?.users().await?;
+        for user in &users {
+            let grants: Vec<String> = user.spec.grants.iter().map(ToString::to_string).collect();
+            let expires_at = user.status.previous_token_expires_at.clone();
+            table.row([user.name.clone(), grants.join(", "), expires_at.unwrap_or_default()]);
         }
-        Ok(context.output.answer(&json!({ "users": users }), table)?)
+        Ok(context.output.answer(&BTreeMap::from([("users", users)]), table)?)
     }
 }

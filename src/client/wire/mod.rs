@@ -1,5 +1,6 @@
 //! The wire format: the generated protobuf of `embergrid.v1`, and conversions to and from Embergrid's types.
 
+mod apply;
 mod error;
 mod event;
 mod frame;

@@ -7,7 +7,7 @@ use super::{
     compiled::{FeaturePlan, InputPlan},
     outputs, reads, sources,
 };
-use crate::catalog::{Binding, BindingFile, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
+use crate::catalog::{Binding, BindingSpec, ElementKind, InputSignature, Map, ModelVersion, NullPolicy};
 use embergrid_base::{
     row::Schema,
     types::{Error, KeyKind, Result, nearest},
@@ -19,17 +19,17 @@ use embergrid_base::{
 /// types that do not match.
 pub fn compile(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
     compile_binding(binding, map, model)
-        .map_err(|error| error.within(format_args!("binding `{}`", binding.file.name)))
+        .map_err(|error| error.within(format_args!("binding `{}`", binding.name)))
 }
 
 fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result<Compiled> {
-    let file = &binding.file;
+    let spec = &binding.spec;
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
     })?;
     if map.rolling.as_ref().is_some_and(|rolling| rolling.active().next().is_some())
-        && file.mode == Mode::Sync
-        && file.on_deadline != OnDeadline::StoreUnscored
+        && spec.mode == Mode::Sync
+        && spec.on_deadline != OnDeadline::StoreUnscored
     {
         return Err(Error::invalid(format!(
             "the map `{}` has rolling features, so a late score cannot refuse a row that others have counted",
@@ -37,23 +37,23 @@ fn compile_binding(binding: &Binding, map: &Map, model: &ModelVersion) -> Result
         ))
         .hint("write `on_deadline = \"store_unscored\"` in the binding"));
     }
-    check_features(file, model)?;
+    check_features(spec, model)?;
     let inputs: Vec<InputPlan> = model
         .inputs
         .iter()
-        .map(|input| plan_input(input, &file.features, (map.key_kind, schema)))
+        .map(|input| plan_input(input, &spec.features, (map.key_kind, schema)))
         .collect::<Result<_>>()?;
     check_not_retired(&inputs, map, schema)?;
     Ok(Compiled {
         id: binding.id,
-        name: file.name.as_str().into(),
+        name: binding.name.as_str().into(),
         map: map.id,
         schema: schema.id(),
         model: ModelKey { name: model.name.as_str().into(), version: model.version, digest: model.digest },
-        mode: file.mode,
-        deadline_us: file.deadline_ms.saturating_mul(1000),
-        on_deadline: file.on_deadline,
-        nan: file.nan,
+        mode: spec.mode,
+        deadline_us: spec.deadline_ms.saturating_mul(1000),
+        on_deadline: spec.on_deadline,
+        nan: spec.nan,
         outputs: outputs::plan(binding, schema, model)?,
         reads: reads::plan(binding, &inputs, schema),
         former: binding
@@ -79,10 +79,10 @@ fn check_not_retired(inputs: &[InputPlan], map: &Map, schema: &Schema) -> Result
 }
 
 /// Checks that all names under `[features]` are features of the model.
-fn check_features(file: &BindingFile, model: &ModelVersion) -> Result<()> {
+fn check_features(spec: &BindingSpec, model: &ModelVersion) -> Result<()> {
     let known: BTreeSet<&str> =
         model.inputs.iter().flat_map(|input| &input.features).map(String::as_str).collect();
-    let Some(stranger) = file.features.keys().find(|name| !known.contains(name.as_str())) else {
+    let Some(stranger) = spec.features.keys().find(|name| !known.contains(name.as_str())) else {
         return Ok(());
     };
     let error = Error::invalid(format!("[features]: the model `{}` has no feature `{stranger}`", model.name));

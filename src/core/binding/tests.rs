@@ -2,8 +2,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::*;
 use crate::catalog::{
-    Binding, BindingFile, Catalog, Command, ElementKind, Founding, InputSignature, Map, MapFile, MapKind,
-    ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, WhenFull,
+    Binding, BindingFile, BindingSpec, Catalog, Command, ElementKind, Founding, InputSignature, Map, MapFile,
+    MapKind, ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, WhenFull,
 };
 use embergrid_base::{
     row::{Builder, Column, Kind, RowRef, Scalar, Schema, Writer},
@@ -72,14 +72,16 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
     }
 }
 
-fn file() -> BindingFile {
+fn file() -> BindingSpec {
     let text = "format = 1\nname = \"risk\"\nmap = \"payments\"\nmodel = \"fraud@3\"\n[outputs]\nrisk = \"probabilities.fraud\"\n";
-    BindingFile::parse("risk.toml", text).unwrap()
+    BindingFile::parse("risk.toml", text).unwrap().spec
 }
 
-fn compiled(file: BindingFile, inputs: Vec<InputSignature>) -> embergrid_base::types::Result<Compiled> {
+fn compiled(spec: BindingSpec, inputs: Vec<InputSignature>) -> embergrid_base::types::Result<Compiled> {
     let model = model(inputs);
-    let quantities = file.quantities(&model, None).map_err(|error| error.within("binding `risk`"))?;
+    let quantities =
+        Binding::resolve_outputs(&spec, &model, None).map_err(|error| error.within("binding `risk`"))?;
+    let file = BindingFile { name: "risk".into(), spec };
     compile(&Binding::new(BindingId(7), file, MapId(2), quantities, &model), &map(), &model)
 }
 
@@ -249,7 +251,7 @@ fn with_features(
     inputs: Vec<InputSignature>,
 ) -> embergrid_base::types::Result<Compiled> {
     let features = features.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();
-    compiled(BindingFile { features, ..file() }, inputs)
+    compiled(BindingSpec { features, ..file() }, inputs)
 }
 
 #[test]
@@ -333,7 +335,7 @@ fn nan_follows_the_policy_of_the_binding() {
         let inputs = vec![input("X", kind, 1, &["amount"])];
         let refused = gathered(&compiled(file(), inputs.clone()).unwrap(), &bytes).unwrap_err();
         assert_eq!(refused.message, "the feature `amount` is NaN");
-        let passing = compiled(BindingFile { nan: Nan::Pass, ..file() }, inputs).unwrap();
+        let passing = compiled(BindingSpec { nan: Nan::Pass, ..file() }, inputs).unwrap();
         assert!(gathered(&passing, &bytes).is_ok());
     }
 }
@@ -358,7 +360,7 @@ fn outputs_go_by_label_index_or_name() {
     let plans = |outputs: &[(&str, &str)]| {
         let outputs = outputs.iter().map(|(column, element)| ((*column).into(), (*element).into())).collect();
         let binding =
-            compiled(BindingFile { outputs, ..file() }, vec![input("X", ElementKind::F32, 1, &["amount"])]);
+            compiled(BindingSpec { outputs, ..file() }, vec![input("X", ElementKind::F32, 1, &["amount"])]);
         binding.map(|binding| binding.outputs)
     };
     let risk = OutputPlan { column: 8, kind: Kind::F32, output: 1, element: 1, is_complement: false };
@@ -422,7 +424,7 @@ fn features_must_be_columns_that_clients_write() {
     );
     let features = BTreeMap::from([("amuont".to_owned(), "amount * 2".to_owned())]);
     let refused =
-        compiled(BindingFile { features, ..file() }, vec![input("X", ElementKind::F32, 1, &["amount"])]);
+        compiled(BindingSpec { features, ..file() }, vec![input("X", ElementKind::F32, 1, &["amount"])]);
     assert_eq!(
         refused.unwrap_err().to_string(),
         "binding `risk`: [features]: the model `fraud` has no feature `amuont` (did you mean `amount`?)"
@@ -457,7 +459,7 @@ fn cluster() -> Catalog {
     };
     for command in [
         Command::Found(Founding::alone(5, 3, node)),
-        Command::CreateMap(payments),
+        Command::apply_map(&payments),
         Command::AddModel { version: version(3, "amount"), alias: Some("champion".into()) },
         Command::AddModel { version: version(4, "amuont"), alias: None },
     ] {
@@ -470,14 +472,14 @@ fn cluster() -> Catalog {
 #[test]
 fn a_command_that_would_break_a_binding_is_not_admitted() {
     let mut catalog = cluster();
-    let by_alias = BindingFile { model: "fraud@champion".parse().unwrap(), ..file() };
-    let apply = Command::ApplyBinding(by_alias);
+    let by_alias = BindingSpec { model: "fraud@champion".parse().unwrap(), ..file() };
+    let apply = Command::apply_binding(&BindingFile { name: "risk".into(), spec: by_alias });
     admit(&catalog, &apply).unwrap();
     catalog.apply(&apply).unwrap();
     assert_eq!(compile_all(&catalog).unwrap()[0].model.version, 3);
 
     let before = catalog.clone();
-    let step = Command::SetAlias { model: "fraud".into(), alias: "champion".into(), version: 4 };
+    let step = Command::set_alias("fraud", "champion", 4);
     assert_eq!(
         admit(&catalog, &step).unwrap_err().to_string(),
         "binding `risk`: input `X`: feature `amuont`: there is no column `amuont` (did you mean `amount`?)"

@@ -1,18 +1,16 @@
 //! The part of the catalog that a backup has, and the steps that restore it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use embergrid_base::types::{MapId, Seq};
 use serde::{Deserialize, Serialize};
 
-use super::{Binding, Catalog, Map, Model};
+use super::{Catalog, resource::Stored};
 
-/// Maps, models and bindings with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
+/// The resources with their ids, which rows refer to. Users and authorities belong to the cluster, and are left out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Metadata {
-    pub(super) maps: Vec<Arc<Map>>,
-    pub(super) models: BTreeMap<String, Arc<Model>>,
-    pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) stored: Stored,
     pub(super) next_map: u32,
     pub(super) next_schema: u32,
     pub(super) next_binding: u32,
@@ -50,9 +48,7 @@ impl Catalog {
     /// What a backup has of it.
     pub fn metadata(&self) -> Metadata {
         Metadata {
-            maps: self.maps.values().cloned().collect(),
-            models: self.models.clone(),
-            bindings: self.bindings.clone(),
+            stored: self.stored.clone(),
             next_map: self.next.map,
             next_schema: self.next.schema,
             next_binding: self.next.binding,

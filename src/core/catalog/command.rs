@@ -1,16 +1,14 @@
 //! Commands that change the catalog, and its responses.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Authority, BindingFile, ConfigurationChange, Format, Founding, Grant, Inventory, JobPart, JobState, Keep,
-    MapFile, ModelVersion, Node, Restart, RestoreStep,
+    Authority, ChangeSet, ConfigurationChange, Format, Founding, Inventory, JobPart, JobState, Keep,
+    ModelVersion, Node, Restart, RestoreStep,
 };
-use embergrid_base::types::{
-    BindingId, Digest, Epoch, Incarnation, JobId, MapId, NodeId, Result, SchemaId, SessionId, SupervisorTerm,
-    Timestamp,
+use embergrid_base::{
+    resource::Outcome,
+    types::{Digest, Epoch, Incarnation, JobId, NodeId, Result, SessionId, SupervisorTerm, Timestamp},
 };
 
 /// A change of the cluster's metadata.
@@ -100,21 +98,13 @@ pub enum Command {
     Resolve(Keep),
     /// Sets partition time back to cluster time in every partition (protocol rule 56).
     ResetTime,
-    /// Creates a map, or adds nullable columns to one.
-    CreateMap(MapFile),
-    /// The same for a map with rolling features. The backfill of those that it adds starts in the same step, so that no
-    /// failure can leave them without one.
-    CreateRollingMap {
-        /// The definition.
-        file: MapFile,
-        /// The number of rows in the map.
-        rows: u64,
-        /// The present time.
-        at: Timestamp,
-    },
-    /// Drops a map and its rows.
-    DropMap {
-        /// The map's name.
+    /// Creates or changes resources: all of them, or none.
+    Apply(ChangeSet),
+    /// Deletes a resource that no other one refers to, with the data that it owns.
+    Delete {
+        /// Its kind.
+        kind: String,
+        /// Its name.
         name: String,
     },
     /// Adds a model version. All members have its bytes already.
@@ -124,33 +114,12 @@ pub enum Command {
         /// An alias to move to this version.
         alias: Option<String>,
     },
-    /// Moves an alias to another version, and with it the bindings that refer to the alias.
-    SetAlias {
-        /// The model's name.
-        model: String,
-        /// The alias.
-        alias: String,
-        /// The new version.
-        version: u32,
-    },
     /// Removes a model version that no alias and no binding refers to.
     RemoveModel {
         /// The model's name.
         model: String,
         /// The version.
         version: u32,
-    },
-    /// Removes a model that no binding refers to, with its versions and aliases. A later model of its name is another one.
-    DropModel {
-        /// The model's name.
-        name: String,
-    },
-    /// Adds a binding, or replaces the one of the same name.
-    ApplyBinding(BindingFile),
-    /// Removes a binding. The scores that it has stored stay.
-    DeleteBinding {
-        /// The binding's name.
-        name: String,
     },
     /// Starts a job that scores the stored rows of a map. Times of day come from the node that proposes the
     /// command.
@@ -207,15 +176,6 @@ pub enum Command {
         /// The present time.
         at: Timestamp,
     },
-    /// Adds a user. The first one must be able to manage users.
-    AddUser {
-        /// The user's name.
-        name: String,
-        /// What it may do.
-        grants: BTreeSet<Grant>,
-        /// The digest of its access token.
-        token: Digest,
-    },
     /// Replaces a user's access token. The present one stays valid for a while.
     RotateToken {
         /// The user's name.
@@ -226,11 +186,6 @@ pub enum Command {
         at: Timestamp,
         /// How long the present token stays valid, in milliseconds.
         overlap_ms: u64,
-    },
-    /// Removes a user. The last one who can manage users stays.
-    RemoveUser {
-        /// The user's name.
-        name: String,
     },
     /// Adds an authority for clients' connections: the first is in force at once, another one is announced.
     AddAuthority {
@@ -246,18 +201,6 @@ pub enum Command {
         /// The size of the block.
         count: u32,
     },
-}
-
-/// What a definition has done to its map.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MapOutcome {
-    /// There was no such map.
-    Created,
-    /// The map had another definition. Each sentence names a change, and what holds for existing rows and windows.
-    Altered(Vec<String>),
-    /// The map had this definition.
-    Unchanged,
 }
 
 /// The response to a [`Command`].
@@ -292,20 +235,8 @@ pub enum Response {
         /// Their number.
         partitions: u16,
     },
-    /// The map has the requested definition.
-    Map {
-        /// Its id.
-        id: MapId,
-        /// The id of its present schema; none for a plain map.
-        schema: Option<SchemaId>,
-        /// What became of it.
-        outcome: MapOutcome,
-    },
-    /// The map is dropped.
-    MapDropped {
-        /// The id it had.
-        id: MapId,
-    },
+    /// The outcome for each resource of the set, in its order.
+    Applied(Vec<Outcome>),
     /// The model version exists.
     Model {
         /// Its number.
@@ -313,25 +244,8 @@ pub enum Response {
         /// Whether anything changed.
         changed: bool,
     },
-    /// The alias refers to the version.
-    Alias {
-        /// The version that it referred to before.
-        previous: Option<u32>,
-    },
     /// The model version was removed.
     ModelRemoved,
-    /// The binding has the requested definition.
-    Binding {
-        /// Its id. A changed definition gets a new one.
-        id: BindingId,
-        /// Whether anything changed.
-        changed: bool,
-    },
-    /// The binding was deleted.
-    BindingDeleted {
-        /// The id it had.
-        id: BindingId,
-    },
     /// The job exists.
     Job {
         /// Its id.
@@ -339,7 +253,7 @@ pub enum Response {
         /// Its present state.
         state: JobState,
     },
-    /// The user is added, has the new token, or is removed, as requested.
+    /// The user has the new token.
     User {
         /// Whether anything changed.
         changed: bool,

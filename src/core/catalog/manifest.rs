@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ElementKind, ModelKind, NullPolicy, check_name};
-use embergrid_base::types::{Error, Result, read_toml};
+use embergrid_base::types::{Document, Error, Result};
 
 /// The present format of manifests.
 const FORMAT: u32 = 1;
@@ -104,7 +104,7 @@ fn default_atol() -> f64 {
 impl Manifest {
     /// Parses a manifest. `place` names it in errors.
     pub fn parse(place: &str, text: &str) -> Result<Self> {
-        let manifest: Manifest = read_toml(place, text)?;
+        let manifest: Manifest = Document::new(place, text)?.read()?;
         manifest.check().map_err(|error| error.within(place))?;
         Ok(manifest)
     }
@@ -140,7 +140,7 @@ fn check_beside(what: &str, path: &str) -> Result<()> {
 }
 
 /// Checks the format number of a file.
-pub(super) fn check_format(format: u32, known: u32) -> Result<()> {
+fn check_format(format: u32, known: u32) -> Result<()> {
     if format == known {
         return Ok(());
     }

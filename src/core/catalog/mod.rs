@@ -2,7 +2,7 @@
 //!
 //! A [`Catalog`] changes only by [`Catalog::apply`], which is deterministic. The control group orders the
 //! [`Command`]s, so the catalog is the same on every node. The [`supervisor`] decides what to propose when
-//! nodes fail, start and return. The files that users write are parsed here, too: [`BindingFile`],
+//! nodes fail, start and return. Users define resources, whose kinds are listed by [`kinds`], and describe a model in its
 //! [`Manifest`].
 
 mod adaptive_timeout;
@@ -17,7 +17,6 @@ mod configuration;
 mod durability;
 mod format;
 mod founding;
-mod grant;
 mod health;
 #[cfg(test)]
 mod invariants;
@@ -34,6 +33,7 @@ mod quantity;
 mod recovery;
 #[cfg(test)]
 mod reference;
+mod resource;
 mod restart;
 mod startup;
 mod state;
@@ -45,15 +45,14 @@ pub(crate) use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
 pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
-pub use binding::{Binding, BindingFile, FormerBinding, Mode, ModelReference, Nan, OnDeadline, Target};
+pub use binding::{Binding, FormerBinding};
 pub use cluster_health::{ClusterHealth, NodeState, Observations};
-pub use command::{Command, MapOutcome, Response};
+pub use command::{Command, Response};
 pub use configuration::{Configuration, ConfigurationChange, Replica, Step};
 pub use durability::{Durability, FoundReplica, Integrity, Inventory};
 pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
-pub use grant::{Grant, NamePattern};
 pub use health::Health;
 pub use job::{Job, JobPart, JobState, JobTally, JobTask};
 pub use key::ClusterKey;
@@ -64,13 +63,23 @@ pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, Nul
 pub use output::{OutputRole, OutputSignature};
 pub use quantity::{Location, Quantity};
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};
+pub use resource::{
+    ChangeSet, Definition, KindInfo, MAX_APPLIED_RESOURCES, Need, ResourceKind, kind_named, kinds,
+    resource_events,
+};
 pub use restart::Restart;
 pub use startup::Holdup;
 pub use state::Catalog;
 pub use submission::{ResponseCache, Submission, SubmissionId};
 pub use user::{Action, PreviousToken, User};
 
-pub use embergrid_base::row::schema_file::{MapFile, WhenFull};
+pub use embergrid_base::{
+    resource::{
+        binding::{BindingFile, BindingSpec, Mode, ModelReference, Nan, OnDeadline, Target},
+        grant::Grant,
+    },
+    row::schema_file::{MapFile, WhenFull},
+};
 
 /// The most maps of a cluster.
 pub const MAX_MAPS: usize = 4096;

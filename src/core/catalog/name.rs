@@ -3,7 +3,7 @@
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
 //! passes each error through [`Catalog::disclose`], which knows the user.
 
-use super::{Action, Catalog, User};
+use super::{Action, Catalog, User, kind_named};
 use embergrid_base::types::{Class, Error, nearest, shown_name};
 
 /// The error that there is no `what` of this name.
@@ -13,11 +13,11 @@ pub(super) fn unknown(what: &str, name: &str) -> Error {
 
 /// The same with the nearest known name, where all who get the error may know all the names.
 pub(super) fn missing<'a>(what: &str, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
-    suggest(unknown(what, name), name, known)
+    suggest(unknown(what, name), name, known.into_iter().map(String::as_str))
 }
 
-fn suggest<'a>(error: Error, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
-    match nearest(name, known.into_iter().map(String::as_str)) {
+fn suggest<'a>(error: Error, name: &str, known: impl Iterator<Item = &'a str>) -> Error {
+    match nearest(name, known) {
         Some(near) => error.hint(format!("did you mean `{near}`?")),
         None => error,
     }
@@ -36,21 +36,14 @@ impl Catalog {
         let may = |action: Action<'_>| user.is_none_or(|user| user.may(action));
         // A new version of a model is tried with every binding that follows its alias.
         let about = error.message.strip_prefix("binding `").and_then(|rest| rest.split_once("`: "));
-        let binding = about.and_then(|(name, _)| self.bindings.get(name));
-        if binding.is_some_and(|binding| !may(Action::Describe(&binding.file.map))) {
+        let binding = about.and_then(|(name, _)| self.stored.bindings.get(name));
+        if binding.is_some_and(|binding| !may(Action::Describe(&binding.spec.map))) {
             return Error::new(error.class, "this does not fit a binding of a map that the user may not see")
                 .hint("a user with a grant for that map is told why");
         }
         let Some((what, name)) = parse_unknown(&error) else { return error };
-        let visible: Vec<&String> = match what {
-            "map" => self.map_ids.keys().filter(|map| may(Action::Describe(map))).collect(),
-            "model" => self.models.keys().filter(|model| may(Action::DescribeModel(model))).collect(),
-            "binding" => {
-                let files = self.bindings().map(|binding| &binding.file);
-                files.filter(|file| may(Action::Describe(&file.map))).map(|file| &file.name).collect()
-            }
-            _ => return error,
-        };
+        let Ok(kind) = kind_named(what) else { return error };
+        let visible = kind.names(self).into_iter().filter(|name| may(kind.to_see(self, name).action()));
         suggest(error.clone(), name, visible)
     }
 }

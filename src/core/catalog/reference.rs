@@ -1,7 +1,7 @@
 //! The reference of files keeps to what is read: each example is, and together they show every key that can stand in a file.
 
 use super::{BindingFile, Manifest};
-use embergrid_base::{row::schema_file, types::Result};
+use embergrid_base::{row::schema_file::MapFile, types::Result};
 
 const PAGE: &str = include_str!("../../docs/reference/files.md");
 
@@ -31,7 +31,7 @@ fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
 
 #[test]
 fn reference_of_files() {
-    let schema = |text: &str| schema_file::parse("", text).map(drop);
+    let schema = |text: &str| MapFile::parse("", text).map(drop);
     let manifest = |text: &str| Manifest::parse("", text).map(drop);
     let binding = |text: &str| BindingFile::parse("", text).map(drop);
     for (of, read) in

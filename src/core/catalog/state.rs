@@ -11,6 +11,7 @@ use super::{
     Authority, Binding, ClusterKey, Command, Configuration, Format, Job, Map, Member, Model, ModelReference,
     ModelVersion, Response, Restart, Target, User,
     name::{missing, unknown},
+    resource::Stored,
 };
 use embergrid_base::types::{
     CatalogVersion, Error, JobId, JobsVersion, MapId, NodeId, PartitionId, PlacementVersion, Result,
@@ -56,10 +57,7 @@ pub struct Catalog {
     pub(super) members: BTreeMap<NodeId, Member>,
     /// By partition.
     pub(super) configurations: Arc<Vec<Configuration>>,
-    pub(super) maps: BTreeMap<MapId, Arc<Map>>,
-    pub(super) map_ids: BTreeMap<String, MapId>,
-    pub(super) models: BTreeMap<String, Arc<Model>>,
-    pub(super) bindings: BTreeMap<String, Arc<Binding>>,
+    pub(super) stored: Stored,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     pub(super) users: BTreeMap<String, Arc<User>>,
     /// The one in force, and the announced one.
@@ -123,18 +121,18 @@ impl Catalog {
 
     /// The maps, by id.
     pub fn maps(&self) -> Values<'_, MapId, Arc<Map>> {
-        self.maps.values()
+        self.stored.maps.values()
     }
 
     /// The map of this name.
     pub fn map(&self, name: &str) -> Result<&Arc<Map>> {
-        let found = self.map_ids.get(name).and_then(|id| self.maps.get(id));
+        let found = self.stored.map_ids.get(name).and_then(|id| self.stored.maps.get(id));
         found.ok_or_else(|| unknown("map", name))
     }
 
     /// The map of this id.
     pub fn map_by_id(&self, id: MapId) -> Option<&Arc<Map>> {
-        self.maps.get(&id)
+        self.stored.maps.get(&id)
     }
 
     /// Whether a map has ever had this id.
@@ -144,17 +142,17 @@ impl Catalog {
 
     /// The models by name.
     pub fn models(&self) -> &BTreeMap<String, Arc<Model>> {
-        &self.models
+        &self.stored.models
     }
 
     /// The model of this name.
     pub fn model(&self, name: &str) -> Result<&Arc<Model>> {
-        self.models.get(name).ok_or_else(|| unknown("model", name))
+        self.stored.models.get(name).ok_or_else(|| unknown("model", name))
     }
 
     /// Every version of every model.
     pub fn model_versions(&self) -> impl Iterator<Item = &Arc<ModelVersion>> {
-        self.models.values().flat_map(|model| model.versions().values())
+        self.stored.models.values().flat_map(|model| model.versions().values())
     }
 
     /// A version of a model, by number.
@@ -188,12 +186,12 @@ impl Catalog {
 
     /// The bindings, by name.
     pub fn bindings(&self) -> Values<'_, String, Arc<Binding>> {
-        self.bindings.values()
+        self.stored.bindings.values()
     }
 
     /// The binding of this name.
     pub fn binding(&self, name: &str) -> Result<&Arc<Binding>> {
-        self.bindings.get(name).ok_or_else(|| unknown("binding", name))
+        self.stored.bindings.get(name).ok_or_else(|| unknown("binding", name))
     }
 
     /// The jobs, oldest first.
@@ -227,7 +225,7 @@ impl Catalog {
 
     /// The bindings of a map, by name.
     pub fn bindings_of(&self, map: MapId) -> impl Iterator<Item = &Arc<Binding>> {
-        self.bindings.values().filter(move |binding| binding.map == map)
+        self.stored.bindings.values().filter(move |binding| binding.map == map)
     }
 }
 

@@ -198,7 +198,7 @@ mod tests {
         let id = machine.id();
         assert_eq!(machine.apply(Submission::Withdrawal(id)), Ok(Response::Withdrawn));
         assert_eq!(
-            machine.apply(Submission::Once(id, Command::CreateMap(MapFile::plain("a")))),
+            machine.apply(Submission::Once(id, Command::apply_map(&MapFile::plain("a")))),
             Ok(Response::Withdrawn)
         );
         assert!(machine.catalog.map("a").is_err());
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn submissions_are_read_back_and_so_are_bare_commands() {
         let id = SubmissionId { nonce: u64::MAX, after: 3 };
-        for command in [Command::Lead, GRANT, Command::CreateMap(MapFile::plain("a"))] {
+        for command in [Command::Lead, GRANT, Command::apply_map(&MapFile::plain("a"))] {
             let bare = serde_json::to_string(&command).unwrap();
             assert_eq!(serde_json::from_str::<Submission>(&bare).unwrap(), command.clone().into());
             let withdrawal = Submission::Withdrawal(id);

@@ -12,7 +12,7 @@ use embergrid_base::types::{Class, Digest, Error, Result, Timestamp, shown_name}
 pub struct User {
     /// Its name.
     pub name: String,
-    /// What it may do. It never changes, so that open streams need not ask again.
+    /// What it may do. A change ends the user's streams, so that open streams need not ask again.
     pub grants: BTreeSet<Grant>,
     /// The digest of its access token.
     pub token: Digest,
@@ -61,7 +61,7 @@ impl User {
     pub fn may(&self, action: Action<'_>) -> bool {
         match action {
             Action::Update(map) => self.may(Action::Read(map)) && self.may(Action::Write(map)),
-            _ => self.grants.iter().any(|grant| grant.allows(action)),
+            _ => self.grants.iter().any(|grant| allows(grant, action)),
         }
     }
 
@@ -84,6 +84,27 @@ impl User {
         let previous = self.previous.filter(|previous| now < previous.expires_at);
         let previous = previous.map(|previous| (previous.token, Some(previous.expires_at)));
         std::iter::once((self.token, None)).chain(previous)
+    }
+}
+
+/// Whether the grant alone allows the action.
+fn allows(grant: &Grant, action: Action<'_>) -> bool {
+    match (grant, action) {
+        (Grant::All, _) | (_, Action::Connect) => true,
+        (Grant::Read(maps), Action::Read(map))
+        | (Grant::Write(maps), Action::Write(map))
+        | (Grant::Admin(maps), Action::Define(map))
+        | (Grant::Read(maps) | Grant::Write(maps) | Grant::Admin(maps), Action::Describe(map)) => {
+            maps.matches(map)
+        }
+        (Grant::Deploy(models), Action::Deploy(model))
+        | (
+            Grant::Deploy(models) | Grant::Predict(models),
+            Action::Predict(model) | Action::DescribeModel(model),
+        ) => models.matches(model),
+        (Grant::Operate, Action::Operate | Action::Monitor | Action::DescribeModel(_))
+        | (Grant::Monitor, Action::Monitor | Action::DescribeModel(_)) => true,
+        _ => false,
     }
 }
 

@@ -327,7 +327,7 @@ fn a_dropped_map_ends_its_streams() {
     stream.subscribe("plain", None, Start::Now, 100);
     stream.bench.request(put(0, "a", "x"));
     let filter = RowFilter::compile(stream.bench.catalog.map("plain").unwrap(), None).unwrap();
-    stream.bench.apply(Command::DropMap { name: "plain".into() });
+    stream.bench.apply(Command::delete("map", "plain"));
     stream.bench.cut_over();
     assert_eq!(stream.advance(), ["(1, 2] added a=x@2 at 2", "end: the map was dropped"]);
     assert!(stream.feed.is_idle());
@@ -346,7 +346,7 @@ fn a_stream_follows_its_maps_schema() {
         Column::score("other", Kind::F32),
     ];
     let schema = Schema::new(SchemaId(0), columns).unwrap();
-    stream.bench.apply(Command::CreateMap(MapFile { schema: Some(schema), ..MapFile::plain("cards") }));
+    stream.bench.apply(Command::apply_map(&MapFile { schema: Some(schema), ..MapFile::plain("cards") }));
     stream.bench.cut_over();
     let map = stream.bench.catalog.map("cards").unwrap().clone();
     let mut row = Builder::new(map.schema().unwrap());
@@ -362,7 +362,7 @@ fn below_the_catalog_of_its_log_nothing_is_read() {
     let mut stream = Stream::new();
     stream.subscribe("plain", None, Start::Now, 100);
     let early = stream.bench.core.view().clone();
-    stream.bench.apply(Command::CreateMap(MapFile::plain("third")));
+    stream.bench.apply(Command::apply_map(&MapFile::plain("third")));
     stream.bench.cut_over();
     stream.bench.request(put(0, "a", "x"));
     let reader = stream.bench.core.reader();

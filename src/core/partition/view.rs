@@ -65,7 +65,7 @@ impl MapView {
     /// Compiles the bindings and the rolling features of one map of a catalog.
     pub fn compile(catalog: &Catalog, map: &Arc<Map>) -> Result<MapView> {
         let compiled = catalog.bindings_of(map.id).map(|binding| {
-            let model = catalog.model_version(&binding.file.model.name, binding.model_version)?;
+            let model = catalog.model_version(&binding.spec.model.name, binding.model_version)?;
             compile(binding, map, model).map(Arc::new)
         });
         let mut bindings = compiled.collect::<Result<Vec<_>>>()?;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, schema_file},
+    row::{Builder, RowRef, Scalar, schema_file::MapFile},
     types::{KeyRef, Result, Timestamp},
 };
 use proptest::prelude::*;
@@ -27,7 +27,7 @@ lateness = "1h"
 "#;
 
 fn compile(text: &str) -> Result<Plan> {
-    let file = schema_file::parse("m.toml", text)?;
+    let file = MapFile::parse("m.toml", text)?;
     let rolling = file.rolling.unwrap();
     Plan::compile(&Arc::new(with_features(&file.schema.unwrap(), None, &rolling)?), None, &rolling)
 }

@@ -71,7 +71,7 @@ fn token_in(dir: &Path) -> Result<AccessToken> {
 }
 
 /// Generates a cryptographically random token.
-pub(crate) fn random_token() -> Result<AccessToken> {
+pub fn random_token() -> Result<AccessToken> {
     random_bytes().map(AccessToken::new)
 }
 

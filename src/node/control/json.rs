@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn commands_and_bytes_survive_the_codec() {
-        let command = Command::CreateMap(MapFile::plain("a"));
+        let command = Command::apply_map(&MapFile::plain("a"));
         let bytes = codec::encode(&(Json(&command), Raw(Bytes::from_static(b"x")))).unwrap();
         let (Json(back), raw): (Json<Command>, Raw) = codec::decode(&bytes).unwrap();
         assert_eq!((back, &*raw.0), (command, &b"x"[..]));

@@ -50,7 +50,7 @@ mod voter_reconciler;
 mod voters;
 
 pub use administrator::FirstAdministrator;
-pub(crate) use administrator::random_token;
+pub use administrator::random_token;
 pub use blobs::Blobs;
 pub(crate) use data_dir::{create as create_private_dir, private, write_atomically};
 pub use group::Admission;

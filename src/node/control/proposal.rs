@@ -308,16 +308,8 @@ fn in_doubt(error: Error) -> Error {
 /// Whether the command changes maps, models or bindings.
 fn is_metadata(command: &Command) -> bool {
     match command {
-        Command::CreateMap(_)
-        | Command::CreateRollingMap { .. }
-        | Command::DropMap { .. }
-        | Command::AddModel { .. }
-        | Command::SetAlias { .. }
-        | Command::RemoveModel { .. }
-        | Command::DropModel { .. }
-        | Command::ApplyBinding(_)
-        | Command::DeleteBinding { .. }
-        | Command::Restore(_) => true,
+        Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
+        Command::AddModel { .. } | Command::RemoveModel { .. } | Command::Restore(_) => true,
         #[cfg(feature = "next-release")]
         Command::Canary => false,
         Command::Found(_)
@@ -342,9 +334,7 @@ fn is_metadata(command: &Command) -> bool {
         | Command::ResumeJob { .. }
         | Command::CancelJob { .. }
         | Command::JobProgress { .. }
-        | Command::AddUser { .. }
         | Command::RotateToken { .. }
-        | Command::RemoveUser { .. }
         | Command::AddAuthority { .. }
         | Command::SwitchAuthority
         | Command::GrantSessions { .. } => false,

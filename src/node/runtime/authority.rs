@@ -27,11 +27,12 @@ impl Grid {
         let Certified { certificate, key } = generate_authority()?;
         self.change_access(Command::AddAuthority { authority: Authority { certificate, key }, is_first })
             .await
+            .map(drop)
     }
 
     /// Activates the announced CA: from now on, all nodes present certificates that it has signed.
     pub async fn switch_authority(&self) -> Result<()> {
-        self.change_access(Command::SwitchAuthority).await
+        self.change_access(Command::SwitchAuthority).await.map(drop)
     }
 
     /// Issues a certificate for this node. It covers `localhost`, the loopback addresses, the host name, the

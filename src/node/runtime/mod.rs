@@ -12,7 +12,6 @@ mod cluster_events;
 mod combiner;
 mod connection;
 mod cutover;
-mod definitions;
 mod deploy;
 mod drain;
 mod driver;

@@ -13,9 +13,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use super::{
-    cluster_events::cluster_events, definitions, memory::MemoryWatch, shared::Shared, threads::outcome, time,
-};
+use super::{cluster_events::cluster_events, memory::MemoryWatch, shared::Shared, threads::outcome, time};
 use crate::{
     control::{Control, Leadership},
     net::{Lane, Peer},
@@ -23,7 +21,7 @@ use crate::{
 use embergrid_base::types::{Error, NodeId};
 use embergrid_core::{
     catalog::{
-        Catalog,
+        Catalog, resource_events,
         supervisor::{Input, Settings},
     },
     worker::{
@@ -143,7 +141,7 @@ impl Supervision {
     /// Logs the changes since the previous catalog.
     fn log_changes(&mut self, catalog: &Arc<Catalog>) {
         let before = std::mem::replace(&mut self.logged, catalog.clone());
-        for change in definitions::changes(&before, catalog) {
+        for change in resource_events(&before, catalog) {
             tracing::info!("{change}");
         }
         for event in cluster_events(self.shared.me, &before, catalog) {

@@ -25,7 +25,7 @@ pub(super) async fn plain_map() -> (Node, Grid, MapId) {
 async fn with_plain_map(node: Node) -> (Node, Grid, MapId) {
     let grid = node.grid();
     let file = MapFile { key_kind: Some(KeyKind::I64), ..MapFile::plain("m") };
-    grid.propose(Command::CreateMap(file)).await.unwrap();
+    grid.propose(Command::apply_map(&file)).await.unwrap();
     let map = grid.catalog().map("m").unwrap().id;
     (node, grid, map)
 }
@@ -198,7 +198,7 @@ async fn a_node_alone_serves_rows_and_new_clients_while_its_disk_is_full() {
     grid.open_session().await.unwrap();
 
     is_full.store(true, Ordering::SeqCst);
-    let create = |name: &str| grid.propose(Command::CreateMap(MapFile::plain(name)));
+    let create = |name: &str| grid.propose(Command::apply_map(&MapFile::plain(name)));
     assert_eq!(create("n").await.unwrap_err().class, Class::Unavailable);
     // For longer than a lease of the control group lasts.
     let until_us = grid.mono_us() + 4_000_000;

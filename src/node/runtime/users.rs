@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{Grid, cutover};
 use crate::control::{FirstAdministrator, random_token};
 use embergrid_base::types::{AccessToken, Result};
-use embergrid_core::catalog::{Command, FIRST_ADMINISTRATOR, Grant};
+use embergrid_core::catalog::{Command, FIRST_ADMINISTRATOR, Grant, Response};
 
 impl Grid {
     /// Adds a user. Returns its access token, which cannot be retrieved later.
-    pub async fn add_user(&self, name: &str, grants: BTreeSet<Grant>) -> Result<AccessToken> {
+    pub(super) async fn add_user(&self, name: &str, grants: BTreeSet<Grant>) -> Result<AccessToken> {
         let token = random_token()?;
-        let command = Command::AddUser { name: name.to_owned(), grants, token: token.digest() };
-        self.change_access(command).await.map(|()| token)
+        let command = Command::add_user(name, grants, token.digest());
+        self.change_access(command).await.map(|_| token)
     }
 
     /// Gives a user a new access token, and returns it. The current one stays valid for `overlap`.
@@ -24,12 +24,7 @@ impl Grid {
             at: self.time_of_day(),
             overlap_ms: u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX),
         };
-        self.change_access(command).await.map(|()| token)
-    }
-
-    /// Removes a user.
-    pub async fn remove_user(&self, name: &str) -> Result<()> {
-        self.change_access(Command::RemoveUser { name: name.to_owned() }).await
+        self.change_access(command).await.map(|_| token)
     }
 
     /// Adds the administrator with the configured token if the cluster has no users, as when it was
@@ -39,19 +34,30 @@ impl Grid {
         if self.catalog().has_users() {
             return Ok(());
         }
-        let (name, grants) = (FIRST_ADMINISTRATOR.to_owned(), [Grant::All].into());
-        match self.change_access(Command::AddUser { name, grants, token: token.digest() }).await {
+        match self
+            .change_access(Command::add_user(FIRST_ADMINISTRATOR, [Grant::All].into(), token.digest()))
+            .await
+        {
             // Another node was faster.
             Err(_) if self.catalog().has_users() => Ok(()),
-            added => added,
+            added => added.map(drop),
+        }
+    }
+
+    /// Applies or deletes resources. Like [`propose`](Self::propose), but a change of users alone does not wait for the partitions.
+    pub async fn change_resources(&self, command: Command) -> Result<Response> {
+        if command.changes_backed_up_resources() {
+            self.propose(command).await
+        } else {
+            self.change_access(command).await
         }
     }
 
     /// Proposes a change of users or CAs. It does not wait for this node's cutover, which can be slow:
     /// servers read these from the catalog directly.
-    pub(super) async fn change_access(&self, command: Command) -> Result<()> {
-        self.inner.control.propose(command).await?;
+    pub(super) async fn change_access(&self, command: Command) -> Result<Response> {
+        let response = self.inner.control.propose(command).await?;
         cutover::others_reached(self, self.catalog().version).await;
-        Ok(())
+        Ok(response)
     }
 }

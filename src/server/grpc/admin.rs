@@ -1,4 +1,4 @@
-//! gRPC service `Admin`: maps, models, bindings, jobs, users and the cluster itself.
+//! gRPC service `Admin`: resources, deploys, jobs, tokens and the cluster itself.
 
 use std::time::Duration;
 
@@ -10,33 +10,51 @@ use super::{
     response::{Adapter, Reply, accept},
     streaming,
 };
-use embergrid_base::types::JobId;
+use embergrid_base::{resource::Json, types::JobId};
 use embergrid_client::wire::{
-    from_status, to_status,
+    from_status,
     v1::{self, admin_server::Admin},
 };
-use embergrid_core::catalog::{BindingFile, Keep};
-use embergrid_service::describe;
+use embergrid_core::catalog::Keep;
 
 #[tonic::async_trait]
 impl Admin for Adapter {
     type BackupStream = BoxStream<v1::BackupPiece>;
 
-    async fn create_map(&self, request: Request<v1::CreateMapRequest>) -> Reply<v1::MapDescription> {
+    async fn apply(&self, request: Request<v1::ApplyRequest>) -> Reply<v1::ApplyReply> {
         let (caller, request) = accept(request)?;
-        self.reply(&caller, self.service.create_map(&caller, &request.name, request.schema.as_deref()).await)
+        let (sources, options) = request.into_parts();
+        let result = self.service.apply(&caller, sources, options).await;
+        self.reply(
+            &caller,
+            result.map(|applied| v1::ApplyReply { applied: applied.iter().map(json).collect() }),
+        )
     }
 
-    async fn drop_map(&self, request: Request<v1::DropMapRequest>) -> Reply<v1::DropMapReply> {
+    async fn get(&self, request: Request<v1::ResourceName>) -> Reply<v1::GetResourceReply> {
         let (caller, request) = accept(request)?;
-        let result = self.service.drop_map(&caller, &request.name).await;
-        self.reply(&caller, result.map(|()| v1::DropMapReply {}))
+        let result = self.service.get_resource(&caller, &request.kind, &request.name);
+        self.reply(&caller, result.map(|resource| v1::GetResourceReply { resource: json(&resource) }))
     }
 
-    async fn list_maps(&self, request: Request<v1::ListMapsRequest>) -> Reply<v1::ListMapsReply> {
-        let (caller, _) = accept(request)?;
-        let result = self.service.list_maps(&caller);
-        self.reply(&caller, result.map(|maps| v1::ListMapsReply { maps }))
+    async fn list(&self, request: Request<v1::ListResourcesRequest>) -> Reply<v1::ListResourcesReply> {
+        let (caller, request) = accept(request)?;
+        let result = self.service.list_resources(&caller, request.kind.as_deref());
+        self.reply(
+            &caller,
+            result.map(|all| v1::ListResourcesReply { resources: all.iter().map(json).collect() }),
+        )
+    }
+
+    async fn delete(&self, request: Request<v1::ResourceName>) -> Reply<v1::DeleteResourceReply> {
+        let (caller, request) = accept(request)?;
+        let result = self.service.delete_resource(&caller, &request.kind, &request.name).await;
+        self.reply(&caller, result.map(|()| v1::DeleteResourceReply {}))
+    }
+
+    async fn drop_map(&self, request: Request<v1::DropMapRequest>) -> Reply<v1::DeleteResourceReply> {
+        self.delete(request.map(|request| v1::ResourceName { kind: "map".to_owned(), name: request.name }))
+            .await
     }
 
     async fn describe_map(&self, request: Request<v1::DescribeMapRequest>) -> Reply<v1::MapDescription> {
@@ -49,54 +67,10 @@ impl Admin for Adapter {
         self.reply(&caller, deploy::answer(&self.service, &caller, parts).await)
     }
 
-    async fn list_models(&self, request: Request<v1::ListModelsRequest>) -> Reply<v1::ListModelsReply> {
-        let (caller, _) = accept(request)?;
-        let result = self.service.list_models(&caller).map(|models| v1::ListModelsReply {
-            models: models.iter().map(|(name, model)| describe::model(name, model)).collect(),
-        });
-        self.reply(&caller, result)
-    }
-
-    async fn describe_model(
-        &self,
-        request: Request<v1::DescribeModelRequest>,
-    ) -> Reply<v1::ModelDescription> {
-        let (caller, request) = accept(request)?;
-        let result = self.service.describe_model(&caller, &request.name);
-        self.reply(&caller, result.map(|model| describe::model(&request.name, &model)))
-    }
-
-    async fn set_alias(&self, request: Request<v1::SetAliasRequest>) -> Reply<v1::ModelDescription> {
-        let (caller, request) = accept(request)?;
-        let result = self.service.set_alias(&caller, &request.model, &request.alias, request.version).await;
-        self.reply(&caller, result.map(|model| describe::model(&request.model, &model)))
-    }
-
     async fn remove_model(&self, request: Request<v1::RemoveModelRequest>) -> Reply<v1::RemoveModelReply> {
         let (caller, request) = accept(request)?;
-        let result = self.service.remove_model(&caller, &request.name, request.version).await;
+        let result = self.service.remove_model_version(&caller, &request.name, request.version).await;
         self.reply(&caller, result.map(|()| v1::RemoveModelReply {}))
-    }
-
-    async fn apply_binding(&self, request: Request<v1::ApplyBindingRequest>) -> Reply<v1::ApplyBindingReply> {
-        let (caller, request) = accept(request)?;
-        let file = BindingFile::parse("binding", &request.definition).map_err(to_status)?;
-        self.reply(&caller, self.service.apply_binding(&caller, file).await)
-    }
-
-    async fn list_bindings(&self, request: Request<v1::ListBindingsRequest>) -> Reply<v1::ListBindingsReply> {
-        let (caller, _) = accept(request)?;
-        let result = self.service.list_bindings(&caller);
-        self.reply(&caller, result.map(|bindings| v1::ListBindingsReply { bindings }))
-    }
-
-    async fn delete_binding(
-        &self,
-        request: Request<v1::DeleteBindingRequest>,
-    ) -> Reply<v1::DeleteBindingReply> {
-        let (caller, request) = accept(request)?;
-        let result = self.service.delete_binding(&caller, &request.name).await;
-        self.reply(&caller, result.map(|()| v1::DeleteBindingReply {}))
     }
 
     async fn start_job(&self, request: Request<v1::StartJobRequest>) -> Reply<v1::JobDescription> {
@@ -183,29 +157,11 @@ impl Admin for Adapter {
         self.reply(&caller, result.map(|node| v1::ForgetNodeReply { id: node.to_string() }))
     }
 
-    async fn add_user(&self, request: Request<v1::AddUserRequest>) -> Reply<v1::AccessToken> {
-        let (caller, request) = accept(request)?;
-        let result = self.service.add_user(&caller, &request.name, &request.grants).await;
-        self.reply(&caller, result.map(|token| v1::AccessToken { token: token.reveal() }))
-    }
-
-    async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> Reply<v1::ListUsersReply> {
-        let (caller, _) = accept(request)?;
-        let result = self.service.list_users(&caller);
-        self.reply(&caller, result.map(|users| v1::ListUsersReply { users }))
-    }
-
     async fn rotate_token(&self, request: Request<v1::RotateTokenRequest>) -> Reply<v1::AccessToken> {
         let (caller, request) = accept(request)?;
         let overlap = Duration::from_millis(request.overlap_ms);
         let result = self.service.rotate_token(&caller, &request.name, overlap).await;
         self.reply(&caller, result.map(|token| v1::AccessToken { token: token.reveal() }))
-    }
-
-    async fn remove_user(&self, request: Request<v1::RemoveUserRequest>) -> Reply<v1::RemoveUserReply> {
-        let (caller, request) = accept(request)?;
-        let result = self.service.remove_user(&caller, &request.name).await;
-        self.reply(&caller, result.map(|()| v1::RemoveUserReply {}))
     }
 
     async fn list_authorities(&self, request: Request<v1::ListAuthoritiesRequest>) -> Reply<v1::Authorities> {
@@ -225,4 +181,8 @@ impl Admin for Adapter {
         let result = self.service.switch_authority(&caller).await;
         self.reply(&caller, result.map(|certificates| v1::Authorities { certificates }))
     }
+}
+
+fn json(value: &impl serde::Serialize) -> String {
+    Json::of(value).to_string()
 }

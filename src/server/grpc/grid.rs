@@ -159,7 +159,11 @@ async fn execute(
 
 async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> Result<v1::SizeReply> {
     let map = open_map(service, caller, "Grid/Size", Action::Read, &request.map)?;
-    Ok(v1::SizeReply { size: service.count(caller, &map.map, None).await? })
+    let size = match &request.without_score {
+        Some(binding) => service.count_unscored(caller, &map.map, binding).await?,
+        None => service.count(caller, &map.map, None).await?,
+    };
+    Ok(v1::SizeReply { size })
 }
 
 async fn forget(service: &Service, caller: &Caller, request: v1::ForgetRequest) -> Result<v1::ForgetReply> {

@@ -13,10 +13,11 @@ use futures_util::{TryStreamExt, stream::try_unfold};
 use tonic::Status;
 
 use super::footprint::Descriptors;
-use crate::{inflate::inflate, offload::offload};
+use crate::inflate::inflate;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::offload::offload;
 use embergrid_service::reservation::FREE_BYTES;
 
 /// The prefix of a message: whether it is compressed, and its length.

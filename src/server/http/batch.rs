@@ -16,7 +16,6 @@ use super::{
     error,
     rows::{put_options, written},
 };
-use crate::offload::offload;
 use embergrid_base::{
     row::{EmptyKeys, EventOrder, KeyLookup, Patcher, event_order},
     types::{Error, Key, Result},
@@ -24,6 +23,7 @@ use embergrid_base::{
 use embergrid_client::wire::v1::{self, op::Verb};
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::offload::offload;
 use embergrid_service::{
     ANSWER_BYTES, Bulk, Done, complete_key, no_row,
     reservation::{FREE_BYTES, charged},

@@ -8,7 +8,6 @@ mod batch;
 mod body;
 mod call;
 mod decode;
-mod definitions;
 mod encode;
 mod error;
 mod events;
@@ -19,10 +18,10 @@ mod models;
 mod openapi;
 mod predict;
 mod query;
+mod resources;
 mod route;
 mod rows;
 mod table;
-mod transcode;
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Models: their versions and aliases.
+//! Versions of models: deployment and removal.
 
 use std::collections::BTreeMap;
 
@@ -9,43 +9,19 @@ use axum::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use multer::{Constraints, Multipart, SizeLimit};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{call::Call, encode::respond, route::Need};
 use embergrid_base::types::{Error, Result, check_name};
-use embergrid_core::catalog::{InputSignature, Model, ModelVersion, OutputSignature};
 use embergrid_node::runtime::{Deployed, IncomingFiles, Package};
 
 const MANIFEST: &str = "manifest.toml";
 const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml -F file=@model.onnx` does";
 
-pub(super) async fn list(call: Call) -> Result<Response> {
-    let models = call.service.list_models(&call.caller)?;
-    respond(&json!({ "models": models.iter().map(|(name, found)| model(name, found)).collect::<Value>() }))
-}
-
-pub(super) async fn get(call: Call) -> Result<Response> {
-    let name = call.segment("model");
-    respond(&model(name, &call.service.describe_model(&call.caller, name)?))
-}
-
-pub(super) async fn set_alias(call: Call) -> Result<Response> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Alias {
-        version: u32,
-    }
-    let Alias { version } = call.json(r#"{"version": 2}"#).await?;
-    let (name, alias) = (call.segment("model"), call.segment("alias"));
-    respond(&model(name, &call.service.set_alias(&call.caller, name, alias, version).await?))
-}
-
-/// Removes the version in the path, or else the whole model.
-pub(super) async fn remove(call: Call) -> Result<Response> {
-    let version = Some(call.segment("number")).filter(|text| !text.is_empty()).map(str::parse).transpose();
+pub(super) async fn remove_version(call: Call) -> Result<Response> {
+    let version = call.segment("number").parse();
     let version = version.map_err(|error| Error::invalid(format!("the version is no number: {error}")))?;
-    call.service.remove_model(&call.caller, call.segment("model"), version).await?;
+    call.service.remove_model_version(&call.caller, call.segment("model"), version).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -103,30 +79,4 @@ async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
         paths.push(path);
     }
     Ok(files.finish())
-}
-
-fn model(name: &str, model: &Model) -> Value {
-    let versions: Value = model.versions().values().map(|found| version(found)).collect();
-    json!({ "name": name, "aliases": model.aliases(), "versions": versions })
-}
-
-fn version(version: &ModelVersion) -> Value {
-    let input = |it: &InputSignature| json!({ "name": it.name, "type": it.kind, "features": it.features, "null": it.null });
-    let output = |it: &OutputSignature| {
-        json!({
-            "name": it.name,
-            "type": it.kind,
-            "elements": it.elements,
-            "standard_name": it.standard_name(&version.outputs),
-            "classes": it.classes(),
-        })
-    };
-    json!({
-        "version": version.version,
-        "digest": version.digest.to_string(),
-        "kind": version.kind,
-        "bytes": version.bytes,
-        "inputs": version.inputs.iter().map(input).collect::<Value>(),
-        "outputs": version.outputs.iter().map(output).collect::<Value>(),
-    })
 }

@@ -8,6 +8,8 @@ use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
 use super::{admin, encode, route::Route, table::table};
+use embergrid_base::resource::Applied;
+use embergrid_core::catalog::{ResourceKind, kinds};
 
 const DESCRIPTION: &str =
     "An in-memory data grid that scores: feature maps in memory, trained models next to the rows.";
@@ -21,6 +23,7 @@ fn description() -> Value {
     let mut components: Value = include_str!("components.json").parse().expect("the file is JSON");
     add_schemas(&mut components, SchemaSettings::draft2020_12().for_deserialize(), admin::request_schemas);
     add_schemas(&mut components, SchemaSettings::draft2020_12().for_serialize(), admin::response_schemas);
+    add_resources(&mut components);
     let mut paths = json!({});
     for route in table() {
         paths[route.path][route.method().to_lowercase()] = operation(route, &components);
@@ -31,6 +34,26 @@ fn description() -> Value {
         "paths": paths,
         "components": components,
     })
+}
+
+/// Adds the schemas that are derived from the structs of the resources.
+fn add_resources(components: &mut Value) {
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut generator = settings.into_generator();
+    generator.subschema_for::<Applied>();
+    let variant = |kind: &&dyn ResourceKind| {
+        let (spec, status) = kind.schemas(&mut generator);
+        json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec, "status": status } })
+    };
+    let variants: Value = kinds().iter().map(variant).collect();
+    for (name, schema) in generator.take_definitions(true) {
+        let written = std::mem::replace(&mut components["schemas"][&name], schema);
+        assert!(written.is_null(), "`components.json` has a schema `{name}` too");
+    }
+    components["schemas"]["Resource"]["oneOf"] = variants;
+    let names: Value = kinds().iter().map(|kind| kind.name()).collect();
+    components["parameters"]["path.kind"]["schema"] = json!({ "type": "string", "enum": names });
 }
 
 fn operation(route: &Route, components: &Value) -> Value {

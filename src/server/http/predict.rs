@@ -15,7 +15,6 @@ use super::{
     encode::{self, Page},
     json::for_each_member,
 };
-use crate::offload::offload;
 use embergrid_base::{
     row::{Column, Kind, Observed, Schema, read_json, special_float},
     types::{CategoryValues, Error, Result, SchemaId},
@@ -25,6 +24,7 @@ use embergrid_core::{
     catalog::{InputSignature, ModelVersion},
 };
 use embergrid_node::runtime::ReceiveShare;
+use embergrid_service::offload::offload;
 use embergrid_service::reservation::{FREE_BYTES, charged};
 
 /// The most rows that are offered to one run.

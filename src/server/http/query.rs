@@ -40,6 +40,11 @@ fn page(map: &MapView, reply: v1::QueryReply) -> Result<Page> {
 }
 
 pub(super) async fn count(call: Call) -> Result<Response> {
-    let count = call.service.count(&call.caller, &call.map()?.map, call.condition()).await?;
+    let map = &call.map()?.map;
+    let count = match (call.text("without_score"), call.condition()) {
+        (None, condition) => call.service.count(&call.caller, map, condition).await?,
+        (Some(binding), None) => call.service.count_unscored(&call.caller, map, binding).await?,
+        (Some(_), Some(_)) => return Err(Error::invalid("expected `where` or `without_score`, got both")),
+    };
     respond(&json!({ "count": count }))
 }

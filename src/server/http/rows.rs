@@ -11,7 +11,6 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{call::Call, decode, encode::respond, route::Need};
-use crate::offload::offload;
 use embergrid_base::{
     row::{RowRef, features_to_json},
     types::{Class, Error, Key, Result},
@@ -23,6 +22,7 @@ use embergrid_core::{
 };
 use embergrid_service::{
     no_row,
+    offload::offload,
     row_json::{Old, Replaced, Stored, Written, keyed},
 };
 

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{
-    admin, batch, definitions, events, health, inference, models, openapi, predict, query,
+    admin, batch, events, health, inference, models, openapi, predict, query, resources,
     route::{Need::*, Route},
     rows,
 };
@@ -11,9 +11,19 @@ use super::{
 /// Every route.
 pub(crate) fn table() -> &'static [Route] {
     static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
-        let groups = [one_row, many_rows, maps, deployed_models, node, inference_server, inference_models];
-        let administration = [admin::job_routes, admin::cluster_routes];
-        groups.iter().chain(&administration).flat_map(|group| group()).collect()
+        let groups = [
+            one_row,
+            many_rows,
+            all_resources,
+            maps,
+            deployed_models,
+            node,
+            inference_server,
+            inference_models,
+            admin::job_routes,
+            admin::cluster_routes,
+        ];
+        groups.iter().flat_map(|group| group()).collect()
     });
     &TABLE
 }
@@ -95,8 +105,8 @@ fn many_rows() -> Vec<Route> {
             .query(&["where", "limit"])
             .gives(200, "Rows"),
         Route::new("GET count", "/v1/maps/{map}/count", Read, query::count)
-            .says("The number of rows that satisfy a SQL condition.")
-            .query(&["where"])
+            .says("The number of rows that satisfy a SQL condition, or have no score of a binding.")
+            .query(&["where", "without_score"])
             .gives(200, "Count"),
         Route::new("GET events", "/v1/maps/{map}/events", Read, events::subscribe)
             .says("Server-sent events: the rows that satisfy a SQL condition, then every change.")
@@ -105,31 +115,62 @@ fn many_rows() -> Vec<Route> {
     ]
 }
 
+/// These routes admit any user: each resource takes the grants of its kind.
+fn all_resources() -> Vec<Route> {
+    const RESOURCE: &str = "/v1/resources/{kind}/{name}";
+    vec![
+        Route::new("POST apply", "/v1/apply", Connect, resources::apply)
+            .says("Creates or changes the [resources] of a document: all or none. Each takes the grants of its kind.")
+            .query(&["dry_run"])
+            .takes("Document")
+            .gives(200, "AllApplied"),
+        Route::new("GET all resources", "/v1/resources", Connect, resources::list)
+            .says("The resources that the caller may see, as a document for apply.")
+            .gives(200, "Resources"),
+        Route::new("GET resources", "/v1/resources/{kind}", Connect, resources::list)
+            .says("The resources of one kind that the caller may see.")
+            .gives(200, "Resources"),
+        Route::new("GET resource", RESOURCE, Connect, resources::get)
+            .says("The spec and the status of a resource. It takes the grant of its kind.")
+            .gives(200, "Resource"),
+        Route::new("PUT resource", RESOURCE, Connect, resources::put)
+            .says("Creates or changes a resource. It takes the grants of its kind.")
+            .query(&["dry_run"])
+            .takes("Spec")
+            .gives(200, "Applied"),
+        Route::new("DELETE resource", RESOURCE, Connect, resources::delete)
+            .says("Deletes a resource with the data that it owns. It takes the grant of its kind.")
+            .gives(204, "Done"),
+    ]
+}
+
 fn maps() -> Vec<Route> {
     const MAP: &str = "/v1/maps/{map}";
     const BINDING: &str = "/v1/maps/{map}/bindings/{binding}";
     vec![
-        Route::new("GET maps", "/v1/maps", Connect, definitions::list_maps)
+        Route::new("GET maps", "/v1/maps", Connect, |call| resources::list_kind(call, "map"))
             .says("The maps that the caller may see.")
-            .gives(200, "Maps"),
-        Route::new("GET map", MAP, Describe, definitions::get_map)
-            .says("The key, columns and bindings of a map.")
-            .gives(200, "Map"),
-        Route::new("PUT map", MAP, Define, definitions::create_map)
-            .says("Creates or alters a map by a schema file, and says which; a plain map without a body.")
-            .takes("SchemaFile")
-            .gives(200, "Map"),
-        Route::new("DELETE map", MAP, Define, definitions::drop_map)
+            .gives(200, "Resources"),
+        Route::new("GET map", MAP, Describe, resources::get)
+            .says("The spec and the status of a map.")
+            .gives(200, "Resource"),
+        Route::new("PUT map", MAP, Define, resources::put_map)
+            .says("Creates or changes a map by its spec or its schema file; a plain map without a body.")
+            .query(&["dry_run"])
+            .takes("Spec")
+            .gives(200, "Applied"),
+        Route::new("DELETE map", MAP, Define, resources::delete)
             .says("Drops a map with all its rows.")
             .gives(204, "Done"),
-        Route::new("GET bindings", "/v1/bindings", Connect, definitions::list_bindings)
+        Route::new("GET bindings", "/v1/bindings", Connect, |call| resources::list_kind(call, "binding"))
             .says("The bindings that the caller may see.")
-            .gives(200, "Bindings"),
-        Route::new("PUT binding", BINDING, Define, definitions::apply_binding)
-            .says("Creates or replaces a binding from its file.")
-            .takes("BindingFile")
+            .gives(200, "Resources"),
+        Route::new("PUT binding", BINDING, Define, resources::put_binding)
+            .says("Creates or changes a binding by its spec or its file.")
+            .query(&["dry_run"])
+            .takes("Spec")
             .gives(200, "Applied"),
-        Route::new("DELETE binding", BINDING, Define, definitions::delete_binding)
+        Route::new("DELETE binding", BINDING, Define, resources::delete_binding)
             .says("Deletes a binding.")
             .gives(204, "Done"),
     ]
@@ -137,12 +178,12 @@ fn maps() -> Vec<Route> {
 
 fn deployed_models() -> Vec<Route> {
     vec![
-        Route::new("GET models", "/v1/models", Connect, models::list)
+        Route::new("GET models", "/v1/models", Connect, |call| resources::list_kind(call, "model"))
             .says("The models that the caller may see.")
-            .gives(200, "Models"),
-        Route::new("GET model", "/v1/models/{model}", DescribeModel, models::get)
-            .says("The versions and aliases of a model.")
-            .gives(200, "Model"),
+            .gives(200, "Resources"),
+        Route::new("GET model", "/v1/models/{model}", DescribeModel, resources::get)
+            .says("The aliases and versions of a model.")
+            .gives(200, "Resource"),
         Route::new("POST predict", "/v1/models/{model}/predict", Predict, predict::predict)
             .says("Scores a batch of rows, and stores nothing.")
             .takes("Features")
@@ -152,14 +193,14 @@ fn deployed_models() -> Vec<Route> {
             .query(&["version", "alias"])
             .takes("Files")
             .gives(200, "Deployed"),
-        Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, models::set_alias)
+        Route::new("PUT alias", "/v1/models/{model}/aliases/{alias}", Deploy, resources::put_alias)
             .says("Moves an alias, and the bindings that follow it.")
             .takes("Alias")
-            .gives(200, "Model"),
-        Route::new("DELETE version", "/v1/models/{model}/versions/{number}", Deploy, models::remove)
+            .gives(200, "Applied"),
+        Route::new("DELETE version", "/v1/models/{model}/versions/{number}", Deploy, models::remove_version)
             .says("Removes a version that no alias and no binding names.")
             .gives(204, "Done"),
-        Route::new("DELETE model", "/v1/models/{model}", Deploy, models::remove)
+        Route::new("DELETE model", "/v1/models/{model}", Deploy, resources::delete)
             .says("Removes a model that no binding names.")
             .gives(204, "Done"),
     ]

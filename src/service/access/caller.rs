@@ -79,7 +79,8 @@ impl Caller {
         self.check_indirect(call, action).map(|()| self.act(call, subject))
     }
 
-    fn act(&self, call: &'static str, subject: &str) -> Act {
+    /// Begins an act whose grants have been checked.
+    pub(crate) fn act(&self, call: &'static str, subject: &str) -> Act {
         Act { caller: self.clone(), call, on: Some(subject.to_owned()) }
     }
 

@@ -2,10 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
 };
 
 use tokio_util::sync::CancellationToken;
@@ -18,27 +15,27 @@ use embergrid_core::catalog::{Catalog, User};
 pub(super) struct Login {
     /// None: the cluster has no users.
     user: Option<Arc<User>>,
-    /// The token is no longer valid.
-    is_revoked: AtomicBool,
-    /// Cancelled when the token is no longer valid, or with `shutdown`.
+    /// The reason why the login has ended: the token is no longer valid, or the user's grants have changed.
+    revoked: OnceLock<Error>,
+    /// Cancelled when it is revoked, or with `shutdown`.
     ended: CancellationToken,
     shutdown: CancellationToken,
 }
 
 impl Login {
     fn new(user: Option<Arc<User>>, shutdown: &CancellationToken) -> Arc<Self> {
-        let is_revoked = AtomicBool::new(false);
-        Arc::new(Login { user, is_revoked, ended: shutdown.child_token(), shutdown: shutdown.clone() })
+        let revoked = OnceLock::new();
+        Arc::new(Login { user, revoked, ended: shutdown.child_token(), shutdown: shutdown.clone() })
     }
 
-    fn revoke(&self) {
-        self.is_revoked.store(true, Ordering::Relaxed);
+    fn revoke(&self, reason: Error) {
+        self.revoked.get_or_init(|| reason);
         self.ended.cancel();
     }
 
-    /// Refuses what is asked for with a token that is no longer valid.
+    /// Refuses what is asked for after the login was revoked.
     pub(super) fn check(&self) -> Result<()> {
-        if self.is_revoked.load(Ordering::Relaxed) { Err(invalid_token()) } else { Ok(()) }
+        self.revoked.get().cloned().map_or(Ok(()), Err)
     }
 
     pub(super) fn user(&self) -> Option<&Arc<User>> {
@@ -50,7 +47,7 @@ impl Login {
         self.ended.cancelled().await;
         match self.shutdown.is_cancelled() {
             true => Error::unavailable("the node is shutting down"),
-            false => invalid_token(),
+            false => self.revoked.get().cloned().unwrap_or_else(invalid_token),
         }
     }
 }
@@ -93,7 +90,7 @@ impl Logins {
         self.version < catalog.version || self.next_expiry.is_some_and(|expiry| expiry <= now)
     }
 
-    /// The logins by a newer catalog, or at a later time. Tokens that stay valid keep their login.
+    /// The logins by a newer catalog, or at a later time. Tokens that stay valid keep their login, unless the grants change.
     pub(super) fn renewed(&self, catalog: &Catalog, now: Timestamp, shutdown: &CancellationToken) -> Self {
         let mut renewed = Logins { version: catalog.version, ..Logins::default() };
         if !catalog.has_users() {
@@ -102,7 +99,9 @@ impl Logins {
         }
         for user in catalog.users() {
             for (token, expires_at) in user.tokens(now) {
-                let known = self.of(token).cloned();
+                let has_grants =
+                    |login: &&Arc<Login>| login.user().is_some_and(|known| known.grants == user.grants);
+                let known = self.of(token).filter(has_grants).cloned();
                 let login = known.unwrap_or_else(|| Login::new(Some(user.clone()), shutdown));
                 renewed.by_token.insert(token, login);
                 renewed.next_expiry = renewed.next_expiry.into_iter().chain(expires_at).min();
@@ -114,11 +113,16 @@ impl Logins {
     /// Ends the streams of all logins that are not among the others.
     pub(super) fn end_all_but(&self, others: &Logins) {
         if let Some(anyone) = self.anyone.as_ref().filter(|_| others.anyone.is_none()) {
-            anyone.revoke();
+            anyone.revoke(invalid_token());
         }
         for (token, login) in &self.by_token {
-            if others.of(*token).is_none() {
-                login.revoke();
+            match others.of(*token) {
+                None => login.revoke(invalid_token()),
+                Some(other) if Arc::ptr_eq(login, other) => {}
+                // A transient error, so that clients connect again and go on under the new grants.
+                Some(_) => {
+                    login.revoke(Error::unavailable("the user's grants have changed").hint("connect again"))
+                }
             }
         }
     }
@@ -127,8 +131,8 @@ impl Logins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::NodeId;
-    use embergrid_core::catalog::{Command, Founding, Node};
+    use embergrid_base::{resource::Source, types::NodeId};
+    use embergrid_core::catalog::{Action, ChangeSet, Command, Founding, Node};
 
     fn digest(text: &str) -> Digest {
         Digest::of(text.as_bytes())
@@ -145,7 +149,7 @@ mod tests {
 
     fn add(catalog: &mut Catalog, name: &str, grant: &str) {
         let grants = [grant.parse().unwrap()].into();
-        catalog.apply(&Command::AddUser { name: name.into(), grants, token: digest(name) }).unwrap();
+        catalog.apply(&Command::add_user(name, grants, digest(name))).unwrap();
     }
 
     struct World {
@@ -188,13 +192,27 @@ mod tests {
         add(&mut world.catalog, "a", "read:*");
         world.renew(0);
         let [admin, a] = ["admin", "a"].map(|name| world.logins.of(digest(name)).unwrap().clone());
-        world.catalog.apply(&Command::RemoveUser { name: "a".into() }).unwrap();
+        world.catalog.apply(&Command::delete("user", "a")).unwrap();
         world.renew(0);
         assert!(a.ended.is_cancelled() && !admin.ended.is_cancelled());
         assert!(a.check().is_err() && admin.check().is_ok());
         assert!(world.logins.of(digest("a")).is_none());
         world.shutdown.cancel();
         assert!(admin.ended.is_cancelled());
+    }
+
+    #[test]
+    fn a_change_of_grants_ends_the_streams_and_keeps_the_token() {
+        let mut world = World::new();
+        add(&mut world.catalog, "admin", "all");
+        add(&mut world.catalog, "a", "read:*");
+        world.renew(0);
+        let former = world.logins.of(digest("a")).unwrap().clone();
+        let source = Source { place: "a.toml".into(), text: "[user.a]\ngrants = ['monitor']".into() };
+        world.catalog.apply(&Command::Apply(ChangeSet::parse(&[source], None).unwrap())).unwrap();
+        world.renew(0);
+        assert!(former.ended.is_cancelled() && former.check().unwrap_err().is_transient());
+        assert!(!world.logins.of(digest("a")).unwrap().user().unwrap().may(Action::Read("m")));
     }
 
     #[test]

@@ -1,13 +1,14 @@
-//! Descriptions of maps, models, bindings, users and the cluster's state.
+//! Descriptions of the encoding of a map's rows, and of the cluster's state.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use embergrid_base::types::{MapId, NodeId, PartitionId, Result, Timestamp};
+use crate::{Caller, Service};
+use embergrid_base::types::{MapId, NodeId, PartitionId, Result};
 use embergrid_client::wire::v1;
 use embergrid_core::{
     catalog::{
-        Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, MapOutcome, Member, Mode,
-        Model, ModelVersion, NullPolicy, Replica, User, supervisor::MemoryUse,
+        Action, Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, Member, Replica,
+        supervisor::MemoryUse,
     },
     partition::{Account, MapView, Progress, View},
 };
@@ -16,17 +17,21 @@ use embergrid_node::{
     telemetry::MapUsage,
 };
 
-pub(super) fn user(user: &User, now: Timestamp) -> v1::UserDescription {
-    let previous = user.previous.filter(|previous| now < previous.expires_at);
-    v1::UserDescription {
-        name: user.name.clone(),
-        grants: user.grants.iter().map(ToString::to_string).collect(),
-        previous_token_expires_ms: previous.map(|previous| previous.expires_at.0),
+impl Service {
+    /// The ids and schemas that a client needs to encode and decode the rows of a map.
+    pub fn describe_map(&self, caller: &Caller, name: &str) -> Result<v1::MapDescription> {
+        caller.check("Admin/DescribeMap", Action::Describe(name))?;
+        let catalog = self.grid.catalog();
+        // Clients keep the id, which may name another map after an aborted restore.
+        if catalog.restoring.is_some() {
+            self.map(name)?;
+        }
+        map(&catalog, &self.grid.view(), catalog.map(name)?)
     }
 }
 
 /// `view` saves compiling the map, unless it is of another version than the catalog.
-pub(super) fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescription> {
+fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescription> {
     let schemas = match &map.kind {
         MapKind::Plain => Vec::new(),
         MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
@@ -42,35 +47,16 @@ pub(super) fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::
         key_kind: map.key_kind.map_or(v1::Kind::Unspecified, v1::Kind::from).into(),
         schemas,
         bindings: catalog.bindings_of(map.id).map(|bound| binding(bound)).collect(),
-        ttl_ms: map.expiry.ttl_ms,
-        max_idle_ms: map.expiry.max_idle_ms,
-        rolling: map.rolling.as_ref().zip(map.schema()).map(|(rolling, schema)| rolling.to_toml(schema)),
         event_time: map.rolling.as_ref().map(|rolling| rolling.time.clone()),
         model_inputs: model_inputs.into_iter().map(|column| column as u32).collect(),
-        outcome: v1::MapOutcome::Unspecified.into(),
-        changes: Vec::new(),
     })
 }
 
-/// A description as the reply to a definition.
-pub(super) fn with_outcome(map: v1::MapDescription, outcome: MapOutcome) -> v1::MapDescription {
-    let (outcome, changes) = match outcome {
-        MapOutcome::Created => (v1::MapOutcome::Created, Vec::new()),
-        MapOutcome::Altered(changes) => (v1::MapOutcome::Altered, changes),
-        MapOutcome::Unchanged => (v1::MapOutcome::Unchanged, Vec::new()),
-    };
-    v1::MapDescription { outcome: outcome.into(), changes, ..map }
-}
-
-pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
-    let mode = match binding.file.mode {
-        Mode::Sync => "sync",
-        Mode::Async => "async",
-    };
+fn binding(binding: &Binding) -> v1::BindingDescription {
     let former = binding.former.iter().map(|former| v1::BindingDescription {
         id: former.id.0,
-        name: binding.file.name.clone(),
-        map: binding.file.map.clone(),
+        name: binding.name.clone(),
+        map: binding.spec.map.clone(),
         model_name: former.model.clone(),
         columns: former.columns.clone(),
         ..Default::default()
@@ -78,53 +64,11 @@ pub(super) fn binding(binding: &Binding) -> v1::BindingDescription {
     v1::BindingDescription {
         former: former.collect(),
         id: binding.id.0,
-        name: binding.file.name.clone(),
-        map: binding.file.map.clone(),
-        model: binding.file.model.to_string(),
-        model_name: binding.file.model.name.clone(),
+        name: binding.name.clone(),
+        map: binding.spec.map.clone(),
+        model_name: binding.spec.model.name.clone(),
         model_version: binding.model_version,
-        mode: mode.to_string(),
-        columns: binding.file.outputs.keys().cloned().collect(),
-        outputs: binding.quantities.iter().map(|(column, held)| (column.clone(), held.to_string())).collect(),
-    }
-}
-
-/// A model with its versions and aliases, as a message.
-pub fn model(name: &str, model: &Model) -> v1::ModelDescription {
-    v1::ModelDescription {
-        name: name.to_string(),
-        versions: model.versions().values().map(|version| self::version(model, version)).collect(),
-        next_version: model.next_version(),
-        aliases: model.aliases().iter().map(|(alias, version)| (alias.clone(), *version)).collect(),
-    }
-}
-
-fn version(model: &Model, version: &ModelVersion) -> v1::VersionDescription {
-    let input = |input: &embergrid_core::catalog::InputSignature| v1::InputDescription {
-        name: input.name.clone(),
-        r#type: input.kind.to_string(),
-        features: input.features.clone(),
-        missing: input.missing.clone(),
-        null: match input.null {
-            NullPolicy::Reject => "reject".to_string(),
-            NullPolicy::Nan => "nan".to_string(),
-        },
-    };
-    let output = |output: &embergrid_core::catalog::OutputSignature| v1::OutputDescription {
-        name: output.name.clone(),
-        r#type: output.kind.to_string(),
-        elements: output.elements.clone(),
-        standard_name: output.standard_name(&version.outputs).map(str::to_owned),
-        classes: output.classes(),
-    };
-    v1::VersionDescription {
-        version: version.version,
-        digest: version.digest.to_string(),
-        kind: version.kind.to_string(),
-        bytes: version.bytes,
-        changes: model.changes(version),
-        inputs: version.inputs.iter().map(input).collect(),
-        outputs: version.outputs.iter().map(output).collect(),
+        columns: binding.spec.outputs.keys().cloned().collect(),
     }
 }
 
@@ -287,11 +231,6 @@ fn progress(catalog: &Catalog, account: &Account) -> v1::PartitionProgress {
         differs: account.differs,
         replicas: account.others.iter().map(replica).collect(),
     }
-}
-
-/// A map by its name.
-pub(super) fn named_map(catalog: &Catalog, view: &View, name: &str) -> Result<v1::MapDescription> {
-    map(catalog, view, catalog.map(name)?)
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Administrative calls. Each checks its grant; those that change something are recorded in the audit log.
 
 mod cluster;
-mod definitions;
-pub mod describe;
+mod describe;
 mod jobs;
 mod models;
+mod resources;
 mod users;
 
 use futures_util::{FutureExt, future::BoxFuture};
 
+pub(crate) use self::resources::APPLY;
 use crate::{Service, access::Act};
 use embergrid_base::types::Result;
 use embergrid_core::catalog::{Command, Response};

@@ -1,44 +1,18 @@
-//! Users, their access tokens, and the cluster's certificate authority (CA).
+//! Users' access tokens, and the cluster's certificate authority (CA).
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
 
-use super::describe;
 use crate::{Caller, Service};
 use embergrid_base::types::{AccessToken, Error, Result};
-use embergrid_client::wire::v1;
 use embergrid_core::catalog::Action;
 
 impl Service {
-    /// Adds a user with grants such as `read:payments`, and returns its token.
-    pub async fn add_user(&self, caller: &Caller, name: &str, grants: &[String]) -> Result<AccessToken> {
-        let act =
-            caller.begin("Admin/AddUser", Action::Operate, &format!("{name}: {}", grants.join(", ")))?;
-        let work = async {
-            let grants = grants.iter().map(|grant| grant.parse()).collect::<Result<_>>()?;
-            self.grid.add_user(name, grants).await
-        };
-        self.perform(act, work.boxed()).await
-    }
-
-    /// All users, without their tokens.
-    pub fn list_users(&self, caller: &Caller) -> Result<Vec<v1::UserDescription>> {
-        caller.check("Admin/ListUsers", Action::Operate)?;
-        let now = self.grid.time_of_day();
-        Ok(self.grid.catalog().users().map(|user| describe::user(user, now)).collect())
-    }
-
     /// Gives a user a new token. The current one stays valid for `overlap`.
     pub async fn rotate_token(&self, caller: &Caller, name: &str, overlap: Duration) -> Result<AccessToken> {
         let act = caller.begin("Admin/RotateToken", Action::Operate, name)?;
         self.perform(act, self.grid.rotate_token(name, overlap).boxed()).await
-    }
-
-    /// Removes a user, and ends its streams.
-    pub async fn remove_user(&self, caller: &Caller, name: &str) -> Result<()> {
-        let act = caller.begin("Admin/RemoveUser", Action::Operate, name)?;
-        self.perform(act, self.grid.remove_user(name).boxed()).await
     }
 
     /// The CA certificates that clients should trust, in PEM.

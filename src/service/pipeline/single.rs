@@ -229,7 +229,7 @@ mod tests {
             ..Node::default()
         };
         let mut catalog = Catalog::default();
-        for command in [Command::Found(Founding::alone(9, 3, node)), Command::CreateMap(MapFile::plain("m"))]
+        for command in [Command::Found(Founding::alone(9, 3, node)), Command::apply_map(&MapFile::plain("m"))]
         {
             catalog.apply(&command).unwrap();
         }

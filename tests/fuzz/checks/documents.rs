@@ -1,12 +1,13 @@
-//! The TOML files that users write: schemas, manifests of models, bindings.
+//! The TOML files that users write: resources, schemas, manifests of models, bindings.
 
-use embergrid_base::row::schema_file;
-use embergrid_core::catalog::{BindingFile, Manifest};
+use embergrid_base::{resource::Source, row::schema_file::MapFile};
+use embergrid_core::catalog::{BindingFile, ChangeSet, Manifest};
 
 /// Reads the text as each kind of file.
 pub fn read(text: &str) {
     let _ = (
-        schema_file::parse("map.toml", text),
+        ChangeSet::parse(&[Source { place: "grid.toml".into(), text: text.into() }], None),
+        MapFile::parse("map.toml", text),
         Manifest::parse("manifest.toml", text),
         BindingFile::parse("binding.toml", text),
     );

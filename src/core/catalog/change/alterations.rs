@@ -9,7 +9,7 @@ use super::listing;
 use crate::catalog::Map;
 
 /// One sentence for each difference between two definitions of a map.
-pub(super) fn describe(before: &Map, after: &Map) -> Vec<String> {
+pub(in crate::catalog) fn describe(before: &Map, after: &Map) -> Vec<String> {
     let mut changes =
         vec![columns(before, after), ttl(before.expiry, after.expiry), max_idle(before.expiry, after.expiry)];
     if let (Some(old), Some(new)) = (&before.rolling, &after.rolling) {

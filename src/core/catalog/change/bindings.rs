@@ -3,64 +3,58 @@
 
 use std::sync::Arc;
 
-use super::{Change, jobs, listing, take};
-use crate::catalog::{Binding, BindingFile, Catalog, MAX_BINDINGS_OF_A_MAP, Map, Response};
+use super::{jobs, listing, take};
+use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map};
 use embergrid_base::types::{BindingId, Error, Result};
 
-pub(super) fn apply(catalog: &mut Catalog, file: &BindingFile) -> Change {
-    file.check()?;
-    let place = format!("binding `{}`", file.name);
-    let map = catalog.map(&file.map).map_err(|error| error.within(&place))?;
-    let version = catalog.resolve(&file.model).map_err(|error| error.within(&place))?;
-    if let Some(present) = catalog.bindings.get(&file.name)
-        && present.file == *file
-        && present.map == map.id
-    {
-        return Ok((Response::Binding { id: present.id, changed: false }, false));
+/// Adds or replaces a binding. [`claim_columns`] completes it.
+pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
+    let map = catalog.map(&file.spec.map)?;
+    let version = catalog.resolve(&file.spec.model)?.clone();
+    let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map.id);
+    if before.is_some_and(|before| before.spec == file.spec) {
+        return Ok(());
     }
-    check_outputs(map, file).map_err(|error| error.within(&place))?;
-    check_owner(catalog, map, file).map_err(|error| error.within(&place))?;
-    let before = catalog.bindings.get(&file.name).filter(|before| before.map == map.id);
-    let quantities =
-        file.quantities(version, before.map(Arc::as_ref)).map_err(|error| error.within(&place))?;
-    let (map, version) = (map.id, version.clone());
+    check_outputs(map, &file.spec)?;
+    let quantities = Binding::resolve_outputs(&file.spec, &version, before.map(Arc::as_ref))?;
+    let map = map.id;
     let binding = match before {
         // Under the same id, the scores that rows have remain the binding's own (protocol rule 57).
-        Some(present) if present.has_meaning_of(file, &quantities) => {
-            Binding { file: file.clone(), ..Binding::clone(present) }.with_version(&version)
+        Some(present) if present.has_meaning_of(&file.spec, &quantities) => {
+            Binding { spec: file.spec, ..Binding::clone(present) }.with_version(&version)
         }
         _ => {
             let former = before.map(|before| before.replaced()).unwrap_or_default();
             let id = BindingId(take(&mut catalog.next.binding, "binding")?);
-            Binding { former, ..Binding::new(id, file.clone(), map, quantities, &version) }
+            Binding { former, ..Binding::new(id, file, map, quantities, &version) }
         }
     };
-    let id = binding.id;
-    take_columns(catalog, &binding);
-    let before = catalog.bindings.insert(file.name.clone(), Arc::new(binding));
-    if let Some(before) = before {
+    if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
         jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");
     }
-    Ok((Response::Binding { id, changed: true }, true))
+    Ok(())
 }
 
-/// Takes the columns of a binding from the former definitions of the others, so that a column has one owner.
-fn take_columns(catalog: &mut Catalog, binding: &Binding) {
-    let others = catalog.bindings.values_mut().filter(|other| {
-        other.map == binding.map && other.file.name != binding.file.name && !other.former.is_empty()
-    });
+/// Makes a binding the only owner of its columns: no other one may write them, and the others' former definitions lose them.
+pub(in crate::catalog) fn claim_columns(catalog: &mut Catalog, name: &str) -> Result<()> {
+    let binding = catalog.binding(name)?.clone();
+    check_owner(catalog, &binding)?;
+    let others = catalog.stored.bindings.values_mut();
+    let others =
+        others.filter(|other| other.map == binding.map && other.name != name && !other.former.is_empty());
     for former in others.flat_map(|other| &mut Arc::make_mut(other).former) {
-        former.columns.retain(|column| !binding.file.outputs.contains_key(column));
+        former.columns.retain(|column| !binding.spec.outputs.contains_key(column));
     }
+    Ok(())
 }
 
 /// Checks that the binding writes to score columns.
-fn check_outputs(map: &Map, file: &BindingFile) -> Result<()> {
+fn check_outputs(map: &Map, spec: &BindingSpec) -> Result<()> {
     let schema = map.schema().ok_or_else(|| {
         Error::invalid(format!("the map `{}` is plain: it has no columns to score", map.name))
             .hint("create the map with a schema")
     })?;
-    for column in file.outputs.keys() {
+    for column in spec.outputs.keys() {
         if !schema.columns()[schema.require(column)?].is_score {
             let scores: Vec<_> = schema.columns().iter().filter(|column| column.is_score).collect();
             return Err(Error::invalid(format!("the column `{column}` is not a score")).hint(
@@ -77,13 +71,13 @@ fn check_outputs(map: &Map, file: &BindingFile) -> Result<()> {
 }
 
 /// Checks that no other binding writes to the same score columns.
-fn check_owner(catalog: &Catalog, map: &Map, file: &BindingFile) -> Result<()> {
-    let others = || catalog.bindings_of(map.id).filter(|other| other.file.name != file.name);
+fn check_owner(catalog: &Catalog, Binding { name, spec, map, .. }: &Binding) -> Result<()> {
+    let others = || catalog.bindings_of(*map).filter(|other| other.name != *name);
     for other in others() {
-        if let Some(column) = file.outputs.keys().find(|column| other.file.outputs.contains_key(*column)) {
+        if let Some(column) = spec.outputs.keys().find(|column| other.spec.outputs.contains_key(*column)) {
             return Err(Error::conflict(format!(
                 "the score column `{column}` is written by the binding `{}`",
-                other.file.name
+                other.name
             ))
             .hint(
                 "a score column belongs to one binding: delete that one, or declare another score column",
@@ -93,14 +87,14 @@ fn check_owner(catalog: &Catalog, map: &Map, file: &BindingFile) -> Result<()> {
     match others().count() {
         count if count < MAX_BINDINGS_OF_A_MAP => Ok(()),
         count => {
-            Err(Error::conflict(format!("the map `{}` has {count} bindings already, the limit", map.name)))
+            Err(Error::conflict(format!("the map `{}` has {count} bindings already, the limit", spec.map)))
         }
     }
 }
 
-pub(super) fn delete(catalog: &mut Catalog, name: &str) -> Change {
+pub(in crate::catalog) fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.binding(name)?.id;
-    catalog.bindings.remove(name);
+    catalog.stored.bindings.remove(name);
     jobs::fail(catalog, |job| job.binding() == Some(id), "the binding was deleted");
-    Ok((Response::BindingDeleted { id }, true))
+    Ok(())
 }

@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Change, check_limit, maps, take};
+use super::{Change, check_limit, take};
 use crate::catalog::{
     Catalog, Job, JobPart, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map,
-    MapFile, Response,
+    Response,
 };
 use embergrid_base::types::{Error, JobId, JobsVersion, Result, Timestamp};
 
@@ -44,11 +44,11 @@ pub(super) fn start(catalog: &mut Catalog, asked: &Start<'_>) -> Change {
             _ => "wait for it: `embergrid job show`, or cancel it: `embergrid job cancel`",
         }));
     }
-    let (binding_name, condition) = (binding.file.name.clone(), asked.condition.map(str::to_owned));
+    let (binding_name, condition) = (binding.name.clone(), asked.condition.map(str::to_owned));
     add(catalog, &map, JobTask::Score { binding: binding.id, binding_name, condition }, asked.rows, asked.at)
 }
 
-pub(super) fn start_backfill(
+pub(in crate::catalog) fn start_backfill(
     catalog: &mut Catalog,
     map: &str,
     features: &[String],
@@ -76,18 +76,6 @@ pub(super) fn start_backfill(
     let started = add(catalog, &map, JobTask::Backfill { features }, rows, at)?;
     fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
     Ok(started)
-}
-
-/// Defines a map, and starts the backfill of the features that this adds: both or neither.
-pub(super) fn create_and_backfill(catalog: &mut Catalog, file: &MapFile, rows: u64, at: Timestamp) -> Change {
-    let mut next = catalog.clone();
-    let (response, mut changed) = maps::create(&mut next, file)?;
-    let added = next.map(&file.map)?.features_added(catalog.map(&file.map).ok().map(|map| &**map));
-    if !added.is_empty() {
-        changed |= start_backfill(&mut next, &file.map, &added, rows, at)?.1;
-    }
-    *catalog = next;
-    Ok((response, changed))
 }
 
 fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {

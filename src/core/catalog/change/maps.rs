@@ -2,30 +2,26 @@
 
 use std::sync::Arc;
 
-use super::{Change, alterations, check_limit, features, jobs, listing, take};
-use crate::catalog::{
-    Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind, MapOutcome, Response, check_name,
-};
+use super::{check_limit, features, jobs, listing, take};
+use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use crate::rolling::with_features;
 use embergrid_base::{
     row::{Column, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
-pub(super) fn create(catalog: &mut Catalog, file: &MapFile) -> Change {
-    check_name("map", &file.map)?;
-    let mut file = file.clone();
+pub(in crate::catalog) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
     }
-    match catalog.map_ids.get(&file.map).and_then(|id| catalog.maps.get(id)).cloned() {
+    match catalog.stored.map_ids.get(&file.map).and_then(|id| catalog.stored.maps.get(id)).cloned() {
         Some(map) => evolve(catalog, &map, &file),
         None => add(catalog, &file),
     }
 }
 
-fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
-    check_limit("maps", catalog.maps.len(), MAX_MAPS)?;
+fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
+    check_limit("maps", catalog.stored.maps.len(), MAX_MAPS)?;
     check_limit("map ids", catalog.next.map as usize, MapId::HISTORIES.0 as usize)?;
     if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
         return Err(Error::invalid(format!("the key's name has 1 to {MAX_NAME_BYTES} bytes")));
@@ -51,10 +47,9 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Change {
         rolling: file.rolling.clone(),
         expiry: file.expiry,
     };
-    let schema = map.schema().map(|schema| schema.id());
-    catalog.map_ids.insert(map.name.clone(), id);
-    catalog.maps.insert(id, Arc::new(map));
-    Ok((Response::Map { id, schema, outcome: MapOutcome::Created }, true))
+    catalog.stored.map_ids.insert(map.name.clone(), id);
+    catalog.stored.maps.insert(id, Arc::new(map));
+    Ok(())
 }
 
 /// Checks that no column has the name of the key, which would make files ambiguous.
@@ -69,7 +64,7 @@ fn check_key_name(key: Option<&str>, schema: &Schema) -> Result<()> {
 
 /// Applies a file to an existing map: it may add columns, add or retire rolling features, and change settings of expiry and of
 /// `[rolling]`. Anything else is a conflict.
-fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
+fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
     if map.when_full != file.when_full {
@@ -78,7 +73,10 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
     }
     let altered = Map { expiry: file.expiry, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {
-        (MapKind::Plain, None) => return replace(catalog, map, altered),
+        (MapKind::Plain, None) => {
+            replace(catalog, map, altered);
+            return Ok(());
+        }
         (MapKind::Feature { schemas }, Some(asked)) => (schemas, asked),
         (MapKind::Plain, Some(_)) => {
             return Err(Error::conflict(format!("{place} is plain: it has no schema")));
@@ -101,31 +99,30 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Change {
             // A revived feature has this id as its place in the order, though no schema gets it.
             take(&mut catalog.next.schema, "schema")?;
         }
-        return replace(catalog, map, Map { rolling, ..altered });
+        replace(catalog, map, Map { rolling, ..altered });
+        return Ok(());
     }
     let schema = present.evolve(id, asked.columns().to_vec()).map_err(|error| error.within(&place))?;
     check_key_name(map.key_name.as_deref(), &schema)?;
     take(&mut catalog.next.schema, "schema")?;
     let mut schemas = schemas.clone();
     schemas.push(Arc::new(schema));
-    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, rolling, ..altered })
+    replace(catalog, map, Map { kind: MapKind::Feature { schemas }, rolling, ..altered });
+    Ok(())
 }
 
 /// Stores a map if it differs from the one `before`, and ends a backfill that has nothing left to compute.
-fn replace(catalog: &mut Catalog, before: &Map, map: Map) -> Change {
-    let (id, schema) = (map.id, map.schema().map(|schema| schema.id()));
+fn replace(catalog: &mut Catalog, before: &Map, map: Map) {
     if map == *before {
-        return Ok((Response::Map { id, schema, outcome: MapOutcome::Unchanged }, false));
+        return;
     }
-    let outcome = MapOutcome::Altered(alterations::describe(before, &map));
     let is_retired = |name: &String| map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
     let is_void = |job: &Job| {
         job.map == map.id
             && matches!(&job.task, JobTask::Backfill { features } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
-    catalog.maps.insert(id, Arc::new(map));
-    Ok((Response::Map { id, schema, outcome }, true))
+    catalog.stored.maps.insert(map.id, Arc::new(map));
 }
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {
@@ -201,9 +198,9 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
     None
 }
 
-pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
+pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.map(name)?.id;
-    let bindings: Vec<&str> = catalog.bindings_of(id).map(|binding| binding.file.name.as_str()).collect();
+    let bindings: Vec<&str> = catalog.bindings_of(id).map(|binding| binding.name.as_str()).collect();
     if !bindings.is_empty() {
         return Err(Error::conflict(format!(
             "the map `{name}` is scored by {}",
@@ -211,8 +208,8 @@ pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
         ))
         .hint("delete the bindings first: `embergrid binding delete NAME`"));
     }
-    catalog.map_ids.remove(name);
-    catalog.maps.remove(&id);
+    catalog.stored.map_ids.remove(name);
+    catalog.stored.maps.remove(&id);
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");
-    Ok((Response::MapDropped { id }, true))
+    Ok(())
 }

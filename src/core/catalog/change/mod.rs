@@ -1,16 +1,16 @@
-//! The effect of each command. A command is checked completely before it changes anything.
+//! The effect of each command. A command that fails changes nothing.
 
-mod alterations;
+pub(super) mod alterations;
 mod authorities;
-mod bindings;
+pub(super) mod bindings;
 mod configurations;
 mod divergence;
 mod failover;
 mod features;
 mod forget;
-mod jobs;
-mod maps;
-mod models;
+pub(super) mod jobs;
+pub(super) mod maps;
+pub(super) mod models;
 mod nodes;
 mod recovery;
 mod regroup;
@@ -19,11 +19,14 @@ mod restarts;
 mod restore;
 mod sessions;
 #[cfg(test)]
-mod tests;
-mod users;
+pub(super) mod tests;
+pub(super) mod users;
 
-use super::{Catalog, Command, Response};
-use embergrid_base::types::{CatalogVersion, Error, PlacementVersion, Result};
+use super::{Catalog, Command, Response, kind_named};
+use embergrid_base::{
+    resource::Outcome,
+    types::{CatalogVersion, Error, PlacementVersion, Result},
+};
 
 /// The response, and whether the catalog's version increases.
 type Change = Result<(Response, bool)>;
@@ -56,15 +59,15 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))
         }
-        Command::CreateMap(file) => maps::create(catalog, file),
-        Command::CreateRollingMap { file, rows, at } => jobs::create_and_backfill(catalog, file, *rows, *at),
-        Command::DropMap { name } => maps::drop(catalog, name),
+        Command::Apply(set) => set.apply(catalog).map(|outcomes| {
+            let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
+            (Response::Applied(outcomes), changed)
+        }),
+        Command::Delete { kind, name } => {
+            kind_named(kind)?.delete(catalog, name).map(|()| (Response::Done, true))
+        }
         Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),
-        Command::SetAlias { model, alias, version } => models::set_alias(catalog, model, alias, *version),
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
-        Command::DropModel { name } => models::drop(catalog, name),
-        Command::ApplyBinding(file) => bindings::apply(catalog, file),
-        Command::DeleteBinding { name } => bindings::delete(catalog, name),
         Command::StartJob { map, binding, condition, rows, at } => {
             let condition = condition.as_deref();
             jobs::start(catalog, &jobs::Start { map, binding, condition, rows: *rows, at: *at })
@@ -76,11 +79,9 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
         Command::ResumeJob { job, at } => jobs::resume(catalog, *job, *at),
         Command::CancelJob { job, at } => jobs::cancel(catalog, *job, *at),
         Command::JobProgress { job, finished, at } => jobs::progress(catalog, *job, finished, *at),
-        Command::AddUser { name, grants, token } => users::add(catalog, name, grants, *token),
         Command::RotateToken { name, token, at, overlap_ms } => {
             users::rotate(catalog, name, *token, *at, *overlap_ms)
         }
-        Command::RemoveUser { name } => users::remove(catalog, name),
         Command::AddAuthority { authority, is_first } => authorities::add(catalog, authority, *is_first),
         Command::SwitchAuthority => authorities::switch(catalog),
         Command::GrantSessions { count } => sessions::grant(catalog, *count),

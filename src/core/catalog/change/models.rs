@@ -1,13 +1,19 @@
 //! Models and aliases.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{Change, check_limit, listing};
 use crate::catalog::{
     Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, Target, binding::check_alias, check_name,
+    OutputSignature, Response, Target, check_name,
 };
-use embergrid_base::types::{Error, Result};
+use embergrid_base::{
+    resource::model::check_alias,
+    types::{Error, Result},
+};
 
 /// The most features of a model's inputs, or elements of its outputs.
 const MAX_ELEMENTS: usize = 65_536;
@@ -16,10 +22,10 @@ const MAX_PORT_NAME_BYTES: usize = 256;
 
 pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&str>) -> Change {
     check_version(version)?;
-    let mut model = match catalog.models.get(&version.name) {
+    let mut model = match catalog.stored.models.get(&version.name) {
         Some(model) => Model::clone(model),
         None => {
-            check_limit("models", catalog.models.len(), MAX_MODELS)?;
+            check_limit("models", catalog.stored.models.len(), MAX_MODELS)?;
             Model::default()
         }
     };
@@ -29,8 +35,8 @@ pub(super) fn add(catalog: &mut Catalog, version: &ModelVersion, alias: Option<&
         None => false,
     };
     if added || moved {
-        catalog.models.insert(version.name.clone(), Arc::new(model));
-        follow(catalog, alias, version);
+        catalog.stored.models.insert(version.name.clone(), Arc::new(model));
+        follow_aliases(catalog, &version.name);
     }
     let changed = added || moved;
     Ok((Response::Model { version: version.version, changed }, changed))
@@ -55,16 +61,22 @@ fn add_version(model: &mut Model, version: &ModelVersion) -> Result<bool> {
     Ok(true)
 }
 
-pub(super) fn set_alias(catalog: &mut Catalog, name: &str, alias: &str, version: u32) -> Change {
-    let target = catalog.model_version(name, version)?.clone();
-    let mut model = Model::clone(catalog.model(name)?);
-    let previous = point(&mut model, alias, version)?;
-    let changed = previous != Some(version);
-    if changed {
-        catalog.models.insert(name.to_owned(), Arc::new(model));
-        follow(catalog, Some(alias), &target);
+/// Moves aliases, and leaves the others. [`follow_aliases`] completes it.
+pub(in crate::catalog) fn set_aliases(
+    catalog: &mut Catalog,
+    name: &str,
+    aliases: &BTreeMap<String, u32>,
+) -> Result<()> {
+    let present = catalog
+        .model(name)
+        .map_err(|error| error.hint("deploy a version first: `embergrid model deploy`"))?;
+    let mut model = Model::clone(present);
+    for (alias, version) in aliases {
+        catalog.model_version(name, *version)?;
+        point(&mut model, alias, *version)?;
     }
-    Ok((Response::Alias { previous }, changed))
+    catalog.stored.models.insert(name.to_owned(), Arc::new(model));
+    Ok(())
 }
 
 /// Moves an alias to a version. Returns the previous one.
@@ -76,14 +88,13 @@ fn point(model: &mut Model, alias: &str, version: u32) -> Result<Option<u32>> {
     Ok(model.aliases.insert(alias.to_owned(), version))
 }
 
-/// Updates the bindings that refer to an alias.
-fn follow(catalog: &mut Catalog, alias: Option<&str>, version: &ModelVersion) {
-    let Some(alias) = alias else { return };
-    for binding in catalog.bindings.values_mut() {
-        let reference = &binding.file.model;
-        let follows = reference.name == version.name
-            && matches!(&reference.target, Target::Alias(target) if target == alias);
-        if follows && binding.model_version != version.version {
+/// Moves the bindings that refer to an alias of a model to the version that the alias names.
+pub(in crate::catalog) fn follow_aliases(catalog: &mut Catalog, name: &str) {
+    let Some(model) = catalog.stored.models.get(name) else { return };
+    for binding in catalog.stored.bindings.values_mut().filter(|binding| binding.spec.model.name == name) {
+        let Target::Alias(alias) = &binding.spec.model.target else { continue };
+        let version = model.aliases.get(alias).and_then(|version| model.versions.get(version));
+        if let Some(version) = version.filter(|version| version.version != binding.model_version) {
             *binding = Arc::new(Binding::clone(binding).with_version(version));
         }
     }
@@ -107,26 +118,26 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         .hint("move the alias first: `embergrid model alias`"));
     }
     check_unbound(catalog, &shown, |binding| {
-        binding.file.model.name == name && binding.model_version == version
+        binding.spec.model.name == name && binding.model_version == version
     })?;
     model.versions.remove(&version);
     model.retired.insert(version);
-    catalog.models.insert(name.to_owned(), Arc::new(model));
+    catalog.stored.models.insert(name.to_owned(), Arc::new(model));
     Ok((Response::ModelRemoved, true))
 }
 
-pub(super) fn drop(catalog: &mut Catalog, name: &str) -> Change {
+pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
-    check_unbound(catalog, &format!("the model `{name}`"), |binding| binding.file.model.name == name)?;
-    catalog.models.remove(name);
+    check_unbound(catalog, &format!("the model `{name}`"), |binding| binding.spec.model.name == name)?;
+    catalog.stored.models.remove(name);
     // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
-    let bindings = catalog.bindings.values_mut().filter(|binding| !binding.former.is_empty());
+    let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
     for former in bindings.flat_map(|binding| &mut Arc::make_mut(binding).former) {
         if former.model == name {
             former.model = format!("{name} (removed)");
         }
     }
-    Ok((Response::ModelRemoved, true))
+    Ok(())
 }
 
 /// Refuses to remove what a binding uses. The error names no binding: the model's owner may have no grant for its map.

@@ -23,7 +23,7 @@ pub(super) fn found(catalog: &mut Catalog, founding: &Founding) -> Change {
     }
     founding.check()?;
     if let Some(token) = founding.administrator {
-        users::add(catalog, FIRST_ADMINISTRATOR, &[Grant::All].into(), token)?;
+        users::apply(catalog, FIRST_ADMINISTRATOR, [Grant::All].into(), Some(token))?;
     }
     catalog.cluster = founding.cluster;
     catalog.key = founding.key.clone();

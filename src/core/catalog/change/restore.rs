@@ -10,6 +10,7 @@ use super::{
 };
 use crate::catalog::{
     Catalog, Command, GenerationStart, Metadata, RESTORING, Response, RestoreStep, WHILE_RESTORING,
+    resource::Stored,
 };
 
 pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
@@ -26,20 +27,15 @@ pub(super) fn take(catalog: &mut Catalog, step: &RestoreStep) -> Change {
 
 /// Refuses definitions and jobs while a restore is open: the rows that are yet to come need the backup's definitions.
 pub(super) fn check_allowed(catalog: &Catalog, command: &Command) -> Result<()> {
-    match command {
-        Command::CreateMap(_)
-        | Command::CreateRollingMap { .. }
-        | Command::DropMap { .. }
-        | Command::AddModel { .. }
-        | Command::SetAlias { .. }
-        | Command::RemoveModel { .. }
-        | Command::DropModel { .. }
-        | Command::ApplyBinding(_)
-        | Command::DeleteBinding { .. }
-        | Command::StartJob { .. }
-        | Command::StartBackfill { .. } => check_closed(catalog),
-        _ => Ok(()),
-    }
+    let is_refused = command.changes_backed_up_resources()
+        || matches!(
+            command,
+            Command::AddModel { .. }
+                | Command::RemoveModel { .. }
+                | Command::StartJob { .. }
+                | Command::StartBackfill { .. }
+        );
+    if is_refused { check_closed(catalog) } else { Ok(()) }
 }
 
 fn check_closed(catalog: &Catalog) -> Result<()> {
@@ -52,9 +48,11 @@ fn check_closed(catalog: &Catalog) -> Result<()> {
 /// A map's id never changes its meaning for a client, so none may have seen those of the backup.
 fn check_empty(catalog: &Catalog) -> Result<()> {
     check_closed(catalog)?;
-    if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1))) || !catalog.models.is_empty() {
-        return Err(Error::conflict("the cluster is not empty: it has models, or has had maps")
-            .hint("restore into a new cluster, whose nodes start with empty data directories"));
+    if catalog.has_named(catalog.aborted_below.unwrap_or(MapId(1))) || catalog.stored != Stored::default() {
+        return Err(Error::conflict(
+            "the cluster is not empty: it has resources other than users, or has had maps",
+        )
+        .hint("restore into a new cluster, whose nodes start with empty data directories"));
     }
     Ok(())
 }
@@ -85,10 +83,7 @@ fn begin(
     ready_series: &BTreeMap<MapId, usize>,
 ) -> Result<()> {
     check_empty(catalog)?;
-    catalog.maps = metadata.maps.iter().map(|map| (map.id, map.clone())).collect();
-    catalog.map_ids = metadata.maps.iter().map(|map| (map.name.clone(), map.id)).collect();
-    catalog.models = metadata.models.clone();
-    catalog.bindings = metadata.bindings.clone();
+    catalog.stored = metadata.stored.clone();
     catalog.next.map = metadata.next_map;
     catalog.next.schema = metadata.next_schema;
     catalog.next.binding = metadata.next_binding;
@@ -109,10 +104,7 @@ fn close(catalog: &mut Catalog) -> Result<()> {
 /// have rows under the old ones. Only another restore uses them again: it begins with empty partitions.
 fn abort(catalog: &mut Catalog) -> Result<()> {
     close(catalog)?;
-    catalog.maps.clear();
-    catalog.map_ids.clear();
-    catalog.models.clear();
-    catalog.bindings.clear();
+    catalog.stored = Stored::default();
     catalog.aborted_below = Some(MapId(catalog.next.map));
     Ok(())
 }

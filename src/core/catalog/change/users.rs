@@ -4,36 +4,42 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit};
 use crate::catalog::{
-    Catalog, Grant, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS, PreviousToken, Response, User, check_name,
-    name::missing,
+    Catalog, Grant, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, MAX_USERS, PreviousToken, Response, User, name::missing,
 };
 use embergrid_base::types::{Digest, Error, Result, Timestamp};
 
-pub(super) fn add(catalog: &mut Catalog, name: &str, grants: &BTreeSet<Grant>, token: Digest) -> Change {
-    check_name("user", name)?;
-    if let Some(present) = catalog.users.get(name) {
-        if present.token == token && present.grants == *grants {
-            return Ok((Response::User { changed: false }, false));
-        }
-        return Err(Error::conflict(format!("there is a user `{name}` already")).hint(format!(
-            "`embergrid user rotate {name}` gives it a new token; other grants take a new user"
-        )));
-    }
+/// Changes the grants of a user, or adds one with this token. [`check_administrator`] completes it.
+pub(in crate::catalog) fn apply(
+    catalog: &mut Catalog,
+    name: &str,
+    grants: BTreeSet<Grant>,
+    token: Option<Digest>,
+) -> Result<()> {
     if !(1..=MAX_GRANTS).contains(&grants.len()) {
         return Err(Error::invalid(format!("the user `{name}` cannot have {} grants", grants.len()))
             .hint(format!("a user has 1 to {MAX_GRANTS}")));
     }
-    check_limit("users", catalog.users.len(), MAX_USERS)?;
-    let user = User { name: name.to_owned(), grants: grants.clone(), token, previous: None };
-    if !catalog.has_users() && !user.is_administrator() {
-        return Err(Error::invalid(
-            "the first user must be an administrator: from then on clients need tokens, and nobody else could \
-             give them out",
-        )
-        .hint("add one first: `embergrid user add admin --can all`"));
-    }
+    let user = match catalog.users.get(name) {
+        Some(present) => User { grants, ..User::clone(present) },
+        None => {
+            check_limit("users", catalog.users.len(), MAX_USERS)?;
+            let token = token.ok_or_else(|| Error::internal("the command lacks the token of a new user"))?;
+            User { name: name.to_owned(), grants, token, previous: None }
+        }
+    };
     catalog.users.insert(name.to_owned(), Arc::new(user));
-    Ok((Response::User { changed: true }, true))
+    Ok(())
+}
+
+/// Checks that one of the users can manage them.
+pub(in crate::catalog) fn check_administrator(catalog: &Catalog) -> Result<()> {
+    if catalog.users().any(|user| user.is_administrator()) {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "one user must be an administrator: clients need tokens, and nobody else could give them out",
+    )
+    .hint("add one first: `embergrid user add admin --can all`"))
 }
 
 pub(super) fn rotate(
@@ -59,7 +65,7 @@ pub(super) fn rotate(
     Ok((Response::User { changed: true }, true))
 }
 
-pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Change {
+pub(in crate::catalog) fn remove(catalog: &mut Catalog, name: &str) -> Result<()> {
     user(catalog, name)?;
     let mut others = catalog.users().filter(|user| user.name != name);
     if !others.any(|user| user.is_administrator()) {
@@ -67,7 +73,7 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str) -> Change {
             .hint("add another one first: `embergrid user add NAME --can all`"));
     }
     catalog.users.remove(name);
-    Ok((Response::User { changed: true }, true))
+    Ok(())
 }
 
 fn user<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a Arc<User>> {

@@ -78,8 +78,8 @@ impl Bench {
         let cards =
             MapFile { schema: Some(Schema::new(SchemaId(0), columns).unwrap()), ..MapFile::plain("cards") };
         bench.apply(Command::Found(Founding::alone(9, 1, node())));
-        bench.apply(Command::CreateMap(MapFile::plain("plain")));
-        bench.apply(Command::CreateMap(cards));
+        bench.apply(Command::apply_map(&MapFile::plain("plain")));
+        bench.apply(Command::apply_map(&cards));
         bench.deploy(1);
         bench.cut_over();
         bench
@@ -139,7 +139,7 @@ impl Bench {
         let text = format!(
             "format = 1\nname = \"{name}\"\nmap = \"cards\"\nmodel = \"fraud@champion\"\n{options}\n[outputs]\n{column} = \"p[0]\"\n"
         );
-        self.apply(Command::ApplyBinding(BindingFile::parse("test", &text).unwrap()));
+        self.apply(Command::apply_binding(&BindingFile::parse("test", &text).unwrap()));
     }
 
     /// Hands the catalog to the core.
@@ -202,7 +202,7 @@ impl Bench {
     fn is_other(&self, nonce: u64) -> bool {
         match self.catalog.bindings().len() {
             2 => nonce.is_multiple_of(2),
-            _ => self.catalog.bindings().any(|binding| binding.file.outputs.contains_key("other")),
+            _ => self.catalog.bindings().any(|binding| binding.spec.outputs.contains_key("other")),
         }
     }
 

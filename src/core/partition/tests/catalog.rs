@@ -40,7 +40,7 @@ fn a_write_in_flight_is_scored_again_by_the_model_after_the_cut_over() {
 fn a_cut_over_of_other_things_leaves_writes_alone() {
     let mut bench = Bench::bound("");
     bench.request(card(1, "a", 1.0));
-    bench.apply(Command::CreateMap(MapFile::plain("third")));
+    bench.apply(Command::apply_map(&MapFile::plain("third")));
     assert_eq!(bench.cut_over(), ["publish 3 [catalog 6]"]);
     assert_eq!(bench.scored(1, 0.1).len(), 2);
 }
@@ -49,7 +49,7 @@ fn a_cut_over_of_other_things_leaves_writes_alone() {
 fn without_its_binding_a_write_in_flight_needs_no_score() {
     let mut bench = Bench::bound("");
     bench.request(card(1, "a", 1.0));
-    bench.apply(Command::DeleteBinding { name: "risk".into() });
+    bench.apply(Command::delete("binding", "risk"));
     assert_eq!(
         bench.cut_over(),
         ["publish 3 [catalog 6]", "reply 1 applied v4", "publish 4 [put none -> a=1/-/-@4]"]
@@ -63,8 +63,8 @@ fn a_dropped_map_takes_its_rows_and_its_writes_in_flight() {
     bench.scored(1, 0.1);
     bench.request(card(2, "a", 2.0));
     bench.request(card(3, "a", 3.0));
-    bench.apply(Command::DeleteBinding { name: "risk".into() });
-    bench.apply(Command::DropMap { name: "cards".into() });
+    bench.apply(Command::delete("binding", "risk"));
+    bench.apply(Command::delete("map", "cards"));
     assert_eq!(
         bench.cut_over(),
         [
@@ -81,7 +81,7 @@ fn the_thousandth_map_takes_as_much_of_the_log_as_the_third() {
     let mut bench = Bench::new();
     let mut grow_by = |maps: std::ops::Range<u32>| {
         let before = bench.core.log().bytes();
-        maps.for_each(|map| bench.apply(Command::CreateMap(MapFile::plain(format!("map-{map}")))));
+        maps.for_each(|map| bench.apply(Command::apply_map(&MapFile::plain(format!("map-{map}")))));
         assert_eq!(bench.cut_over().len(), 1);
         bench.core.log().bytes() - before
     };
@@ -95,10 +95,10 @@ fn a_partition_that_has_missed_versions_gets_their_changes_in_one_entry() {
     let mut bench = Bench::new();
     bench.request(put(1, "a", "x"));
     for name in ["third", "fourth"] {
-        bench.apply(Command::CreateMap(MapFile::plain(name)));
+        bench.apply(Command::apply_map(&MapFile::plain(name)));
     }
     for name in ["third", "plain"] {
-        bench.apply(Command::DropMap { name: name.into() });
+        bench.apply(Command::delete("map", name));
     }
     assert_eq!(bench.cut_over().len(), 1);
     let rows = |map| bench.core.reader().len(MapId(map));
@@ -119,7 +119,7 @@ fn a_debt_follows_the_cut_over() {
 fn a_debt_to_a_deleted_binding_is_cancelled_and_the_mark_goes() {
     let mut bench = Bench::bound("mode = \"async\"");
     bench.request(card(1, "a", 1.0));
-    bench.apply(Command::DeleteBinding { name: "risk".into() });
+    bench.apply(Command::delete("binding", "risk"));
     assert_eq!(
         bench.cut_over(),
         ["publish 4 [catalog 6]", "publish 5 [scored a=1/-/-@3 unscored -> a=1/-/-@3]"]

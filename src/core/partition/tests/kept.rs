@@ -215,7 +215,7 @@ fn a_row_from_before_the_binding_says_so_and_is_scored_when_it_is_put_again() {
     bench.cut_over();
     assert_causes(&bench, &[Cause::BeforeBinding]);
     assert_eq!(bench.request(card(2, "a", 1.0)), ["score 1 risk@1 a"]);
-    bench.apply(Command::DeleteBinding { name: "risk".into() });
+    bench.apply(Command::delete("binding", "risk"));
     bench.cut_over();
     assert_causes(&bench, &[]);
 }

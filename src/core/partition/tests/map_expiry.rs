@@ -83,13 +83,13 @@ fn a_read_saves_a_row_that_waits_for_its_turn_to_expire() {
 #[test]
 fn a_dropped_map_is_not_swept() {
     let mut bench = with_max_idle(10_000);
-    bench.apply(Command::DropMap { name: "expiring".into() });
+    bench.apply(Command::delete("map", "expiring"));
     bench.cut_over();
     assert_eq!(bench.core.next_deadline(), None);
 }
 
 fn alter(bench: &mut Bench, expiry: Expiry) {
-    bench.apply(Command::CreateMap(MapFile { expiry, ..MapFile::plain("expiring") }));
+    bench.apply(Command::apply_map(&MapFile { expiry, ..MapFile::plain("expiring") }));
     bench.cut_over();
 }
 

@@ -84,7 +84,7 @@ fn a_job_waits_until_there_is_memory() {
 /// A plain map that evicts, with rows of these keys on as many replicas.
 fn cache(replicas: u64, keys: impl IntoIterator<Item = u64>) -> Bench {
     let mut bench = Bench::of(replicas, Limits::default());
-    bench.apply(Command::CreateMap(MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") }));
+    bench.apply(Command::apply_map(&MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") }));
     bench.cut_over();
     let map = bench.catalog.map("cache").unwrap().id;
     keys.into_iter().for_each(|key| drop(bench.request(cached(map, key))));

@@ -19,7 +19,7 @@ struct FullNode {
 impl FullNode {
     fn new(keys: Range<u64>) -> Self {
         let mut bench = Bench::new();
-        bench.apply(Command::CreateMap(MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") }));
+        bench.apply(Command::apply_map(&MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") }));
         let cache = bench.catalog.map("cache").unwrap().id;
         let mut node = FullNode { worker: sole_holder(&bench.catalog, Limits::default()), cache };
         keys.for_each(|key| assert_eq!(node.put(cache, key, 100), []));

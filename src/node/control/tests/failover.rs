@@ -1,8 +1,8 @@
 //! Proposals across leader failures and restarts.
 
 use super::*;
+use embergrid_base::resource::Outcome;
 use embergrid_base::types::{CallError, Class, Error, Incarnation};
-use embergrid_core::catalog::MapOutcome;
 
 /// Removes the leader from `nodes` and returns it.
 async fn leader(nodes: &mut Vec<Node>) -> Node {
@@ -41,12 +41,9 @@ async fn proposals_that_are_under_way_when_the_leader_stops_take_effect_once() {
         proposers.spawn(async move {
             let name = format!("m{number}");
             for _ in 0..5 {
-                let created = control.propose(Command::CreateMap(MapFile::plain(&name))).await;
-                assert!(
-                    matches!(created, Ok(Response::Map { outcome: MapOutcome::Created, .. })),
-                    "{created:?}"
-                );
-                control.propose(Command::DropMap { name: name.clone() }).await.unwrap();
+                let created = control.propose(Command::apply_map(&MapFile::plain(&name))).await;
+                assert_eq!(created, Ok(Response::Applied(vec![Outcome::Created])));
+                control.propose(Command::delete("map", &name)).await.unwrap();
             }
         });
     }
@@ -68,7 +65,7 @@ async fn without_a_quorum_nothing_is_decided_and_it_is_said() {
     // These never reach the log, because no quorum confirms the leader. It cannot know which side of a
     // partition it is on.
     let fail = Command::FailNode { node: silent, incarnation: Incarnation(1) };
-    for asked in [Command::CreateMap(MapFile::plain("a")), fail] {
+    for asked in [Command::apply_map(&MapFile::plain("a")), fail] {
         let refused = soon(leader.control.propose_once(asked)).await.unwrap_err();
         assert!(matches!(refused, CallError::NotDone(_)), "{refused:?}");
     }
@@ -150,7 +147,7 @@ async fn a_node_of_several_does_not_start_without_the_secret() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_admits_for_all() {
     let admission = Admission::new(|catalog, command| match command {
-        Command::CreateMap(_) if catalog.maps().count() == 1 => Err(Error::conflict("one map is enough")),
+        Command::Apply(_) if catalog.maps().count() == 1 => Err(Error::conflict("one map is enough")),
         _ => Ok(()),
     });
     let first = Listening::with_seeds(&[]).await;

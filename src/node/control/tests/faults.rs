@@ -64,7 +64,7 @@ pub(crate) fn opened_on_small_disk(node: NodeId) -> (Opened, Arc<AtomicBool>) {
 async fn a_node_alone_waits_for_space_and_leads_meanwhile() {
     let (opened, is_full) = opened_on_small_disk(NodeId(7));
     let control = Control::start(opened, options(), None).await.unwrap();
-    let create = |name: &str| control.propose(Command::CreateMap(MapFile::plain(name)));
+    let create = |name: &str| control.propose(Command::apply_map(&MapFile::plain(name)));
     create("a").await.unwrap();
 
     is_full.store(true, Ordering::SeqCst);

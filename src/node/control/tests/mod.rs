@@ -170,7 +170,7 @@ impl Node {
     }
 
     async fn create(&self, name: &str) -> Result<Response> {
-        self.control.propose(Command::CreateMap(MapFile::plain(name))).await
+        self.control.propose(Command::apply_map(&MapFile::plain(name))).await
     }
 
     fn maps(&self) -> Vec<String> {

@@ -13,8 +13,9 @@ use super::{
     },
     options,
 };
+use embergrid_base::resource::Outcome;
 use embergrid_base::types::{AccessToken, Class, Digest, Incarnation, MapId, Result};
-use embergrid_core::catalog::{Command, MapFile, MapOutcome, Response};
+use embergrid_core::catalog::{Command, MapFile, Response};
 
 struct OnDisk;
 
@@ -39,7 +40,7 @@ async fn start(data_dir: Option<&Path>) -> Result<Control> {
 }
 
 fn create(name: &str) -> Command {
-    Command::CreateMap(MapFile::plain(name))
+    Command::apply_map(&MapFile::plain(name))
 }
 
 /// Runs a node from start to crash: dropping the runtime ends it without a clean shutdown.
@@ -56,10 +57,7 @@ fn life<T>(data_dir: &Path, live: impl AsyncFnOnce(&Control) -> T) -> Result<(St
 fn what_was_answered_survives_the_process() {
     let dir = tempfile::tempdir().unwrap();
     let (first, digest) = life(dir.path(), async |control| {
-        assert_eq!(
-            control.propose(create("a")).await,
-            Ok(Response::Map { id: MapId(1), schema: None, outcome: MapOutcome::Created })
-        );
+        assert_eq!(control.propose(create("a")).await, Ok(Response::Applied(vec![Outcome::Created])));
         assert_eq!(control.propose(create("a b")).await.unwrap_err().class, Class::Invalid);
         control.blobs().put(Bytes::from_static(b"model")).await.unwrap()
     })

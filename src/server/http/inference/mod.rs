@@ -11,8 +11,8 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
 use super::{call::Call, encode::respond};
-use crate::offload::offload;
 use embergrid_base::types::Result;
+use embergrid_service::offload::offload;
 use embergrid_service::{
     inference::{server_metadata, tensor},
     reservation::FREE_BYTES,

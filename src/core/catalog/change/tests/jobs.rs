@@ -123,7 +123,7 @@ fn a_clock_that_goes_back_takes_no_time_away() {
 #[test]
 fn what_cannot_be_scored_is_not_started() {
     let mut catalog = toured();
-    catalog.apply(&Command::CreateMap(MapFile::plain("notes"))).unwrap();
+    catalog.apply(&Command::apply_map(&MapFile::plain("notes"))).unwrap();
     let wrong = |change: &dyn Fn(&mut String, &mut String, &mut Option<String>)| {
         let (mut map, mut binding, mut condition) = ("screening".into(), "screen".into(), None);
         change(&mut map, &mut binding, &mut condition);
@@ -173,7 +173,7 @@ fn a_job_follows_its_binding_while_that_is_there() {
     assert_eq!(job(&catalog, FIRST).state, JobState::Running);
 
     let other = binding("screen", "benign", "cancer@champion");
-    catalog.apply(&Command::ApplyBinding(other.clone())).unwrap();
+    catalog.apply(&Command::apply_binding(&other)).unwrap();
     let failed = job(&catalog, FIRST);
     assert_eq!(
         (failed.state, failed.reason.as_deref()),
@@ -182,9 +182,9 @@ fn a_job_follows_its_binding_while_that_is_there() {
 
     step(&mut catalog, &score("screen", 0));
     let jobs = catalog.jobs_version;
-    catalog.apply(&Command::ApplyBinding(other)).unwrap();
+    catalog.apply(&Command::apply_binding(&other)).unwrap();
     assert_eq!((job(&catalog, JobId(2)).state, catalog.jobs_version), (JobState::Running, jobs));
-    catalog.apply(&Command::DeleteBinding { name: "screen".into() }).unwrap();
+    catalog.apply(&Command::delete("binding", "screen")).unwrap();
     let failed = job(&catalog, JobId(2));
     assert_eq!((failed.state, failed.reason.as_deref()), (JobState::Failed, Some("the binding was deleted")));
     assert_ne!(catalog.jobs_version, jobs);
@@ -208,10 +208,10 @@ fn only_so_many_jobs_are_under_way() {
     for map in &columns {
         let mut file = super::metadata::screening();
         file.map.clone_from(map);
-        catalog.apply(&Command::CreateMap(file)).unwrap();
+        catalog.apply(&Command::apply_map(&file)).unwrap();
         let mut bound = binding(map, "malignant", "cancer@champion");
-        bound.map.clone_from(map);
-        catalog.apply(&Command::ApplyBinding(bound)).unwrap();
+        bound.spec.map.clone_from(map);
+        catalog.apply(&Command::apply_binding(&bound)).unwrap();
     }
     let start = |map: &String| Command::StartJob {
         map: map.clone(),

@@ -1,11 +1,12 @@
 use proptest::prelude::*;
 
 use crate::catalog::{
-    BindingFile, Catalog, Command, Configuration, ElementKind, Founding, InputSignature, MapFile, MapOutcome,
-    Mode, ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature, Replica,
-    Response,
+    BindingFile, BindingSpec, Catalog, Command, Configuration, ElementKind, Founding, InputSignature,
+    MapFile, Mode, ModelKind, ModelVersion, Nan, Node, NullPolicy, OnDeadline, OutputRole, OutputSignature,
+    Replica, Response, kind_named,
 };
 use embergrid_base::{
+    resource::Outcome,
     row::{Column, Kind, Schema},
     types::{
         BindingId, CatalogVersion, Class, Digest, Epoch, Generation, Incarnation, JoinId, KeyKind, MapId,
@@ -48,7 +49,7 @@ pub(super) fn screening() -> MapFile {
     schema_of(columns())
 }
 
-pub(super) fn version(number: u32) -> ModelVersion {
+pub(in crate::catalog) fn version(number: u32) -> ModelVersion {
     ModelVersion {
         name: "cancer".into(),
         version: number,
@@ -78,12 +79,11 @@ fn add(number: u32, alias: Option<&str>) -> Command {
 }
 
 pub(super) fn alias(version: u32) -> Command {
-    Command::SetAlias { model: "cancer".into(), alias: "champion".into(), version }
+    Command::set_alias("cancer", "champion", version)
 }
 
 pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
-    BindingFile {
-        name: name.into(),
+    let spec = BindingSpec {
         map: "screening".into(),
         model: model.parse().unwrap(),
         mode: Mode::Sync,
@@ -92,7 +92,12 @@ pub(super) fn binding(name: &str, column: &str, model: &str) -> BindingFile {
         nan: Nan::Reject,
         features: [].into(),
         outputs: [(column.to_owned(), "p.malignant".to_owned())].into(),
-    }
+    };
+    BindingFile { name: name.into(), spec }
+}
+
+fn applied(outcome: Outcome) -> Result<Response> {
+    Ok(Response::Applied(vec![outcome]))
 }
 
 fn after(commands: &[Command]) -> Catalog {
@@ -106,9 +111,9 @@ fn after(commands: &[Command]) -> Catalog {
 pub(super) fn toured() -> Catalog {
     after(&[
         found(),
-        Command::CreateMap(screening()),
+        Command::apply_map(&screening()),
         add(1, Some("champion")),
-        Command::ApplyBinding(binding("screen", "malignant", "cancer@champion")),
+        Command::apply_binding(&binding("screen", "malignant", "cancer@champion")),
     ])
 }
 
@@ -125,7 +130,7 @@ pub(super) fn refused(catalog: &mut Catalog, command: &Command) -> String {
 fn one_node_founds_a_cluster_that_holds_every_partition() {
     let mut catalog = Catalog::default();
     assert_eq!(
-        refused(&mut catalog, &Command::CreateMap(screening())),
+        refused(&mut catalog, &Command::apply_map(&screening())),
         "unavailable: the cluster is not founded yet"
     );
     let started = catalog.apply(&found());
@@ -150,53 +155,49 @@ fn one_node_founds_a_cluster_that_holds_every_partition() {
 #[test]
 fn a_map_is_created_once_and_takes_nullable_columns() {
     let mut catalog = after(&[found()]);
-    let created =
-        |schema, outcome| Ok(Response::Map { id: MapId(1), schema: Some(SchemaId(schema)), outcome });
-    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, MapOutcome::Created));
-    assert_eq!(catalog.apply(&Command::CreateMap(screening())), created(1, MapOutcome::Unchanged));
+    assert_eq!(catalog.apply(&Command::apply_map(&screening())), applied(Outcome::Created));
+    assert_eq!(catalog.apply(&Command::apply_map(&screening())), applied(Outcome::Unchanged));
     assert_eq!(catalog.version, CatalogVersion(2));
 
     let mut more = columns();
     more.insert(1, Column::new("diagnosis", Kind::Str).nullable());
-    let altered = MapOutcome::Altered(vec!["added `diagnosis`: stored rows have null there".into()]);
-    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more.clone()))), created(2, altered));
-    assert_eq!(catalog.apply(&Command::CreateMap(schema_of(more))), created(2, MapOutcome::Unchanged));
+    let (before, widen) = (catalog.clone(), Command::apply_map(&schema_of(more)));
+    assert_eq!(catalog.apply(&widen), applied(Outcome::Changed));
+    assert_eq!(catalog.apply(&widen), applied(Outcome::Unchanged));
+    assert_eq!(
+        kind_named("map").unwrap().changes(&before, &catalog, "screening"),
+        ["added `diagnosis`: stored rows have null there"]
+    );
     let map = catalog.map("screening").unwrap();
     assert_eq!(map.schema().unwrap().column("diagnosis"), Some(1));
-    assert_eq!(map.schema().unwrap().id(), SchemaId(2));
+    assert_eq!((map.id, map.schema().unwrap().id()), (MapId(1), SchemaId(2)));
     assert!(map.schema().unwrap().reads(SchemaId(1)));
 
-    let plain = Command::CreateMap(MapFile::plain("cache"));
+    let plain = Command::apply_map(&MapFile::plain("cache"));
+    assert_eq!(catalog.apply(&plain), applied(Outcome::Created));
+    assert_eq!(catalog.apply(&plain), applied(Outcome::Unchanged));
     assert_eq!(
-        catalog.apply(&plain),
-        Ok(Response::Map { id: MapId(2), schema: None, outcome: MapOutcome::Created })
-    );
-    assert_eq!(
-        catalog.apply(&plain),
-        Ok(Response::Map { id: MapId(2), schema: None, outcome: MapOutcome::Unchanged })
-    );
-    assert_eq!(
-        refused(&mut catalog, &Command::CreateMap(MapFile::plain("screening"))),
+        refused(&mut catalog, &Command::apply_map(&MapFile::plain("screening"))),
         "conflict: map `screening`: the key is `id, of type i64`, not `unnamed, of any type`"
     );
-    assert!(refused(&mut catalog, &Command::CreateMap(MapFile::plain("a b"))).contains("cannot name a map"));
+    assert!(refused(&mut catalog, &Command::apply_map(&MapFile::plain("a b"))).contains("cannot name a map"));
 }
 
 #[test]
 fn a_definition_may_leave_out_scores() {
-    let mut catalog = after(&[found(), Command::CreateMap(screening())]);
+    let mut catalog = after(&[found(), Command::apply_map(&screening())]);
     let data = columns().into_iter().filter(|column| !column.is_score).collect();
-    let response = catalog.apply(&Command::CreateMap(schema_of(data)));
-    assert!(matches!(response, Ok(Response::Map { outcome: MapOutcome::Unchanged, .. })), "{response:?}");
+    let response = catalog.apply(&Command::apply_map(&schema_of(data)));
+    assert_eq!(response, applied(Outcome::Unchanged));
 }
 
 #[test]
 fn another_definition_of_a_map_is_a_conflict_that_names_the_column() {
-    let mut catalog = after(&[found(), Command::CreateMap(screening())]);
+    let mut catalog = after(&[found(), Command::apply_map(&screening())]);
     let mut changed = |edit: &dyn Fn(&mut Vec<Column>)| {
         let mut columns = columns();
         edit(&mut columns);
-        let refusal = refused(&mut catalog, &Command::CreateMap(schema_of(columns)));
+        let refusal = refused(&mut catalog, &Command::apply_map(&schema_of(columns)));
         refusal.strip_prefix("conflict: map `screening`: ").unwrap().split(" (").next().unwrap().to_owned()
     };
     assert_eq!(changed(&|columns| columns[0].kind = Kind::F32), "the column `radius` is f64, not f32");
@@ -218,14 +219,13 @@ fn another_definition_of_a_map_is_a_conflict_that_names_the_column() {
 
 #[test]
 fn ids_are_never_reused() {
-    let mut catalog = after(&[found(), Command::CreateMap(screening())]);
-    let drop = Command::DropMap { name: "screening".into() };
-    assert_eq!(catalog.apply(&drop), Ok(Response::MapDropped { id: MapId(1) }));
+    let mut catalog = after(&[found(), Command::apply_map(&screening())]);
+    let drop = Command::delete("map", "screening");
+    assert_eq!(catalog.apply(&drop), Ok(Response::Done));
     assert_eq!(refused(&mut catalog, &drop), "not_found: there is no map `screening`");
-    assert_eq!(
-        catalog.apply(&Command::CreateMap(screening())),
-        Ok(Response::Map { id: MapId(2), schema: Some(SchemaId(2)), outcome: MapOutcome::Created })
-    );
+    assert_eq!(catalog.apply(&Command::apply_map(&screening())), applied(Outcome::Created));
+    let map = catalog.map("screening").unwrap();
+    assert_eq!((map.id, map.schema().unwrap().id()), (MapId(2), SchemaId(2)));
     assert_eq!(catalog.map_by_id(MapId(1)), None);
 }
 
@@ -258,10 +258,10 @@ fn versions_of_a_model_are_immutable() {
         refused(&mut catalog, &alias(7)),
         "not_found: the model `cancer` has no version 7 (its versions are 1)"
     );
-    let digits = Command::SetAlias { model: "cancer".into(), alias: "12".into(), version: 1 };
+    let digits = Command::set_alias("cancer", "12", 1);
     assert_eq!(
         refused(&mut catalog, &digits),
-        "invalid: `12` cannot name an alias (a number names a version)"
+        "invalid: model `cancer`: `12` cannot name an alias (a number names a version)"
     );
 }
 
@@ -294,10 +294,10 @@ fn bindings_follow_their_alias() {
     assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), 1));
     catalog.apply(&add(2, None)).unwrap();
     assert_eq!(binding(&catalog).model_version, 1);
-    assert_eq!(catalog.apply(&alias(2)), Ok(Response::Alias { previous: Some(1) }));
+    assert_eq!(catalog.apply(&alias(2)), applied(Outcome::Changed));
     assert_eq!((binding(&catalog).id, binding(&catalog).model_version), (BindingId(1), 2));
     let version = catalog.version;
-    assert_eq!(catalog.apply(&alias(2)), Ok(Response::Alias { previous: Some(2) }));
+    assert_eq!(catalog.apply(&alias(2)), applied(Outcome::Unchanged));
     assert_eq!(catalog.version, version);
     catalog.apply(&add(3, Some("champion"))).unwrap();
     assert_eq!(binding(&catalog).model_version, 3);
@@ -307,36 +307,39 @@ fn bindings_follow_their_alias() {
 fn what_is_in_use_stays() {
     let mut catalog = toured();
     assert_eq!(
-        refused(&mut catalog, &Command::DropMap { name: "screening".into() }),
+        refused(&mut catalog, &Command::delete("map", "screening")),
         "conflict: the map `screening` is scored by `screen` (delete the bindings first: `embergrid binding delete \
          NAME`)"
     );
-    let fixed = Command::ApplyBinding(binding("fixed", "benign", "cancer@1"));
+    let fixed = Command::apply_binding(&binding("fixed", "benign", "cancer@1"));
     for command in [fixed, add(2, Some("champion"))] {
         catalog.apply(&command).unwrap();
     }
     let remove = Command::RemoveModel { model: "cancer".into(), version: 1 };
     assert!(refused(&mut catalog, &remove).contains("is named by a binding"));
     for name in ["fixed", "screen"] {
-        catalog.apply(&Command::DeleteBinding { name: name.into() }).unwrap();
+        catalog.apply(&Command::delete("binding", name)).unwrap();
     }
     catalog.apply(&remove).unwrap();
-    catalog.apply(&Command::DropMap { name: "screening".into() }).unwrap();
+    catalog.apply(&Command::delete("map", "screening")).unwrap();
 }
 
 #[test]
 fn a_binding_is_applied_once_and_replaced_by_another_definition() {
     let mut catalog = toured();
     let same = binding("screen", "malignant", "cancer@champion");
-    let answer = |id, changed| Ok(Response::Binding { id: BindingId(id), changed });
-    assert_eq!(catalog.apply(&Command::ApplyBinding(same.clone())), answer(1, false));
-    let other = BindingFile { deadline_ms: 5, ..same };
-    assert_eq!(catalog.apply(&Command::ApplyBinding(other)), answer(1, true), "its scores mean the same");
+    let mut apply = |file: &BindingFile| {
+        (catalog.apply(&Command::apply_binding(file)), catalog.binding("screen").unwrap().id)
+    };
+    assert_eq!(apply(&same), (applied(Outcome::Unchanged), BindingId(1)));
+    let mut other = same;
+    other.spec.deadline_ms = 5;
+    assert_eq!(apply(&other), (applied(Outcome::Changed), BindingId(1)), "its scores mean the same");
     let other = binding("screen", "benign", "cancer@champion");
-    assert_eq!(catalog.apply(&Command::ApplyBinding(other)), answer(2, true));
+    assert_eq!(apply(&other), (applied(Outcome::Changed), BindingId(2)));
     assert_eq!(catalog.bindings().count(), 1);
-    let delete = Command::DeleteBinding { name: "screen".into() };
-    assert_eq!(catalog.apply(&delete), Ok(Response::BindingDeleted { id: BindingId(2) }));
+    let delete = Command::delete("binding", "screen");
+    assert_eq!(catalog.apply(&delete), Ok(Response::Done));
     assert_eq!(refused(&mut catalog, &delete), "not_found: there is no binding `screen`");
 }
 
@@ -346,12 +349,12 @@ fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed(
     let version = ModelVersion { name: "challenger".into(), ..version(1) };
     catalog.apply(&Command::AddModel { version, alias: None }).unwrap();
     let former = |catalog: &Catalog| catalog.binding("screen").unwrap().former.clone();
-    catalog.apply(&Command::ApplyBinding(binding("screen", "malignant", "challenger@1"))).unwrap();
+    catalog.apply(&Command::apply_binding(&binding("screen", "malignant", "challenger@1"))).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer");
-    catalog.apply(&Command::DropModel { name: "cancer".into() }).unwrap();
+    catalog.apply(&Command::delete("model", "cancer")).unwrap();
     assert_eq!(former(&catalog)[0].model, "cancer (removed)");
     for column in ["benign", "malignant"].repeat(5) {
-        catalog.apply(&Command::ApplyBinding(binding("screen", column, "challenger@1"))).unwrap();
+        catalog.apply(&Command::apply_binding(&binding("screen", column, "challenger@1"))).unwrap();
     }
     assert!(former(&catalog).iter().map(|former| former.id.0).eq((4..12).rev()));
 }
@@ -359,34 +362,36 @@ fn a_binding_remembers_its_last_definitions_and_whether_their_model_was_removed(
 #[test]
 fn a_binding_of_things_that_are_not_there_is_refused() {
     let mut catalog = toured();
-    let mut refusal = |edit: &dyn Fn(&mut BindingFile)| {
+    let mut refusal = |edit: &dyn Fn(&mut BindingSpec)| {
         let mut file = binding("second", "benign", "cancer@champion");
-        edit(&mut file);
-        refused(&mut catalog, &Command::ApplyBinding(file))
+        edit(&mut file.spec);
+        refused(&mut catalog, &Command::apply_binding(&file))
     };
     assert_eq!(
-        refusal(&|file| file.map = "screning".into()),
+        refusal(&|spec| spec.map = "screning".into()),
         "not_found: binding `second`: there is no map `screning` (did you mean `screening`?)"
     );
     assert_eq!(
-        refusal(&|file| file.model = "cancr@1".parse().unwrap()),
+        refusal(&|spec| spec.model = "cancr@1".parse().unwrap()),
         "not_found: binding `second`: there is no model `cancr` (did you mean `cancer`?)"
     );
     assert_eq!(
-        refusal(&|file| file.model = "cancer@champio".parse().unwrap()),
+        refusal(&|spec| spec.model = "cancer@champio".parse().unwrap()),
         "not_found: binding `second`: model `cancer`: there is no alias `champio` (did you mean `champion`?)"
     );
     assert_eq!(
-        refusal(&|file| file.outputs = [("malignan".to_owned(), "p".to_owned())].into()),
+        refusal(&|spec| spec.outputs = [("malignan".to_owned(), "p".to_owned())].into()),
         "invalid: binding `second`: there is no column `malignan` (did you mean `malignant`?)"
     );
     assert_eq!(
-        refusal(&|file| file.outputs = [("radius".to_owned(), "p".to_owned())].into()),
+        refusal(&|spec| spec.outputs = [("radius".to_owned(), "p".to_owned())].into()),
         "invalid: binding `second`: the column `radius` is not a score (the scores are `malignant`, `benign`)"
     );
-    assert!(refusal(&|file| file.outputs = [("malignant".to_owned(), "p".to_owned())].into()).starts_with(
-        "conflict: binding `second`: the score column `malignant` is written by the binding `screen`"
-    ));
+    assert!(
+        refusal(&|spec| spec.outputs = [("malignant".to_owned(), "p[0]".to_owned())].into()).starts_with(
+            "conflict: binding `second`: the score column `malignant` is written by the binding `screen`"
+        )
+    );
 }
 
 #[test]
@@ -414,16 +419,16 @@ fn commands() -> impl Strategy<Value = Command> {
             if more {
                 columns.insert(1, Column::new("more", Kind::Str).nullable());
             }
-            Command::CreateMap(schema_of(columns))
+            Command::apply_map(&schema_of(columns))
         }),
-        Just(Command::CreateMap(MapFile::plain("cache"))),
-        prop_oneof![Just("screening"), Just("cache")].prop_map(|name| Command::DropMap { name: name.into() }),
+        Just(Command::apply_map(&MapFile::plain("cache"))),
+        prop_oneof![Just("screening"), Just("cache")].prop_map(|name| Command::delete("map", name)),
         (1..4_u32, any::<bool>()).prop_map(|(number, named)| add(number, named.then_some("champion"))),
         (1..4_u32).prop_map(alias),
         (1..4_u32).prop_map(|version| Command::RemoveModel { model: "cancer".into(), version }),
         (names.clone(), columns_of, models)
-            .prop_map(|(name, column, model)| Command::ApplyBinding(binding(name, column, model))),
-        names.prop_map(|name| Command::DeleteBinding { name: name.into() }),
+            .prop_map(|(name, column, model)| Command::apply_binding(&binding(name, column, model))),
+        names.prop_map(|name| Command::delete("binding", name)),
         (0..9_u32).prop_map(|count| Command::GrantSessions { count }),
     ]
 }
@@ -462,10 +467,10 @@ proptest! {
             let _ = catalog.apply(command);
             let mut claimed = std::collections::BTreeSet::new();
             for binding in catalog.bindings() {
-                prop_assert_eq!(catalog.map(&binding.file.map).unwrap().id, binding.map);
-                let version = catalog.resolve(&binding.file.model).unwrap().version;
+                prop_assert_eq!(catalog.map(&binding.spec.map).unwrap().id, binding.map);
+                let version = catalog.resolve(&binding.spec.model).unwrap().version;
                 prop_assert_eq!(version, binding.model_version);
-                for column in binding.file.outputs.keys() {
+                for column in binding.spec.outputs.keys() {
                     prop_assert!(claimed.insert((binding.map, column.clone())));
                 }
             }

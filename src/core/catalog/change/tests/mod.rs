@@ -3,7 +3,7 @@ mod departure;
 mod divergence;
 mod forget;
 mod jobs;
-mod metadata;
+pub(in crate::catalog) mod metadata;
 mod moves;
 mod placement;
 mod properties;

@@ -27,7 +27,7 @@ impl Bound {
     /// The column is bound to `text` of `cancer@2`, by alias.
     fn new(output: OutputSignature, text: &str) -> Bound {
         let mut bound = Bound(toured());
-        bound.0.apply(&Command::DeleteBinding { name: "screen".into() }).unwrap();
+        bound.0.apply(&Command::delete("binding", "screen")).unwrap();
         bound.0.apply(&bound.next_version(vec![output], Some("champion"))).unwrap();
         bound.bind("cancer@champion", text).unwrap();
         bound
@@ -57,8 +57,8 @@ impl Bound {
 
     fn bind(&mut self, model: &str, text: &str) -> Result<(usize, bool)> {
         let mut file = binding("screen", "malignant", model);
-        file.outputs.insert("malignant".into(), text.into());
-        self.change(&Command::ApplyBinding(file))
+        file.spec.outputs.insert("malignant".into(), text.into());
+        self.change(&Command::apply_binding(&file))
     }
 }
 
@@ -146,8 +146,9 @@ fn an_expression_for_a_feature_that_no_version_has_read_keeps_the_id() {
         wider.inputs[0].width = 2;
         catalog.apply(&Command::AddModel { version: wider, alias: None }).unwrap();
         let mut file = binding("screen", "malignant", "cancer@2");
-        file.features = features.iter().map(|&(name, text)| (name.to_owned(), text.to_owned())).collect();
-        catalog.apply(&Command::ApplyBinding(file)).unwrap();
+        file.spec.features =
+            features.iter().map(|&(name, text)| (name.to_owned(), text.to_owned())).collect();
+        catalog.apply(&Command::apply_binding(&file)).unwrap();
         catalog.binding("screen").unwrap().id == before
     };
     assert!(keeps_id(&[("area", "radius * radius")]));

@@ -5,7 +5,7 @@ use crate::catalog::{Catalog, ClusterHealth, Command, Health, MapFile, Observati
 use embergrid_base::types::{Class, MapId};
 
 fn create(name: &str) -> Command {
-    Command::CreateMap(MapFile::plain(name))
+    Command::apply_map(&MapFile::plain(name))
 }
 
 /// Begins the restore of a backup with one map, whose id is 1.
@@ -25,7 +25,7 @@ fn restoring() -> Catalog {
 #[test]
 fn an_open_restore_is_unavailable_and_keeps_its_definitions() {
     let mut catalog = restoring();
-    let drop = Command::DropMap { name: "old".into() };
+    let drop = Command::delete("map", "old");
     for command in [&drop, &create("new"), &begin(2, "other")] {
         assert!(catalog.apply(command).unwrap_err().to_string().contains("restore --abort"), "{command:?}");
     }

@@ -6,7 +6,10 @@ use proptest::prelude::*;
 
 use super::placement::{applied, node};
 use crate::catalog::{Catalog, Command, Founding, Grant, MAX_GRANTS, MAX_TOKEN_OVERLAP_MS, Response, User};
-use embergrid_base::types::{CatalogVersion, Digest, Timestamp};
+use embergrid_base::{
+    resource::Outcome,
+    types::{CatalogVersion, Digest, Timestamp},
+};
 
 fn founded(administrator: Option<Digest>) -> Catalog {
     let mut catalog = Catalog::default();
@@ -20,7 +23,7 @@ fn token(text: &str) -> Digest {
 
 fn add(name: &str, grants: &[&str], secret: &str) -> Command {
     let grants = grants.iter().map(|grant| grant.parse().unwrap()).collect();
-    Command::AddUser { name: name.into(), grants, token: token(secret) }
+    Command::add_user(name, grants, token(secret))
 }
 
 fn rotate(name: &str, secret: &str, at: i64, overlap_ms: u64) -> Command {
@@ -28,7 +31,7 @@ fn rotate(name: &str, secret: &str, at: i64, overlap_ms: u64) -> Command {
 }
 
 fn remove(name: &str) -> Command {
-    Command::RemoveUser { name: name.into() }
+    Command::delete("user", name)
 }
 
 fn refused(catalog: &mut Catalog, command: &Command) -> String {
@@ -48,7 +51,10 @@ fn the_first_user_and_the_last_one_are_administrators() {
     assert!(!catalog.has_users());
     let checkout = add("checkout", &["write:payments"], "c");
     assert!(refused(&mut catalog, &checkout).contains("must be an administrator"));
-    assert_eq!(applied(&mut catalog, &add("ops", &["operate"], "o")), Response::User { changed: true });
+    assert_eq!(
+        applied(&mut catalog, &add("ops", &["operate"], "o")),
+        Response::Applied(vec![Outcome::Created])
+    );
     assert_eq!(catalog.version, CatalogVersion(2));
     applied(&mut catalog, &checkout);
     assert_eq!(
@@ -75,13 +81,7 @@ fn a_user_is_added_once() {
     let mut catalog = founded(Some(token("a")));
     let checkout = add("checkout", &["write:payments", "read:payments"], "c");
     applied(&mut catalog, &checkout);
-    assert_eq!(
-        applied(&mut catalog, &checkout),
-        Response::User { changed: false },
-        "the proposal came twice"
-    );
-    for other in [add("checkout", &["all"], "c"), add("checkout", &["write:payments", "read:payments"], "d")]
-    {
+    for other in [checkout, add("checkout", &["all"], "d")] {
         assert!(refused(&mut catalog, &other).starts_with("there is a user `checkout` already"));
     }
     assert!(refused(&mut catalog, &add("a b", &["all"], "x")).contains("cannot name a user"));

@@ -1,10 +1,13 @@
 //! Rolling features are added and retired, and never changed (protocol rules 36 and 52).
 
-use embergrid_base::types::{Class, JobId, PartitionId, Timestamp};
+use embergrid_base::{
+    resource::Outcome,
+    types::{Class, JobId, PartitionId, Timestamp},
+};
 
 use crate::{
     binding::admit,
-    catalog::{Catalog, Command, JobPart, JobState, JobTally, JobTask, MapOutcome, Response},
+    catalog::{Catalog, ChangeSet, Command, JobPart, JobState, JobTally, JobTask, Response},
     partition::tests::{
         bench::Bench,
         rolling::{COUNT, Payments, SUM, binding, payments, rolling},
@@ -30,7 +33,7 @@ fn a_definition_never_changes_in_place() {
         assert_eq!(error.class, Class::Conflict, "{to}: {error}");
     }
     let same = catalog.apply(&payments(&file.replace("10s", "10000ms")));
-    assert!(matches!(same, Ok(Response::Map { outcome: MapOutcome::Unchanged, .. })), "{same:?}");
+    assert_eq!(same, Ok(Response::Applied(vec![Outcome::Unchanged])));
     assert_eq!(catalog, before);
 }
 
@@ -68,8 +71,8 @@ fn features_and_a_binding_that_refuses_late_rows_exclude_each_other() {
 #[test]
 fn a_feature_and_its_backfill_come_in_one_step_which_can_be_repeated() {
     let mut catalog = Payments::new().bench.catalog;
-    let Command::CreateMap(file) = payments(&rolling(&[COUNT, SUM])) else { unreachable!() };
-    let command = Command::CreateRollingMap { file, rows: 9, at: Timestamp(0) };
+    let Command::Apply(set) = payments(&rolling(&[COUNT, SUM])) else { unreachable!() };
+    let command = Command::Apply(ChangeSet { backfills: [("payments".to_owned(), 9)].into(), ..set });
     catalog.apply(&command).unwrap();
     assert_eq!(catalog.job(JobId(1)).unwrap().task, JobTask::Backfill { features: vec!["sum".into()] });
     let once = catalog.clone();
@@ -89,7 +92,7 @@ fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
     assert_eq!(job(&bench, 2).task, JobTask::Backfill { features: vec!["sum".into(), "m".into()] });
     let stored = serde_json::to_vec(&bench.catalog).unwrap();
     assert_eq!(serde_json::from_slice::<Catalog>(&stored).unwrap(), bench.catalog);
-    bench.apply(Command::DropMap { name: "payments".into() });
+    bench.apply(Command::delete("map", "payments"));
     assert_eq!(job(&bench, 2).state, JobState::Failed);
 }
 

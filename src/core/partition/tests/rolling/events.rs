@@ -243,6 +243,6 @@ fn idle_entities_are_found_within_an_hour_however_long_the_windows() {
 fn a_dropped_map_takes_its_histories_along() {
     let mut map = Payments::new();
     map.pay("a1", 0);
-    map.apply(Command::DropMap { name: "payments".into() });
+    map.apply(Command::delete("map", "payments"));
     assert_eq!((map.bench.core.state.store.bytes(), map.bench.core.next_deadline()), (0, None));
 }

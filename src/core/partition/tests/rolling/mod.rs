@@ -11,7 +11,7 @@ mod reads;
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{Builder, RowRef, Scalar, Schema, schema_file},
+    row::{Builder, RowRef, Scalar, Schema, schema_file::MapFile},
     types::{Epoch, Error, Key, KeyRef, MapId, Result, Seq, Timestamp},
 };
 
@@ -44,7 +44,7 @@ pub(crate) fn payments(rolling: &str) -> Command {
         scores = [{{ name = 'risk', type = 'f32' }}]
         {rolling}"
     );
-    Command::CreateMap(schema_file::parse("payments.toml", &text).unwrap())
+    Command::apply_map(&MapFile::parse("payments.toml", &text).unwrap())
 }
 
 /// The section with these features and a lateness of 2 s.
@@ -60,7 +60,7 @@ pub(crate) fn binding(options: &str) -> Command {
         "format = 1\nname = 'risk'\nmap = 'payments'\nmodel = 'fraud@champion'\ndeadline_ms = 5\n{options}\n\
          [outputs]\nrisk = 'p[0]'"
     );
-    Command::ApplyBinding(BindingFile::parse("risk.toml", &text).unwrap())
+    Command::apply_binding(&BindingFile::parse("risk.toml", &text).unwrap())
 }
 
 /// A request about a row such as `a1`: the card `a` and the id 1.

@@ -79,13 +79,13 @@ fn the_order_is_that_of_admission_and_not_of_arrival() {
     assert_eq!(map.pay("a1", 0), NOTHING, "it waits for its key");
     assert_eq!(map.pay("a2", 0), ["score 2: a2 n=1"]);
     assert_eq!(map.score(1, Ok(0.1)), ["a1 n=0 by 1", "applied", "score 3: a1 n=2"]);
-    assert_eq!(map.apply(Command::DeleteBinding { name: "risk".into() }), ["a2 n=1", "a1 n=2"]);
+    assert_eq!(map.apply(Command::delete("binding", "risk")), ["a2 n=1", "a1 n=2"]);
 }
 
 #[test]
 fn queued_events_end_with_their_map() {
     let mut map = queued();
-    map.bench.apply(Command::DeleteBinding { name: "risk".into() });
-    assert_eq!(map.apply(Command::DropMap { name: "payments".into() }), ["not_found"; 2]);
+    map.bench.apply(Command::delete("binding", "risk"));
+    assert_eq!(map.apply(Command::delete("map", "payments")), ["not_found"; 2]);
     assert_eq!((map.bench.core.under_way(), map.bench.core.next_deadline()), (0, None));
 }

@@ -232,7 +232,7 @@ impl Script {
                     let features = (0..self.rng.between(20, 90)).map(|number| format!("{number:0200}"));
                     EntryPayload::Normal(model(&format!("m{index}"), b"", features.collect()).into())
                 }
-                _ => EntryPayload::Normal(Command::CreateMap(MapFile::plain(format!("map-{index}"))).into()),
+                _ => EntryPayload::Normal(Command::apply_map(&MapFile::plain(format!("map-{index}"))).into()),
             };
             Entry { log_id: log_id(self.term, self.leader, index), payload }
         });

@@ -4,8 +4,8 @@ use std::{sync::LazyLock, thread::available_parallelism};
 
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
+use crate::stream::fault;
 use embergrid_base::types::Result;
-use embergrid_service::stream::fault;
 
 /// A message up to this length is not worth a thread switch.
 const INLINE_BYTES: usize = 32 << 10;
@@ -15,7 +15,7 @@ static PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
 
 /// Runs `work` on a message of about `bytes` bytes: inline if it is short, otherwise on a blocking thread.
-pub(super) async fn offload<T: Send + 'static>(
+pub async fn offload<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

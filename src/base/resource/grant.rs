@@ -4,8 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use super::Action;
-use embergrid_base::types::{Error, check_name, nearest, shown_name};
+use crate::types::{Error, check_name, nearest, shown_name};
 
 /// Permits one kind of action. Grants do not include each other, but for [`All`](Grant::All),
 /// [`Deploy`](Grant::Deploy), which includes [`Predict`](Grant::Predict), and
@@ -36,29 +35,6 @@ const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, d
 
 /// The words that grants begin with.
 const VERBS: [&str; 8] = ["all", "read", "write", "admin", "predict", "deploy", "operate", "monitor"];
-
-impl Grant {
-    /// Whether the grant alone allows the action.
-    pub(super) fn allows(&self, action: Action<'_>) -> bool {
-        match (self, action) {
-            (Grant::All, _) | (_, Action::Connect) => true,
-            (Grant::Read(maps), Action::Read(map))
-            | (Grant::Write(maps), Action::Write(map))
-            | (Grant::Admin(maps), Action::Define(map))
-            | (Grant::Read(maps) | Grant::Write(maps) | Grant::Admin(maps), Action::Describe(map)) => {
-                maps.matches(map)
-            }
-            (Grant::Deploy(models), Action::Deploy(model))
-            | (
-                Grant::Deploy(models) | Grant::Predict(models),
-                Action::Predict(model) | Action::DescribeModel(model),
-            ) => models.matches(model),
-            (Grant::Operate, Action::Operate | Action::Monitor | Action::DescribeModel(_))
-            | (Grant::Monitor, Action::Monitor | Action::DescribeModel(_)) => true,
-            _ => false,
-        }
-    }
-}
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -133,7 +109,8 @@ impl TryFrom<String> for Grant {
 pub struct NamePattern(String);
 
 impl NamePattern {
-    fn matches(&self, name: &str) -> bool {
+    /// Whether the pattern covers this name.
+    pub fn matches(&self, name: &str) -> bool {
         match self.0.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => self.0 == name,

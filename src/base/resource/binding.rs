@@ -1,0 +1,278 @@
+//! The kind `binding`.
+
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Named, Spec, SpecError, file::parse_one, model::check_alias};
+use crate::types::{Error, Result, check_name};
+
+/// The longest scoring deadline, in milliseconds.
+const MAX_DEADLINE_MS: u64 = 60_000;
+
+/// Ties a model to a map: when a row is written, the model scores it, and the scores are stored in the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BindingSpec {
+    /// The map that it scores.
+    pub map: String,
+    /// The model: `name@alias` follows the alias, `name@1` stays with that version.
+    #[schemars(with = "String")]
+    pub model: ModelReference,
+    /// Whether a write waits for its score.
+    #[serde(default)]
+    pub mode: Mode,
+    /// The longest time that a write waits for its score: 1 to 60,000 milliseconds.
+    #[serde(default = "default_deadline_ms")]
+    pub deadline_ms: u64,
+    /// The treatment of a write whose score is late.
+    #[serde(default)]
+    pub on_deadline: OnDeadline,
+    /// The treatment of NaN in a feature.
+    #[serde(default)]
+    pub nan: Nan,
+    /// The SQL expression of each feature. A feature that is not listed is read from the column of the same name.
+    #[serde(default)]
+    pub features: BTreeMap<String, String>,
+    /// The output element for each score column, such as `probabilities.malignant` or `prediction`.
+    pub outputs: BTreeMap<String, String>,
+}
+
+fn default_deadline_ms() -> u64 {
+    50
+}
+
+impl Spec for BindingSpec {
+    const KIND: &'static str = "binding";
+    const NAME_KEY: Option<&'static str> = Some("name");
+    type Status = BindingStatus;
+}
+
+/// The version and the outputs that a binding uses now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BindingStatus {
+    /// The version that `model` refers to.
+    pub model_version: u32,
+    /// The value that each score column holds. A position such as `probabilities[0]` stands for the class that it had when it was
+    /// first applied.
+    pub outputs: BTreeMap<String, String>,
+}
+
+/// The content of a binding file.
+pub type BindingFile = Named<BindingSpec>;
+
+impl BindingFile {
+    /// Parses and checks a binding file. `place` names it in errors.
+    pub fn parse(place: &str, text: &str) -> Result<Self> {
+        parse_one(place, text, |name, spec: BindingSpec| {
+            spec.check().map(|()| Named { name: name.to_owned(), spec })
+        })
+    }
+}
+
+impl BindingSpec {
+    /// Checks everything that does not depend on the catalog.
+    pub fn check(&self) -> std::result::Result<(), SpecError> {
+        check_name("map", &self.map).map_err(SpecError::at("map"))?;
+        if !(1..=MAX_DEADLINE_MS).contains(&self.deadline_ms) {
+            let error = Error::invalid(format!("deadline_ms = {} is out of range", self.deadline_ms));
+            return Err(SpecError::at("deadline_ms")(
+                error.hint(format!("it lies between 1 and {MAX_DEADLINE_MS}")),
+            ));
+        }
+        if self.outputs.is_empty() {
+            return Err(SpecError::at("outputs")(Error::invalid("the binding stores no output").hint(
+                "under [outputs] say which score column takes which output: `risk = \"probabilities.fraud\"`",
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Mode {
+    /// `sync` or `async`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::Sync => "sync",
+            Mode::Async => "async",
+        }
+    }
+}
+
+/// Whether a write waits for its score.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// The write waits, and row and score commit together.
+    #[default]
+    Sync,
+    /// The write does not wait, and the score follows in an entry of its own.
+    Async,
+}
+
+/// The treatment of a write whose score is late.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OnDeadline {
+    /// The write is refused.
+    #[default]
+    Reject,
+    /// The row is stored, marked as unscored, and scored later.
+    StoreUnscored,
+}
+
+/// The treatment of NaN in a feature.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Nan {
+    /// The write is refused.
+    #[default]
+    Reject,
+    /// NaN is passed to the model.
+    Pass,
+}
+
+/// A reference to a model version: `name@alias` or `name@1`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ModelReference {
+    /// The model's name.
+    pub name: String,
+    /// The version, or an alias of it.
+    pub target: Target,
+}
+
+/// The version in a model reference.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Target {
+    /// An alias. A binding follows it when it is moved to another version.
+    Alias(String),
+    /// A fixed version.
+    Version(u32),
+}
+
+impl FromStr for ModelReference {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let refuse = || {
+            Error::invalid(format!("`{}` does not name a version of a model", text.escape_debug()))
+                .hint("write `name@alias` or `name@1`")
+        };
+        let (name, target) = text.split_once('@').ok_or_else(refuse)?;
+        check_name("model", name)?;
+        let target = match target.parse::<u32>() {
+            Ok(version) => Target::Version(version),
+            Err(_) => {
+                check_alias(target).map_err(|_| refuse())?;
+                Target::Alias(target.to_owned())
+            }
+        };
+        Ok(ModelReference { name: name.to_owned(), target })
+    }
+}
+
+impl fmt::Display for ModelReference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.target {
+            Target::Alias(alias) => write!(f, "{}@{alias}", self.name),
+            Target::Version(version) => write!(f, "{}@{version}", self.name),
+        }
+    }
+}
+
+impl TryFrom<String> for ModelReference {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self> {
+        text.parse()
+    }
+}
+
+impl From<ModelReference> for String {
+    fn from(reference: ModelReference) -> Self {
+        reference.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+format = 1
+name = "screening-malignant"
+map = "screening"
+model = "breast-cancer@champion"
+mode = "sync"
+deadline_ms = 50
+on_deadline = "store_unscored"
+nan = "pass"
+[features]
+mean_texture = "coalesce(mean_texture, 19.3)"
+[outputs]
+malignant = "probabilities.malignant"
+"#;
+
+    #[test]
+    fn reads_a_file() {
+        let file = BindingFile::parse("b.toml", FILE).unwrap();
+        assert_eq!(file.name, "screening-malignant");
+        assert_eq!(
+            file.spec,
+            BindingSpec {
+                map: "screening".into(),
+                model: ModelReference {
+                    name: "breast-cancer".into(),
+                    target: Target::Alias("champion".into()),
+                },
+                mode: Mode::Sync,
+                deadline_ms: 50,
+                on_deadline: OnDeadline::StoreUnscored,
+                nan: Nan::Pass,
+                features: [("mean_texture".to_owned(), "coalesce(mean_texture, 19.3)".to_owned())].into(),
+                outputs: [("malignant".to_owned(), "probabilities.malignant".to_owned())].into(),
+            }
+        );
+    }
+
+    #[test]
+    fn refuses_what_it_does_not_know() {
+        let refusal = |from: &str, to: &str| {
+            BindingFile::parse("b.toml", &FILE.replace(from, to)).unwrap_err().to_string()
+        };
+        assert_eq!(
+            refusal("deadline_ms = 50", "deadline = 50"),
+            "b.toml:7: there is no key `deadline` (did you mean `deadline_ms`?)"
+        );
+        assert_eq!(
+            refusal("\"sync\"", "\"syn\""),
+            "b.toml:6: there is no choice `syn` (did you mean `sync`?)"
+        );
+        assert_eq!(
+            refusal("format = 1", "format = 2"),
+            "b.toml:2: format 2 is unknown (this version reads `format = 1`)"
+        );
+        assert_eq!(
+            refusal("deadline_ms = 50", "deadline_ms = 0"),
+            "b.toml:7: deadline_ms = 0 is out of range (it lies between 1 and 60000)"
+        );
+        assert_eq!(
+            refusal("breast-cancer@champion", "breast-cancer"),
+            "b.toml:5: `breast-cancer` does not name a version of a model (write `name@alias` or `name@1`)"
+        );
+        assert!(refusal("malignant = \"probabilities.malignant\"", "").contains("stores no output"));
+    }
+
+    #[test]
+    fn a_reference_is_an_alias_or_a_number() {
+        for text in ["m@champion", "m@1", "m@v1"] {
+            assert_eq!(text.parse::<ModelReference>().unwrap().to_string(), text);
+        }
+        assert_eq!("m@7".parse::<ModelReference>().unwrap().target, Target::Version(7));
+        for text in ["m", "m@", "@1", "m@a b", "m@99999999999"] {
+            assert!(text.parse::<ModelReference>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! The kind `map`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Spec, SpecError, file::parse_one, rolling::RollingSpec};
+use crate::{
+    row::{
+        Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
+        schema_file::{MapFile, WhenFull, check_column, check_letters},
+    },
+    types::{Error, KeyKind, Result, SchemaId},
+};
+
+type Checked<T> = std::result::Result<T, SpecError>;
+
+/// Rows by key. An existing map takes new nullable columns, new scores, other rolling features, and other values of `ttl`,
+/// `max_idle`, `lateness`, `keep` and `future`. Any other change is a conflict.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MapSpec {
+    /// The type of the values.
+    #[serde(default)]
+    pub kind: ValueKind,
+    /// The key. A plain map may omit it, and then takes keys of any type.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeySpec>,
+    /// The columns that clients write.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<ColumnSpec>,
+    /// The columns that bindings write. One that is left out stays.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scores: Vec<ScoreSpec>,
+    /// The treatment of a write at the memory limit.
+    #[serde(default)]
+    pub when_full: WhenFull,
+    /// A row expires so long after a put, such as `90d`. By default it never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<String>,
+    /// A row expires if it is neither read nor written for so long, such as `12h`. By default it never does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_idle: Option<String>,
+    /// The rolling features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolling: Option<RollingSpec>,
+}
+
+impl Spec for MapSpec {
+    const KIND: &'static str = "map";
+    const NAME_KEY: Option<&'static str> = Some("map");
+    type Status = MapStatus;
+}
+
+/// The type of a map's values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ValueKind {
+    /// Rows with columns.
+    #[default]
+    Feature,
+    /// Opaque bytes.
+    Plain,
+}
+
+impl ValueKind {
+    /// `feature` or `plain`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ValueKind::Feature => "feature",
+            ValueKind::Plain => "plain",
+        }
+    }
+}
+
+/// The key of a map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeySpec {
+    /// The key's column in files of rows.
+    pub name: String,
+    /// The type of the keys.
+    #[serde(rename = "type")]
+    pub kind: KeyKind,
+    /// A column that is part of the key: rows with the same value there share a partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<String>,
+}
+
+/// A column that clients write.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ColumnSpec {
+    /// The name.
+    pub name: String,
+    /// `bool`, `i32`, `i64`, `f32`, `f64`, `str`, `bytes`, `timestamp` or `vector<f32,N>`.
+    #[serde(rename = "type")]
+    #[schemars(with = "String")]
+    pub kind: Kind,
+    /// Whether a row may have null here. By default it may not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nullable: bool,
+    /// The least number that clients may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// The greatest number that clients may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+}
+
+/// A column that a binding writes. It is null until then.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScoreSpec {
+    /// The name.
+    pub name: String,
+    /// The type, as of a column.
+    #[serde(rename = "type")]
+    #[schemars(with = "String")]
+    pub kind: Kind,
+}
+
+/// The parts of a map that its spec does not list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MapStatus {
+    /// The type of each column that the rolling features add, those of retired features included.
+    #[schemars(with = "BTreeMap<String, String>")]
+    pub rolling_columns: BTreeMap<String, Kind>,
+    /// The bindings that score the map.
+    pub bindings: Vec<String>,
+}
+
+impl MapFile {
+    /// Parses and checks a schema file. `place` names it in errors.
+    pub fn parse(place: &str, text: &str) -> Result<MapFile> {
+        parse_one(place, text, |name, spec: MapSpec| spec.check(name))
+    }
+}
+
+impl MapSpec {
+    /// The spec of a map with these settings. The columns of rolling features are left out, and so are retired features.
+    pub fn of(file: &MapFile) -> MapSpec {
+        let columns = || file.schema.iter().flat_map(Schema::columns);
+        let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
+        let data = |Column { name, kind, nullable, min, max, .. }: &Column| ColumnSpec {
+            name: name.clone(),
+            kind: *kind,
+            nullable: *nullable,
+            min: *min,
+            max: *max,
+        };
+        let score = |column: &Column| ScoreSpec { name: column.name.clone(), kind: column.kind };
+        let time = |ms: u64| duration::format(ms.cast_signed());
+        MapSpec {
+            kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
+            columns: columns().filter(|column| !column.is_computed()).map(data).collect(),
+            scores: columns().filter(|column| column.is_score).map(score).collect(),
+            when_full: file.when_full,
+            ttl: file.expiry.ttl_ms.map(time),
+            max_idle: file.expiry.max_idle_ms.map(time),
+            rolling: file
+                .rolling
+                .as_ref()
+                .zip(affinity.clone())
+                .map(|(rolling, entity)| RollingSpec::of(rolling, entity)),
+            key: file.key_name.clone().zip(file.key_kind).map(|(name, kind)| KeySpec {
+                name,
+                kind,
+                affinity,
+            }),
+        }
+    }
+
+    /// Checks everything but the expressions of rolling features, and returns the definition of the map `name`.
+    pub fn check(&self, name: &str) -> Checked<MapFile> {
+        if let Some(key) = &self.key {
+            check_letters("key", &key.name)?;
+        }
+        let mut schema = self.schema()?;
+        if schema.is_some() && self.when_full == WhenFull::Evict {
+            let error = Error::invalid("a feature map does not evict rows");
+            return Err(error.hint("leave out `when_full`, or write `kind = \"plain\"`").into());
+        }
+        if let Some(column) = self.key.as_ref().and_then(|key| key.affinity.as_ref()) {
+            schema = Some(mark_affinity(schema, column).map_err(SpecError::at("key.affinity"))?);
+        }
+        let rolling = match (&self.rolling, &schema) {
+            (Some(rolling), Some(schema)) => Some(rolling.check(schema)?),
+            (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").into()),
+            (None, _) => None,
+        };
+        Ok(MapFile {
+            map: name.to_owned(),
+            key_name: self.key.as_ref().map(|key| key.name.clone()),
+            key_kind: self.key.as_ref().map(|key| key.kind),
+            schema,
+            when_full: self.when_full,
+            rolling,
+            expiry: self.expiry()?,
+        })
+    }
+
+    /// The values of `ttl` and `max_idle`.
+    pub fn expiry(&self) -> Checked<Expiry> {
+        let parse = |key: &str, text: Option<&str>| {
+            text.map(Expiry::parse_ms).transpose().map_err(SpecError::at(key))
+        };
+        Ok(Expiry {
+            ttl_ms: parse("ttl", self.ttl.as_deref())?,
+            max_idle_ms: parse("max_idle", self.max_idle.as_deref())?,
+        })
+    }
+
+    /// `None` for a plain map.
+    fn schema(&self) -> Checked<Option<Schema>> {
+        let error = match (self.kind, &self.key) {
+            (ValueKind::Feature, Some(key)) => return self.feature_schema(&key.name).map(Some),
+            (ValueKind::Plain, _) if self.columns.is_empty() && self.scores.is_empty() => return Ok(None),
+            (ValueKind::Plain, _) => Error::invalid("a plain map has no columns")
+                .hint("leave out `columns` and `scores`, or write `kind = \"feature\"`"),
+            (ValueKind::Feature, None) => Error::invalid("the key `key` is missing")
+                .hint("write for example `key = { name = \"id\", type = \"i64\" }`"),
+        };
+        Err(error.into())
+    }
+
+    fn feature_schema(&self, key: &str) -> Checked<Schema> {
+        let data = self.columns.iter().enumerate().map(|(at, spec)| {
+            let column = Column::new(&spec.name, spec.kind).range(spec.min, spec.max);
+            (format!("columns.{at}"), if spec.nullable { column.nullable() } else { column })
+        });
+        let scores = self.scores.iter().enumerate();
+        let scores = scores.map(|(at, spec)| (format!("scores.{at}"), Column::score(&spec.name, spec.kind)));
+        let mut checked = Vec::new();
+        for (path, column) in data.chain(scores).take(MAX_COLUMNS + 1) {
+            check_next_column(&column, key, &checked).map_err(SpecError::at(path))?;
+            checked.push(column);
+        }
+        Ok(Schema::new(SchemaId(0), checked)?)
+    }
+}
+
+fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<()> {
+    if column.name == key {
+        return Err(Error::invalid(format!("the column `{key}` has the name of the key"))
+            .hint("the key is not a column"));
+    }
+    if earlier.iter().any(|other| other.name == column.name) {
+        return Err(Error::invalid(format!("there are two columns `{}`", column.name)));
+    }
+    check_column(column)
+}
+
+fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
+    let schema = schema.ok_or_else(|| Error::invalid("a plain map has no column for an affinity"))?;
+    let mut columns = schema.columns().to_vec();
+    columns[schema.require(column)?].is_affinity = true;
+    Schema::new(schema.id(), columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOOD: &str = r#"format = 1
+map = "screening"
+kind = "feature"
+key = { name = "id", type = "i64" }
+columns = [
+  { name = "mean_radius",  type = "f64", min = 0.0 },
+  { name = "diagnosis", type = "str", nullable = true },
+  { name = "shape", type = "vector<f32,3>", nullable = true },
+]
+scores = [{ name = "malignant", type = "f32" }]
+"#;
+
+    fn refusal(from: &str, to: &str) -> String {
+        assert!(GOOD.contains(from), "{from}");
+        MapFile::parse("s.toml", &GOOD.replace(from, to)).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn reads_a_feature_map() {
+        let file = MapFile::parse("s.toml", GOOD).unwrap();
+        assert_eq!((file.map.as_str(), file.key_name.as_deref()), ("screening", Some("id")));
+        assert_eq!(file.key_kind, Some(KeyKind::I64));
+        assert_eq!(
+            file.schema.unwrap().columns(),
+            [
+                Column::new("mean_radius", Kind::F64).range(0.0, None),
+                Column::new("diagnosis", Kind::Str).nullable(),
+                Column::new("shape", Kind::Vector(3)).nullable(),
+                Column::score("malignant", Kind::F32),
+            ]
+        );
+    }
+
+    #[test]
+    fn reads_a_plain_map() {
+        let file = MapFile::parse("s.toml", "format = 1\nmap = \"cache\"\nkind = \"plain\"\n").unwrap();
+        assert_eq!(file, MapFile::plain("cache"));
+        let text = "format = 1\nmap = \"cache\"\nkind = \"plain\"\nwhen_full = \"evict\"\n";
+        let evicting = MapFile { when_full: WhenFull::Evict, ..MapFile::plain("cache") };
+        assert_eq!(MapFile::parse("s.toml", text).unwrap(), evicting);
+    }
+
+    #[test]
+    fn expiry_is_read_and_written() {
+        let lines = "ttl = \"3650d\"\nmax_idle = \"90s\"\n";
+        let expiry = MapFile::parse("s.toml", &format!("{GOOD}{lines}")).unwrap().expiry;
+        assert_eq!(expiry, Expiry { ttl_ms: Some(315_360_000_000), max_idle_ms: Some(90_000) });
+        assert_eq!(expiry.to_toml(), lines);
+    }
+
+    #[test]
+    fn refusals_name_the_line() {
+        for (from, to, expected) in [
+            ("format = 1", "format = 2", "s.toml:1: format 2 is unknown (this version reads `format = 1`)"),
+            ("\"screening\"", "\"a b\"", "s.toml:2: `a b` cannot name a map"),
+            ("scores =", "score =", "s.toml:10: there is no key `score` (did you mean `scores`?)"),
+            ("min = 0.0", "minn = 0.0", "s.toml:6: there is no key `minn` (did you mean `min`?)"),
+            (
+                "min = 0.0",
+                "min = 1.0, max = 0.0",
+                "s.toml:6: the column `mean_radius` has a min of 1 above its max of 0",
+            ),
+            ("\"str\"", "\"string\"", "s.toml:7: "),
+            ("\"malignant\"", "\"diagnosis\"", "s.toml:10: there are two columns `diagnosis`"),
+            (
+                "\"diagnosis\"",
+                "\"id\"",
+                "s.toml:7: the column `id` has the name of the key (the key is not a column)",
+            ),
+            ("\"diagnosis\"", "\"\"", "s.toml:7: a column's name has 0 bytes, not 1 to 128"),
+            // On a terminal it reads `fraud_tnuoma`.
+            (
+                "\"diagnosis\"",
+                "\"fraud_\\u202eamount\"",
+                "s.toml:7: `fraud_\\u202eamount` cannot name a column (names have no control characters",
+            ),
+            ("\"id\"", "\"i\\u2066d\"", "s.toml: `i\\u2066d` cannot name a key"),
+            ("\"feature\"", "\"plain\"", "s.toml: a plain map has no columns"),
+            ("format = 1", "format = 1\nttl = \"0s\"", "s.toml:2: rows would expire at once"),
+            ("format = 1", "format = 1\nmax_idle = \"5\"", "s.toml:2: `5` is not a length of time"),
+            ("key = {", "# {", "s.toml: the key `key` is missing"),
+            ("format = 1", "format = 1\nwhen_full = \"evict\"", "s.toml: a feature map does not evict rows"),
+        ] {
+            let refusal = refusal(from, to);
+            assert!(refusal.starts_with(expected), "{refusal:?} lacks {expected:?}");
+        }
+    }
+}

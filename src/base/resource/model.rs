@@ -1,0 +1,101 @@
+//! The kind `model`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Spec;
+use crate::types::{Error, Result, check_name};
+
+/// The aliases of a model. Its versions are uploaded by `embergrid model deploy`, which also creates the model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ModelSpec {
+    /// The version that each alias refers to. Bindings follow their alias. An alias that is left out stays as it is.
+    #[serde(default)]
+    pub aliases: BTreeMap<String, u32>,
+}
+
+impl Spec for ModelSpec {
+    const KIND: &'static str = "model";
+    type Status = ModelStatus;
+}
+
+impl ModelSpec {
+    /// The spec that sets one alias, and leaves the others as they are.
+    pub fn alias(alias: &str, version: u32) -> Self {
+        ModelSpec { aliases: [(alias.to_owned(), version)].into() }
+    }
+}
+
+/// The deployed versions of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ModelStatus {
+    /// One more than the highest version that the model has ever had.
+    pub next_version: u32,
+    /// The versions, in ascending order.
+    pub versions: Vec<VersionStatus>,
+}
+
+/// One version of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VersionStatus {
+    /// The version number.
+    pub version: u32,
+    /// The digest of the model file, in hexadecimal.
+    pub digest: String,
+    /// The format: `onnx`, `xgboost`, `lightgbm` or `burn`.
+    pub kind: String,
+    /// The size of the model file.
+    pub bytes: u64,
+    /// The inputs, in the model's order.
+    pub inputs: Vec<InputStatus>,
+    /// The outputs, in the model's order.
+    pub outputs: Vec<OutputStatus>,
+    /// One sentence for each difference from the version before.
+    pub changes: Vec<String>,
+}
+
+/// One input of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct InputStatus {
+    /// The name in the graph.
+    pub name: String,
+    /// The type of the elements.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The features, in the order of the tensor.
+    pub features: Vec<String>,
+    /// The treatment of a null feature: `reject` or `nan`.
+    pub null: String,
+    /// The text that stands for null, in an input of text.
+    pub missing: Option<String>,
+}
+
+/// One output of a model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OutputStatus {
+    /// The name in the graph.
+    pub name: String,
+    /// The type of the elements.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The name of each element of a row.
+    pub elements: Vec<String>,
+    /// The name that bindings may use in every format: `probabilities`, `prediction` or `label`.
+    pub standard_name: Option<String>,
+    /// The classes, if it has probabilities. With two classes and one element, that is the probability of the second.
+    pub classes: Vec<String>,
+}
+
+/// Checks an alias, which must not look like a version number.
+pub fn check_alias(alias: &str) -> Result<()> {
+    check_name("alias", alias)?;
+    if alias.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(
+            Error::invalid(format!("`{alias}` cannot name an alias")).hint("a number names a version")
+        );
+    }
+    Ok(())
+}

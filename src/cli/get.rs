@@ -1,0 +1,36 @@
+//! `embergrid get`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+
+use crate::{context::Context, failure::Result};
+use embergrid_base::resource::toml_file;
+
+/// Print resources as a file that `embergrid apply` accepts, each with its status in comments.
+///
+/// It shows only what the caller may see, and no access token. With `--json`, a resource has `kind`, `name`, `spec` and `status`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  embergrid get map screening")]
+pub(super) struct Get {
+    /// The kind, such as `map` or `binding`; without it, all kinds.
+    kind: Option<String>,
+    /// The name; without it, all resources of the kind.
+    name: Option<String>,
+}
+
+impl Get {
+    pub(super) async fn run(self, context: &Context) -> Result {
+        let client = context.connect().await?;
+        if let (Some(kind), Some(name)) = (&self.kind, &self.name) {
+            let resource = client.resource(kind, name).await?;
+            return Ok(context
+                .output
+                .answer(&resource, toml_file(std::slice::from_ref(&resource))?.trim_end())?);
+        }
+        let resources = client.resources(self.kind.as_deref()).await?;
+        Ok(context
+            .output
+            .answer(&BTreeMap::from([("resources", &resources)]), toml_file(&resources)?.trim_end())?)
+    }
+}

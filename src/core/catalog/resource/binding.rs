@@ -1,0 +1,93 @@
+//! The kind `binding`.
+
+use std::sync::Arc;
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use crate::catalog::{Action, Binding, BindingFile, Catalog, Command, change::bindings};
+use embergrid_base::{
+    resource::{
+        Spec, SpecError,
+        binding::{BindingSpec, BindingStatus},
+        map::MapSpec,
+        model::ModelSpec,
+    },
+    types::{Result, Timestamp},
+};
+
+impl Kind for BindingSpec {
+    const INFO: KindInfo = KindInfo {
+        depends_on: &[MapSpec::KIND, ModelSpec::KIND],
+        ..KindInfo::new(
+            "Get: `read`, `write` or `admin` on its map. Delete: `admin` on its map. Apply: that, and `predict` on the model.",
+        )
+    };
+
+    type Checked = Self;
+    type Entry = Binding;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        spec.check().map(|()| spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.bindings().map(|binding| binding.name.as_str()).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Binding>> {
+        catalog.stored.bindings.get(name)
+    }
+
+    fn spec(binding: &Binding) -> Self {
+        binding.spec.clone()
+    }
+
+    fn status(_: &Catalog, binding: &Binding, _: Timestamp) -> BindingStatus {
+        let outputs = binding.quantities.iter().map(|(column, held)| (column.clone(), held.to_string()));
+        BindingStatus { model_version: binding.model_version, outputs: outputs.collect() }
+    }
+
+    fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
+        Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Describe(&binding.spec.map)))
+    }
+
+    /// The present binding may score another map than the spec that replaces it.
+    fn to_change<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
+        Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Define(&binding.spec.map)))
+    }
+
+    /// Writers get the scores, so a binding runs the model on any input.
+    fn to_refer(spec: &Self) -> Vec<Action<'_>> {
+        vec![Action::Define(&spec.map), Action::Predict(&spec.model.name)]
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        bindings::apply(catalog, BindingFile { name: definition.name.clone(), spec })
+    }
+
+    /// Columns are claimed last, so that one set can move a column from one binding to another.
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        bindings::claim_columns(catalog, name)
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        bindings::delete(catalog, name)
+    }
+
+    fn changes(before: Option<&Binding>, after: &Binding) -> Vec<String> {
+        let Binding { name, spec: BindingSpec { map, model, .. }, model_version, .. } = after;
+        let mut changes = vec![format!("it scores `{map}` with `{model}`, version {model_version}")];
+        if before.is_none_or(|before| before.id != after.id) {
+            changes.push(format!(
+                "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`"
+            ));
+        }
+        changes
+    }
+}
+
+impl Command {
+    /// The command that applies one binding.
+    pub fn apply_binding(file: &BindingFile) -> Command {
+        Command::apply_one::<BindingSpec>(&file.name, &file.spec)
+    }
+}

@@ -1,0 +1,184 @@
+//! A set of resources that is applied atomically, as one command.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
+use crate::catalog::{Catalog, Command};
+use embergrid_base::{
+    resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
+    types::{Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
+};
+
+/// The most resources in one apply, and the most documents.
+pub const MAX_APPLIED_RESOURCES: usize = 1024;
+/// The most bytes of checked specs in one command. They are longer than their documents: a feature has a copy for each window.
+const MAX_CHECKED_BYTES: usize = 4 << 20;
+
+/// Resources to create or change: all of them, or none.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ChangeSet {
+    /// The resources, in dependency order.
+    pub definitions: Vec<Definition>,
+    /// Whether a resource that exists is a conflict.
+    pub create_only: bool,
+    /// The row count of each map in which added rolling features start a backfill. The job starts in the same step, so that no
+    /// failure can leave the features without one.
+    pub backfills: BTreeMap<String, u64>,
+    /// The start time of those jobs.
+    pub at: Timestamp,
+}
+
+/// One resource of a [`ChangeSet`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The kind.
+    pub kind: String,
+    /// The name.
+    pub name: String,
+    /// The JSON of the kind's `Checked`.
+    checked: String,
+    /// The digest of the access token that the resource gets if it is created, for a kind that issues tokens.
+    pub token: Option<Digest>,
+}
+
+impl Definition {
+    pub(super) fn new<K: Kind>(name: &str, checked: &K::Checked) -> Self {
+        let checked = Json::of(checked).to_string();
+        Definition { kind: K::KIND.to_owned(), name: name.to_owned(), checked, token: None }
+    }
+
+    pub(super) fn checked<K: Kind>(&self) -> Result<K::Checked> {
+        Json::parse_str(&self.checked)
+    }
+
+    /// Names the resource in an error that does not yet.
+    fn blame(&self, error: Error) -> Error {
+        let resource = format!("{} `{}`", self.kind, self.name);
+        if error.message.contains(&resource) { error } else { error.within(resource) }
+    }
+}
+
+impl ChangeSet {
+    pub(super) fn new(definitions: Vec<Definition>) -> Self {
+        ChangeSet { definitions, create_only: false, backfills: BTreeMap::new(), at: Timestamp(0) }
+    }
+
+    /// Parses and validates the resources of some documents, without a look at the catalog.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, or too much input.
+    pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
+        let bytes = sources.iter().map(|source| source.text.len()).sum();
+        check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
+        check_bound("documents", sources.len(), MAX_APPLIED_RESOURCES)?;
+        let documents = sources.iter().map(|source| Document::new(&source.place, &source.text));
+        let documents = documents.collect::<Result<Vec<_>>>()?;
+        let syntaxes: Vec<Syntax> = kinds().iter().map(|kind| kind.syntax()).collect();
+
+        let (mut found, mut checked_bytes) = (BTreeMap::new(), 0);
+        for document in &documents {
+            for declared in declarations(document, &syntaxes, target)? {
+                check_bound("resources", found.len() + 1, MAX_APPLIED_RESOURCES)?;
+                let definition = kind_named(declared.kind)?.read(&declared)?;
+                checked_bytes += definition.checked.len();
+                check_bound("bytes of expanded specs", checked_bytes, MAX_CHECKED_BYTES)?;
+                let order = (syntaxes.iter().position(|syntax| syntax.kind == declared.kind), declared.name);
+                if let Some((twice, first, offset)) =
+                    found.insert(order, (definition, document, declared.offset))
+                {
+                    return Err(declared_twice(
+                        &twice,
+                        &first.position(offset),
+                        &document.position(declared.offset),
+                    ));
+                }
+            }
+        }
+        Ok(ChangeSet::new(found.into_values().map(|(definition, ..)| definition).collect()))
+    }
+
+    /// Each definition with its kind.
+    pub fn entries(&self) -> Result<Vec<(&'static dyn ResourceKind, &Definition)>> {
+        self.definitions.iter().map(|definition| Ok((kind_named(&definition.kind)?, definition))).collect()
+    }
+
+    /// Passes `check` each action that the set needs a grant for, and stops at its first error.
+    pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
+        self.entries()?.into_iter().try_for_each(|(kind, definition)| {
+            kind.check_references(definition, check)?;
+            check(kind.to_change(catalog, &definition.name))
+        })
+    }
+
+    /// Applies the set to a copy of the catalog, which replaces it on success.
+    pub(in crate::catalog) fn apply(&self, catalog: &mut Catalog) -> Result<Vec<Outcome>> {
+        let (entries, mut next) = (self.entries()?, catalog.clone());
+        for (kind, definition @ Definition { name, .. }) in &entries {
+            check_name(kind.name(), name)?;
+            if self.create_only && kind.exists(catalog, name) {
+                return Err(Error::conflict(format!("there is a {} `{name}` already", kind.name()))
+                    .hint("`embergrid apply` changes it"));
+            }
+            kind.apply(&mut next, definition, self).map_err(|error| definition.blame(error))?;
+        }
+        for (kind, definition) in &entries {
+            kind.finish(&mut next, &definition.name).map_err(|error| definition.blame(error))?;
+        }
+        let outcomes =
+            entries.iter().map(|(kind, definition)| kind.outcome(catalog, &next, &definition.name)).collect();
+        *catalog = next;
+        Ok(outcomes)
+    }
+
+    /// Describes the effect on each resource, given the catalog before and after the set. The tokens are left to the caller.
+    pub fn report(&self, before: &Catalog, after: &Catalog, now: Timestamp) -> Result<Vec<Applied>> {
+        let report = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
+            let (old, resource) = (kind.get(before, name, now).ok(), kind.get(after, name, now)?);
+            Ok(Applied {
+                outcome: kind.outcome(before, after, name),
+                diff: diff(old.as_ref().map(|old| &old.spec), &resource.spec)?,
+                changes: kind.changes(before, after, name),
+                token: None,
+                resource,
+            })
+        };
+        self.entries()?.into_iter().map(report).collect()
+    }
+}
+
+impl Command {
+    /// The command that deletes one resource.
+    pub fn delete(kind: &str, name: &str) -> Command {
+        Command::Delete { kind: kind.to_owned(), name: name.to_owned() }
+    }
+
+    pub(super) fn apply_one<K: Kind>(name: &str, checked: &K::Checked) -> Command {
+        Command::Apply(ChangeSet::new(vec![Definition::new::<K>(name, checked)]))
+    }
+
+    /// Whether it applies or deletes a resource of a kind that is [backed up](super::KindInfo::is_backed_up).
+    pub fn changes_backed_up_resources(&self) -> bool {
+        let is_backed_up = |kind: &str| kind_named(kind).is_ok_and(|kind| kind.info().is_backed_up);
+        match self {
+            Command::Apply(set) => set.definitions.iter().any(|definition| is_backed_up(&definition.kind)),
+            Command::Delete { kind, .. } => is_backed_up(kind),
+            _ => false,
+        }
+    }
+}
+
+fn check_bound(what: &str, count: usize, max: usize) -> Result<()> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the request has more than the limit of {max} {what}"))
+        .hint("apply less at a time"))
+}
+
+fn declared_twice(Definition { kind, name, .. }: &Definition, first: &str, second: &str) -> Error {
+    Error::invalid(format!("{second}: the {kind} `{name}` is declared twice"))
+        .hint(format!("the first is at {first}"))
+}

@@ -1,0 +1,128 @@
+//! The kind `model`.
+
+use std::sync::Arc;
+
+use super::{ChangeSet, Definition, KindInfo, Need, kind::Kind};
+use crate::catalog::{
+    Action, Catalog, Command, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature,
+    change::models,
+};
+use embergrid_base::{
+    resource::{
+        SpecError,
+        model::{InputStatus, ModelSpec, ModelStatus, OutputStatus, VersionStatus, check_alias},
+    },
+    types::{Result, Timestamp},
+};
+
+impl Kind for ModelSpec {
+    const INFO: KindInfo = KindInfo {
+        owns: Some("all its versions"),
+        ..KindInfo::new("Get: `predict` or `deploy` on the model, or `monitor`. Apply and delete: `deploy`.")
+    };
+
+    type Checked = Self;
+    type Entry = Model;
+
+    fn validate(_: &str, spec: Self) -> std::result::Result<Self, SpecError> {
+        for alias in spec.aliases.keys() {
+            check_alias(alias).map_err(SpecError::at("aliases"))?;
+        }
+        Ok(spec)
+    }
+
+    fn names(catalog: &Catalog) -> Vec<&str> {
+        catalog.models().keys().map(String::as_str).collect()
+    }
+
+    fn entry<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Arc<Model>> {
+        catalog.models().get(name)
+    }
+
+    fn spec(model: &Model) -> Self {
+        ModelSpec { aliases: model.aliases().clone() }
+    }
+
+    fn status(_: &Catalog, model: &Model, _: Timestamp) -> ModelStatus {
+        let versions = model.versions().values().map(|version| version_status(model, version)).collect();
+        ModelStatus { next_version: model.next_version(), versions }
+    }
+
+    fn to_see<'a>(name: &'a str, _: Option<&'a Model>) -> Need<'a> {
+        Need::Direct(Action::DescribeModel(name))
+    }
+
+    fn to_change<'a>(name: &'a str, _: Option<&'a Model>) -> Need<'a> {
+        Need::Direct(Action::Deploy(name))
+    }
+
+    fn audit_detail(spec: &Self) -> Option<String> {
+        let aliases: Vec<String> =
+            spec.aliases.iter().map(|(alias, version)| format!("{alias} = {version}")).collect();
+        (!aliases.is_empty()).then(|| aliases.join(", "))
+    }
+
+    fn apply(catalog: &mut Catalog, spec: Self, definition: &Definition, _: &ChangeSet) -> Result<()> {
+        models::set_aliases(catalog, &definition.name, &spec.aliases)
+    }
+
+    /// Bindings follow their aliases last. One that changes in the same set must not count as having run the new version under its
+    /// old spec, or it would lose its id, and rows their scores.
+    fn finish(catalog: &mut Catalog, name: &str) -> Result<()> {
+        models::follow_aliases(catalog, name);
+        Ok(())
+    }
+
+    fn delete(catalog: &mut Catalog, name: &str) -> Result<()> {
+        models::drop(catalog, name)
+    }
+
+    fn changes(before: Option<&Model>, after: &Model) -> Vec<String> {
+        let none = Model::default();
+        let before = before.unwrap_or(&none);
+        let versions = |of: &Model, but: &Model, verb: &str| -> Vec<String> {
+            let only = of.versions().keys().filter(|version| !but.versions().contains_key(version));
+            only.map(|version| format!("version {version} was {verb}")).collect()
+        };
+        let moved = after.aliases().iter().filter(|(alias, to)| before.aliases().get(*alias) != Some(*to));
+        let moved =
+            moved.map(|(alias, to)| format!("the alias `{alias}` is version {to} from now on")).collect();
+        [versions(after, before, "deployed"), versions(before, after, "removed"), moved].concat()
+    }
+}
+
+impl Command {
+    /// The command that moves one alias, and with it the bindings that refer to the alias.
+    pub fn set_alias(model: &str, alias: &str, version: u32) -> Command {
+        Command::apply_one::<ModelSpec>(model, &ModelSpec::alias(alias, version))
+    }
+}
+
+fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
+    let input = |input: &InputSignature| InputStatus {
+        name: input.name.clone(),
+        kind: input.kind.to_string(),
+        features: input.features.clone(),
+        missing: input.missing.clone(),
+        null: match input.null {
+            NullPolicy::Reject => "reject".to_owned(),
+            NullPolicy::Nan => "nan".to_owned(),
+        },
+    };
+    let output = |output: &OutputSignature| OutputStatus {
+        name: output.name.clone(),
+        kind: output.kind.to_string(),
+        elements: output.elements.clone(),
+        standard_name: output.standard_name(&version.outputs).map(str::to_owned),
+        classes: output.classes(),
+    };
+    VersionStatus {
+        version: version.version,
+        digest: version.digest.to_string(),
+        kind: version.kind.to_string(),
+        bytes: version.bytes,
+        inputs: version.inputs.iter().map(input).collect(),
+        outputs: version.outputs.iter().map(output).collect(),
+        changes: model.changes(version),
+    }
+}

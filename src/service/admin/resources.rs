@@ -1,0 +1,155 @@
+//! Apply, get, list and delete, for all kinds of resources.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+
+use crate::{Caller, Service, access::Act, offload::offload};
+use embergrid_base::{
+    resource::{Applied, ApplyOptions, Outcome, Resource, Source},
+    types::{AccessToken, Error, Result, shown_name},
+};
+use embergrid_core::{
+    binding::admit,
+    catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
+};
+use embergrid_node::control::random_token;
+
+/// The name of an apply in the audit log.
+pub(crate) const APPLY: &str = "Admin/Apply";
+
+impl Service {
+    /// Creates or changes the resources that the documents declare: all of them, or none. Returns the result for each, in
+    /// dependency order.
+    ///
+    /// # Errors
+    /// `invalid` for an error in a document; `not_found` or `conflict` if a resource does not fit the catalog. A dry run fails alike.
+    pub async fn apply(
+        &self,
+        caller: &Caller,
+        sources: Vec<Source>,
+        options: ApplyOptions,
+    ) -> Result<Vec<Applied>> {
+        caller.check(APPLY, Action::Connect)?;
+        let ApplyOptions { dry_run, create_only, target } = options;
+        let bytes = sources.iter().map(|source| source.text.len()).sum();
+        let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await?;
+        let (set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
+        set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
+
+        let mut acts = if dry_run { Vec::new() } else { begin_acts(caller, &set)? };
+        let outcome = self.check_and_commit(caller, set, catalog, bytes, dry_run).await;
+        for act in &mut acts {
+            act.end(outcome.as_ref().err()).await;
+        }
+        outcome.map_err(|error| self.disclose(caller, error))
+    }
+
+    /// Applies an authorized set to a copy of the catalog, and then to the cluster. `bytes` is the size of its documents.
+    async fn check_and_commit(
+        &self,
+        caller: &Caller,
+        mut set: ChangeSet,
+        before: Arc<Catalog>,
+        bytes: usize,
+        dry_run: bool,
+    ) -> Result<Vec<Applied>> {
+        let tokens = issue_tokens(&mut set)?;
+        self.request_backfills(&mut set);
+        let (copy, catalog, now) = (set.clone(), before.clone(), self.grid.time_of_day());
+        let preview = offload(bytes, move || {
+            let after = admit(&catalog, &Command::Apply(copy.clone()))?;
+            Ok((copy.report(&catalog, &after, now)?, after))
+        });
+        let (mut report, after) = preview.await?;
+        self.prepare_backfills(caller, &mut set, &before, &after).await?;
+        if dry_run || report.is_empty() {
+            return Ok(report);
+        }
+        let Response::Applied(outcomes) = self.grid.change_resources(Command::Apply(set)).await? else {
+            return Err(Error::internal("unexpected kind of reply to an apply"));
+        };
+        // The leader's outcomes count: another change may have come first.
+        for ((applied, outcome), token) in report.iter_mut().zip(outcomes).zip(tokens) {
+            applied.outcome = outcome;
+            applied.token = token.filter(|_| outcome == Outcome::Created);
+            if outcome == Outcome::Unchanged {
+                (applied.diff, applied.changes) = (Vec::new(), Vec::new());
+            }
+        }
+        Ok(report)
+    }
+
+    /// One resource.
+    pub fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
+        let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
+        caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
+        kind.get(&catalog, name, self.grid.time_of_day())
+    }
+
+    /// The resources that the caller may see, of one kind or of all, in dependency order and then by name.
+    pub fn list_resources(&self, caller: &Caller, kind: Option<&str>) -> Result<Vec<Resource>> {
+        let only = kind.map(kind_named).transpose()?;
+        caller.check("Admin/List", only.map_or(Action::Connect, |kind| kind.info().to_list))?;
+        let (catalog, now) = (self.grid.catalog(), self.grid.time_of_day());
+        let mut resources = Vec::new();
+        for kind in only.as_ref().map_or(kinds(), std::slice::from_ref) {
+            for name in kind.names(&catalog) {
+                if caller.may(kind.to_see(&catalog, name).action()) {
+                    resources.push(kind.get(&catalog, name, now)?);
+                }
+            }
+        }
+        Ok(resources)
+    }
+
+    /// Deletes a resource with the data that it owns, such as the rows of a map.
+    ///
+    /// # Errors
+    /// `conflict` while another resource refers to it.
+    pub async fn delete_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<()> {
+        let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
+        caller.check_need("Admin/Delete", kind.to_change(&catalog, name))?;
+        let act = caller.act("Admin/Delete", &subject(kind, name));
+        let work = async {
+            // The grant may depend on the stored resource, so one that this node does not know must not reach the leader.
+            kind.get(&catalog, name, self.grid.time_of_day())?;
+            self.grid.change_resources(Command::delete(kind.name(), name)).await.map(drop)
+        };
+        self.perform(act, work.boxed()).await
+    }
+}
+
+impl Caller {
+    fn check_need(&self, call: &'static str, need: Need<'_>) -> Result<()> {
+        match need {
+            Need::Direct(action) => self.check(call, action),
+            Need::Indirect(action) => self.check_indirect(call, action),
+        }
+    }
+}
+
+/// A resource as the audit log names it.
+fn subject(kind: &dyn ResourceKind, name: &str) -> String {
+    format!("{} {}", kind.name(), shown_name(name))
+}
+
+/// One act for each resource.
+fn begin_acts(caller: &Caller, set: &ChangeSet) -> Result<Vec<Act>> {
+    let acts = set.entries()?.into_iter().map(|(kind, definition)| {
+        let detail = kind.audit_detail(definition).map(|detail| format!(": {detail}")).unwrap_or_default();
+        caller.act(APPLY, &(subject(kind, &definition.name) + &detail))
+    });
+    Ok(acts.collect())
+}
+
+/// Draws a token for each definition whose kind issues them. The set gets only their digests.
+fn issue_tokens(set: &mut ChangeSet) -> Result<Vec<Option<AccessToken>>> {
+    let mut tokens = Vec::new();
+    for definition in &mut set.definitions {
+        let token = kind_named(&definition.kind)?.info().issues_token.then(random_token).transpose()?;
+        definition.token = token.as_ref().map(AccessToken::digest);
+        tokens.push(token);
+    }
+    Ok(tokens)
+}

@@ -1,0 +1,54 @@
+//! `apply`, `get` and `delete`.
+
+use std::{fs, io::Write, process::Stdio};
+
+use serde_json::{Value, json};
+
+use crate::process::{Ended, Node, embergrid, run};
+
+const MORE: &str =
+    "[model.breast-cancer]\naliases = { champion = 1 }\n\n[map.cache]\nkind = 'plain'\nttl = '1h'\n";
+
+fn outcomes(ended: &Ended) -> Value {
+    ended.json()["applied"].as_array().unwrap().iter().map(|applied| applied["outcome"].clone()).collect()
+}
+
+#[test]
+fn a_directory_is_applied_printed_and_applied_again() {
+    let (directory, node) = (tempfile::tempdir().unwrap(), Node::start(&[]));
+    let text = |arguments: &[&str]| run(&[&["--addr", node.address.as_str()], arguments].concat()).stdout;
+    for file in ["screening.binding.toml", "screening.schema.toml"] {
+        fs::copy(format!("{}/cluster/{file}", env!("CARGO_MANIFEST_DIR")), directory.path().join(file))
+            .unwrap();
+    }
+    fs::write(directory.path().join("more.toml"), MORE).unwrap();
+    let apply = ["apply", "-f", directory.path().to_str().unwrap(), "--dry-run"];
+
+    for arguments in [&apply[..], &apply[..3]] {
+        assert!(node.run(arguments).refusal(1)["hint"].as_str().unwrap().contains("model deploy"));
+    }
+    node.run(&["model", "deploy", "breast-cancer", "models/breast-cancer/1"]).json();
+    for arguments in [&apply[..], &apply[..3]] {
+        assert_eq!(node.run(&["get", "map"]).json(), json!({ "resources": [] }));
+        assert_eq!(outcomes(&node.run(arguments)), json!(["created", "created", "changed", "created"]));
+    }
+
+    let mut piped = embergrid(&["--json", "--addr", &node.address, "apply", "-f", "-"]);
+    let mut piped = piped.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    piped.stdin.take().unwrap().write_all(text(&["get"]).as_bytes()).unwrap();
+    assert_eq!(outcomes(&piped.wait_with_output().unwrap().into()), Value::from(vec!["unchanged"; 4]));
+
+    fs::write(directory.path().join("more.toml"), MORE.replace("1h", "2h")).unwrap();
+    let diff = text(&apply);
+    assert!(
+        diff.starts_with("map cache: changed\n  - ttl = \"1h\"\n  + ttl = \"2h\"\n  `ttl` is 2h"),
+        "{diff}"
+    );
+    assert_eq!(node.run(&["get", "map", "cache"]).json()["spec"]["ttl"], "1h");
+
+    let unasked = node.run(&["delete", "map", "cache"]).refusal(2);
+    assert_eq!(unasked["message"], "this deletes the map cache with all its rows: nothing was done");
+    assert_eq!(node.run(&["delete", "map", "screening", "--yes"]).refusal(1)["class"], "conflict");
+    node.run(&["delete", "map", "cache", "--yes"]).json();
+    assert_eq!(node.run(&["get", "map", "cache"]).refusal(1)["class"], "not_found");
+}
