@@ -14,7 +14,7 @@ from ._async_grid import AsyncGrid, connect_async
 from ._async_map import AsyncMap
 from ._grid import Grid, connect, local
 from ._map import Map
-from ._results import Defined, Deployed, Event, Put, Rows, StoredRow, Updated
+from ._results import Applied, Defined, Deployed, Event, Put, Rows, StoredRow, Updated
 from ._subscription import AsyncSubscription, Subscription
 from .errors import (
     ConflictError,
@@ -34,6 +34,7 @@ from .errors import (
 
 __version__ = _version("embergrid")
 __all__ = [
+    "Applied",
     "AsyncGrid",
     "AsyncMap",
     "AsyncSubscription",

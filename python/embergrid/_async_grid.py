@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import re
 import warnings
 from collections.abc import Mapping, Sequence
@@ -10,11 +11,12 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
-from . import _native, _schema, _settings, _toml
+from . import _native, _schema, _settings
 from ._async_map import AsyncMap
 from ._frames import NumpyFrame, listed, wrap
 from ._model import ModelVersion
-from ._results import Defined, Deployed
+from ._resources import Declared, Resource, documents, to_json
+from ._results import Applied, Defined, Deployed
 from ._session import AsyncioSession, Session
 from ._settings import Address, File
 from ._values import MILLISECOND, Seconds, Zone, duration
@@ -111,41 +113,44 @@ class AsyncGrid:
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
         scores, present = version.scores(score), await self._describe(name)
-        owner = _owner(name, present["bindings"] if present else [], version.name, {*scores})
+        bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
+        owner = _owner(name, bindings, version.name, {*scores})
         binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
         wanted = {column: each.selector for column, each in scores.items()}
         # A column keeps its class unless the caller names another.
         outputs = held | wanted if isinstance(score, Mapping) else wanted | held
-        definition = _toml.document(
-            name=binding,
-            map=name,
-            model=model if "@" in model else version.pinned,
-            deadline_ms=None if deadline is None else duration("deadline", deadline) // MILLISECOND,
-            on_deadline="store_unscored" if present and present["rolling"] else None,
-            features={key: "__key"} if key in version.features else None,
-            outputs=outputs,
-        )
+        definition = {
+            "name": binding,
+            "map": name,
+            "model": model if "@" in model else version.pinned,
+            "deadline_ms": None if deadline is None else duration("deadline", deadline) // MILLISECOND,
+            "on_deadline": "store_unscored" if present and "rolling" in present["spec"] else None,
+            "features": {key: "__key"} if key in version.features else None,
+            "outputs": outputs,
+        }
         rows = wrap(sample)
         features = await version.feature_kinds(session, _schema.feature_columns(version, rows, present))
         if schema := _schema.plan(name, key, rows, features, scores, present):
-            await session.run(client.create_map(name, schema))
-        if (unscored := await session.run(client.apply_binding(definition))) and not owner:
+            await session.run(client.create_map(name, to_json(schema)))
+        if (unscored := await session.run(client.apply_binding(to_json(definition)))) and not owner:
             command = f"embergrid job score {name} --binding {binding} --addr {self.address}"
             warnings.warn(f"{unscored:,} stored rows lack the score: put them again, or run `{command}`", stacklevel=2)
         await session.open(name)
         return scored
 
-    async def _describe(self, name: str) -> _native.MapInfo | None:
+    async def _describe(self, name: str) -> Resource | None:
         try:
-            return await self._session.run((await self._session.open(name)).refresh())
+            # Refuses a plain map.
+            await self._session.open(name)
+            return await self.get("map", name)
         except NotFoundError:
             return None
 
     async def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> AsyncMap:
         """See `Grid.create_map`."""
         client = await self._session.client()
-        defined = Defined(*await self._session.run(client.create_map(name, _toml.document(map=name, **schema))))
-        if defined.outcome == "altered":
+        defined = Defined(*await self._session.run(client.create_map(name, to_json(schema))))
+        if defined.outcome == "changed":
             warnings.warn("\n  ".join([f"altered the map `{name}`", *defined.changes]), stacklevel=2)
         opened = await self.map(name, timezone=timezone)
         opened.defined = defined
@@ -164,6 +169,25 @@ class AsyncGrid:
         """See `Grid.drop_map`."""
         await self._session.run((await self._session.client()).drop_map(name))
         self._session.maps.pop(name, None)
+
+    async def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
+        """See `Grid.apply`."""
+        applied = await self._session.run((await self._session.client()).apply(documents(resources), dry_run))
+        return [Applied(**each) for each in json.loads(applied)]
+
+    async def get(self, kind: str, name: str) -> Resource:
+        """See `Grid.get`."""
+        return json.loads(await self._session.run((await self._session.client()).resource(kind, name)))
+
+    async def resources(self, kind: str | None = None) -> list[Resource]:
+        """See `Grid.resources`."""
+        return json.loads(await self._session.run((await self._session.client()).resources(kind)))
+
+    async def delete(self, kind: str, name: str) -> None:
+        """See `Grid.delete`."""
+        await self._session.run((await self._session.client()).delete(kind, name))
+        if kind == "map":
+            self._session.maps.pop(name, None)
 
     async def close(self) -> None:
         """See `Grid.close`."""

@@ -9,7 +9,8 @@ from . import _settings
 from ._async_grid import AsyncGrid
 from ._map import Map
 from ._node import LocalNode
-from ._results import Deployed
+from ._resources import Declared, Resource
+from ._results import Applied, Deployed
 from ._session import BlockingSession, complete
 from ._settings import Address, File, Settings
 from ._values import Seconds, Zone, duration
@@ -200,7 +201,7 @@ class Grid:
 
         Rolling features that the map has and the arguments lack are retired: new rows have null there. `ttl` and
         `max_idle`, and `lateness` and `keep` of `rolling`, become what the arguments say, or their defaults. The map's
-        `defined` tells whether it was created, altered or unchanged. An alteration also comes as a warning, which says
+        `defined` tells whether it was created, changed or unchanged. An alteration also comes as a warning, which says
         what holds for stored rows and windows.
 
         Example::
@@ -227,6 +228,45 @@ class Grid:
     def drop_map(self, name: str) -> None:
         """Drops a map with its rows and its bindings, without asking."""
         complete(self._grid.drop_map(name))
+
+    def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
+        """Creates or changes resources: all of them, or none. Those that are left out stay, and no data is dropped.
+
+        Args:
+            resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
+                the path of a file, or of a directory of `*.toml` files.
+            dry_run: Checks everything and reports the outcomes, but changes nothing.
+
+        Returns:
+            The result for each resource, in the order of their dependencies.
+
+        Raises:
+            InvalidError: A spec has an error. The message names the resource, and the line of a file.
+            NotFoundError: A spec refers to a resource that does not exist, or to a model that is not deployed.
+            ConflictError: A resource cannot be changed in this way.
+
+        Example::
+
+            grid.apply({"model": {"fraud": {"aliases": {"champion": 2}}}, "user": {"app": {"grants": ["write:pay*"]}}})
+        """
+        return complete(self._grid.apply(resources, dry_run=dry_run))
+
+    def get(self, kind: str, name: str) -> Resource:
+        """A resource as a dict of `kind`, `name`, `spec` and `status`. Raises `NotFoundError` if there is none.
+
+        Example::
+
+            grid.get("binding", "fraud")["status"]["model_version"]
+        """
+        return complete(self._grid.get(kind, name))
+
+    def resources(self, kind: str | None = None) -> list[Resource]:
+        """The resources that the caller may see, of one kind or of all."""
+        return complete(self._grid.resources(kind))
+
+    def delete(self, kind: str, name: str) -> None:
+        """Deletes a resource with its data, without asking. Raises `ConflictError` while another one refers to it."""
+        complete(self._grid.delete(kind, name))
 
     def close(self) -> None:
         """Closes the connections once calls and subscriptions have ended, and stops the node of `local`."""

@@ -1,7 +1,7 @@
 """Results of calls."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 import pandas as pd
@@ -59,10 +59,28 @@ class Updated:
 
 
 @dataclass(slots=True)
+class Applied:
+    """The result of `apply` for one resource.
+
+    Attributes:
+        resource: Its `kind`, `name`, `spec` and `status` after the change.
+        diff: One line for each value of the spec that was removed (`-`) or added (`+`).
+        changes: One sentence for each consequence, such as the effect on stored rows.
+        token: The access token of a user that was created. It cannot be read later.
+    """
+
+    resource: dict[str, Any]
+    outcome: Literal["created", "changed", "unchanged"]
+    diff: list[str]
+    changes: list[str]
+    token: str | None = field(default=None, repr=False)
+
+
+@dataclass(slots=True)
 class Defined:
     """What `create_map` did. Each of the `changes` names an alteration, and what holds for stored rows and windows."""
 
-    outcome: Literal["created", "altered", "unchanged"]
+    outcome: Literal["created", "changed", "unchanged"]
     changes: list[str]
 
 

@@ -6,16 +6,16 @@ from typing import Any
 
 import pyarrow as pa
 
-from . import _native, _toml
 from ._columns import Column, TypedColumn
 from ._frames import Frame, listed
 from ._model import ModelVersion, Score
+from ._resources import Resource
 from .errors import ConflictError, InvalidError
 
 
-def feature_columns(model: ModelVersion, sample: Frame, present: _native.MapInfo | None) -> list[Column]:
+def feature_columns(model: ModelVersion, sample: Frame, present: Resource | None) -> list[Column]:
     """The model's features: as the map has them, else as the sample does."""
-    kinds = {column["name"]: column["type"] for column in (present["columns"] if present else [])}
+    kinds = _column_types(present)
     return [
         TypedColumn(name, pa.nulls(0), kinds[name]) if name in kinds else sample.column(name, "feature")
         for name in model.features
@@ -28,34 +28,32 @@ def plan(
     sample: Frame,
     features: dict[str, str],
     scores: dict[str, Score],
-    present: _native.MapInfo | None,
-) -> str | None:
-    """The text of the schema file; None if the `present` map lacks nothing. `features` has their types."""
-    if present and present["key"] != key:
-        raise ConflictError(f"the key of the map `{name}` is `{present['key']}`, not `{key}`")
-    key_type = present["key_type"] if present else _key_type(sample, key)
-    columns = {column["name"]: column for column in (present["columns"] if present else [])}
-    known = len(columns)
-    for column in [*sample.data_names, *features]:
-        if column != key and column not in columns:
-            columns[column] = _data_column(column, sample, features)
-    if taken := [score for score in scores if score == key or (score in columns and not columns[score]["is_score"])]:
+    present: Resource | None,
+) -> dict[str, Any] | None:
+    """The spec of the map; None if the `present` map lacks nothing. `features` has their types."""
+    spec = present["spec"] if present else {"key": {"name": key, "type": _key_type(sample, key)}}
+    if spec["key"]["name"] != key:
+        raise ConflictError(f"the key of the map `{name}` is `{spec['key']['name']}`, not `{key}`")
+    known, known_scores = {key, *_column_types(present)}, {score["name"] for score in spec.get("scores", [])}
+    added = [column for column in dict.fromkeys([*sample.data_names, *features]) if column not in known]
+    new_columns = [_data_column(column, sample, features) for column in added]
+    new_scores = {column: score for column, score in scores.items() if column not in known_scores}
+    if taken := [column for column in new_scores if column in known or column in added]:
         hint = 'drop or rename the column, or give the score another name: score="risk"'
         raise InvalidError(f"{listed(taken)} names both a column and a score", hint)
-    for column, score in scores.items():
-        columns.setdefault(column, {"name": column, "type": score.kind, "is_score": True})
-    if len(columns) == known:
+    if not new_columns and not new_scores:
         return None
-    declared = [column | {"is_rolling": None} for column in columns.values() if not column.get("is_rolling")]
-    document = _toml.document(
-        map=name,
-        key={"name": key, "type": key_type, "affinity": present["affinity"] if present else None},
-        ttl=f"{present['ttl_ms']}ms" if present and present["ttl_ms"] else None,
-        max_idle=f"{present['max_idle_ms']}ms" if present and present["max_idle_ms"] else None,
-        columns=[column | {"is_score": None} for column in declared if not column["is_score"]],
-        scores=[{"name": column["name"], "type": column["type"]} for column in declared if column["is_score"]],
-    )
-    return f"{document}\n{present['rolling']}" if present and present["rolling"] else document
+    return spec | {
+        "columns": spec.get("columns", []) + new_columns,
+        "scores": spec.get("scores", []) + [{"name": column, "type": each.kind} for column, each in new_scores.items()],
+    }
+
+
+def _column_types(present: Resource | None) -> dict[str, str]:
+    if not present:
+        return {}
+    declared = present["spec"].get("columns", []) + present["spec"].get("scores", [])
+    return {column["name"]: column["type"] for column in declared} | present["status"]["rolling_columns"]
 
 
 def _key_type(sample: Frame, key: str) -> str:
@@ -72,4 +70,4 @@ def _data_column(name: str, sample: Frame, features: dict[str, str]) -> dict[str
         hint = "take a sample in which it has a value, or give it a type with `astype`"
         raise InvalidError(f"the column `{name}` has neither a type nor a value in the sample", hint)
     # Whether a feature may be null is for the model's manifest to say, version by version.
-    return {"name": name, "type": kind, "nullable": True, "is_score": False}
+    return {"name": name, "type": kind, "nullable": True}

@@ -1,8 +1,12 @@
-//! The client: maps, models and bindings.
+//! The client: resources, and the shorthands for maps, models and bindings.
 
 use std::time::Duration;
 
-use embergrid_base::{row::Column, types::SchemaId};
+use embergrid_base::{
+    resource::{ApplyOptions, Json, Source},
+    row::Column,
+    types::SchemaId,
+};
 use embergrid_client::{Deployment, Error, Kind, Options, Output, Result, Scalar, Schema, Tls, Values};
 use pyo3::prelude::*;
 
@@ -65,6 +69,33 @@ impl Client {
         })
     }
 
+    /// Takes the name and the text of each document, and gives JSON.
+    fn apply(&self, documents: Vec<(String, String)>, dry_run: bool) -> Call {
+        let client = self.0.clone();
+        let sources = Vec::from_iter(documents.into_iter().map(|(place, text)| Source { place, text }));
+        let options = ApplyOptions { dry_run, ..ApplyOptions::default() };
+        Call::new(async move { client.apply(&sources, &options).await.map(|all| Json::of(&all).to_string()) })
+    }
+
+    /// Gives JSON.
+    fn resource(&self, kind: String, name: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.resource(&kind, &name).await.map(|one| Json::of(&one).to_string()) })
+    }
+
+    /// Gives JSON.
+    fn resources(&self, kind: Option<String>) -> Call {
+        let client = self.0.clone();
+        Call::new(
+            async move { client.resources(kind.as_deref()).await.map(|all| Json::of(&all).to_string()) },
+        )
+    }
+
+    fn delete(&self, kind: String, name: String) -> Call {
+        let client = self.0.clone();
+        Call::new(async move { client.delete(&kind, &name).await })
+    }
+
     fn maps(&self) -> Call {
         let client = self.0.clone();
         Call::new(async move { Ok(Vec::from_iter(client.maps().await?.into_iter().map(|map| map.name))) })
@@ -73,8 +104,8 @@ impl Client {
     fn create_map(&self, name: String, schema: String) -> Call {
         let client = self.0.clone();
         Call::new(async move {
-            let defined = client.create_map(&name, Some(&schema)).await?;
-            Ok((defined.outcome.name(), defined.changes))
+            let applied = client.create_map(&name, Some(&schema)).await?;
+            Ok((applied.outcome.name(), applied.changes))
         })
     }
 
@@ -96,7 +127,9 @@ impl Client {
 
     fn bindings(&self) -> Call {
         let client = self.0.clone();
-        Call::new(async move { Ok(Vec::from_iter(client.bindings().await?.iter().map(BindingInfo::new))) })
+        Call::new(
+            async move { Ok(Vec::from_iter(client.bindings().await?.into_iter().map(BindingInfo::from))) },
+        )
     }
 
     fn model(&self, name: String) -> Call {

@@ -1,42 +1,45 @@
-//! Descriptions of maps and models, which in Python are dicts.
+//! The views of maps, models and bindings that the package needs to encode rows and to name scores. In Python they are dicts.
 
 use std::collections::{BTreeMap, HashMap};
 
-use embergrid_base::types::label_words;
-use embergrid_client::{Binding, Description, KeyKind, Kind, Result, wire::v1};
+use embergrid_base::{
+    resource::{
+        Resource,
+        binding::{BindingSpec, BindingStatus},
+        model::{ModelSpec, ModelStatus, OutputStatus},
+    },
+    types::label_words,
+};
+use embergrid_client::{Description, KeyKind, Kind, Result};
 use pyo3::prelude::*;
 
 #[derive(IntoPyObject)]
 pub(crate) struct MapInfo {
     key: Option<String>,
-    key_type: String,
     affinity: Option<String>,
-    /// The `[rolling]` section of its schema file.
-    rolling: Option<String>,
-    ttl_ms: Option<u64>,
-    max_idle_ms: Option<u64>,
     columns: Vec<ColumnInfo>,
     /// The columns that clients write and models read.
     model_inputs: Vec<String>,
-    bindings: Vec<BindingInfo>,
 }
 
 #[derive(IntoPyObject)]
 pub(crate) struct BindingInfo {
     name: String,
+    map: String,
     model: String,
     model_version: u32,
     /// The model output of each score column.
     outputs: BTreeMap<String, String>,
 }
 
-impl BindingInfo {
-    pub(crate) fn new(binding: &Binding) -> Self {
+impl From<Resource<BindingSpec, BindingStatus>> for BindingInfo {
+    fn from(binding: Resource<BindingSpec, BindingStatus>) -> Self {
         BindingInfo {
-            name: binding.name.clone(),
-            model: binding.model.clone(),
-            model_version: binding.model_version,
-            outputs: binding.outputs.clone(),
+            name: binding.name,
+            map: binding.spec.map,
+            model: binding.spec.model.name,
+            model_version: binding.status.model_version,
+            outputs: binding.status.outputs,
         }
     }
 }
@@ -44,42 +47,25 @@ impl BindingInfo {
 #[derive(IntoPyObject)]
 struct ColumnInfo {
     name: String,
-    #[pyo3(item("type"))]
-    kind: String,
-    nullable: bool,
-    min: Option<f64>,
-    max: Option<f64>,
     is_score: bool,
-    is_rolling: bool,
 }
 
 impl MapInfo {
     pub(crate) fn new(map: &Description) -> Result<Self> {
         let schema = map.require_schema()?;
-        let columns = schema.columns().iter().map(|column| ColumnInfo {
-            name: column.name.clone(),
-            kind: column.kind.to_string(),
-            nullable: column.nullable,
-            min: column.min,
-            max: column.max,
-            is_score: column.is_score,
-            is_rolling: column.is_rolling,
-        });
-        let bindings = map.bindings.iter().map(|binding| BindingInfo::new(binding));
+        let columns = schema
+            .columns()
+            .iter()
+            .map(|column| ColumnInfo { name: column.name.clone(), is_score: column.is_score });
         Ok(MapInfo {
             key: map.key_name.clone(),
-            key_type: key_kind(map).to_string(),
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
-            rolling: map.rolling.clone(),
-            ttl_ms: map.expiry.ttl_ms,
-            max_idle_ms: map.expiry.max_idle_ms,
             columns: columns.collect(),
             model_inputs: map
                 .model_inputs
                 .iter()
                 .filter_map(|at| Some(schema.columns().get(*at)?.name.clone()))
                 .collect(),
-            bindings: bindings.collect(),
         })
     }
 }
@@ -96,7 +82,7 @@ pub(crate) fn key_kind(map: &Description) -> Kind {
 #[derive(IntoPyObject)]
 pub(crate) struct ModelInfo {
     versions: HashMap<u32, VersionInfo>,
-    aliases: HashMap<String, u32>,
+    aliases: BTreeMap<String, u32>,
     next_version: u32,
 }
 
@@ -122,9 +108,10 @@ struct OutputInfo {
     width: usize,
 }
 
-impl From<v1::OutputDescription> for OutputInfo {
-    fn from(output: v1::OutputDescription) -> Self {
-        let (width, is_classifier) = (output.elements.len(), output.standard_name() == "probabilities");
+impl From<OutputStatus> for OutputInfo {
+    fn from(output: OutputStatus) -> Self {
+        let (width, is_classifier) =
+            (output.elements.len(), output.standard_name.as_deref() == Some("probabilities"));
         let is_position = |(at, label): (usize, &String)| *label == at.to_string();
         let has_labels = !output.classes.is_empty() || !output.elements.iter().enumerate().all(is_position);
         let labels = if is_classifier { output.classes } else { output.elements };
@@ -136,7 +123,7 @@ impl From<v1::OutputDescription> for OutputInfo {
         };
         OutputInfo {
             name: output.name,
-            kind: output.r#type,
+            kind: output.kind,
             is_classifier,
             words: label_words(&labels),
             selectors: labels.iter().map(selector).collect(),
@@ -146,13 +133,17 @@ impl From<v1::OutputDescription> for OutputInfo {
     }
 }
 
-impl From<v1::ModelDescription> for ModelInfo {
-    fn from(model: v1::ModelDescription) -> Self {
-        let versions = model.versions.into_iter().map(|version| {
-            let inputs = version.inputs.into_iter().map(|input| (input.r#type, input.features));
+impl From<Resource<ModelSpec, ModelStatus>> for ModelInfo {
+    fn from(model: Resource<ModelSpec, ModelStatus>) -> Self {
+        let versions = model.status.versions.into_iter().map(|version| {
+            let inputs = version.inputs.into_iter().map(|input| (input.kind, input.features));
             let outputs = version.outputs.into_iter().map(OutputInfo::from);
             (version.version, VersionInfo { inputs: inputs.collect(), outputs: outputs.collect() })
         });
-        ModelInfo { versions: versions.collect(), aliases: model.aliases, next_version: model.next_version }
+        ModelInfo {
+            versions: versions.collect(),
+            aliases: model.spec.aliases,
+            next_version: model.status.next_version,
+        }
     }
 }

@@ -104,20 +104,14 @@ def test_a_binding_from_a_file_is_not_taken_over_for_some_of_its_columns(grid, n
 
 
 @pytest.mark.parametrize("target", [X.x, np.c_[X.x, -X.x]], ids=["one target", "two targets"])
-def test_binding_a_regressor_again_changes_nothing(grid, name, promote, bind, monkeypatch, target):
-    document, written = embergrid._toml.document, []
-
-    def recording(**entries):
-        written.append(entries.get("outputs"))
-        return document(**entries)
-
+def test_binding_a_regressor_again_changes_nothing(grid, name, promote, bind, target):
     promote(Ridge().fit(X, target))
-    monkeypatch.setattr(embergrid._toml, "document", recording)
     bind()
+    (binding,) = grid.get("map", name)["status"]["bindings"]
+    first = grid.get("binding", binding)
     bind()
-    first, second = filter(None, written)
-    reported = requests.get(f"http://{grid.address}/v1/maps/{name}").json()["bindings"][0]["outputs"]
-    assert first == second == reported
+    assert grid.get("binding", binding) == first
+    assert first["spec"]["outputs"] == first["status"]["outputs"]
 
 
 def test_lightgbm_lists_go_to_the_columns_of_the_frame(grid, name):

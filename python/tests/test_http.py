@@ -114,13 +114,13 @@ def test_from_files_to_scores(address):
     files = [("file", (str(path.relative_to(folder)), path.read_bytes())) for path in folder.rglob("*.*")]
     call("POST", f"{model}/versions", 400, files=files + files)
     assert call("POST", f"{model}/versions", files=files)["version"] == 1
-    assert call("PUT", f"{model}/aliases/champion", json={"version": 1})["aliases"] == {"champion": 1}
+    assert call("PUT", f"{model}/aliases/champion", json={"version": 1})["diff"] == ["+ aliases.champion = 1"]
     call("PUT", url, data=(ROOT / "cluster/screening.schema.toml").read_bytes())
     binding = {"model": "breast-cancer@champion", "outputs": {"malignant": "probabilities.malignant"}}
     call("PUT", f"{url}/bindings/b", 400, json={**binding, "map": "other"})
     call("PUT", f"{url}/bindings/b", json={**binding, "deadline_ms": 60_000})
 
-    features = call("GET", model)["versions"][0]["inputs"][0]["features"]
+    features = call("GET", model)["status"]["versions"][0]["inputs"][0]["features"]
     lines = csv.DictReader((folder.parent / "data.csv").read_text().splitlines())
     rows = [{**line, **{name: float(line[name]) for name in features}} for line in lines]
     stored = [row["scores"][0]["values"]["malignant"] for row in call("POST", f"{url}/rows", json=rows)["rows"]]

@@ -124,11 +124,12 @@ def test_python_and_http_say_when_they_alter_a_map(grid, address, name):
     for outcome in ["created", "unchanged"]:
         assert grid.create_map(name, **schema, rolling=rolling).defined == embergrid.Defined(outcome, [])
     with pytest.warns(UserWarning, match="`keep` is 1000, was 64"):
-        assert grid.create_map(name, **schema, rolling=rolling | {"keep": 1000}).defined.outcome == "altered"
+        assert grid.create_map(name, **schema, rolling=rolling | {"keep": 1000}).defined.outcome == "changed"
 
     url = f"http://{address}/v1/maps/{name}"
     answer = requests.put(url, json=schema | {"ttl": "1d", "rolling": rolling | {"keep": 1000}}).json()
-    assert (answer["outcome"], answer["keep"], answer["ttl_ms"]) == ("altered", 1000, 86_400_000)
+    spec = answer["resource"]["spec"]
+    assert (answer["outcome"], spec["rolling"]["keep"], spec["ttl"]) == ("changed", 1000, "1d")
     assert answer["changes"] == ["`ttl` is 1d, was none: stored rows get it only when they are put again"]
     texts = [{"name": f"first_{at}", "agg": "first", "of": "who", "over": "1d"} for at in range(2)]
     assert "`keep`" in requests.put(url, json=schema | {"rolling": rolling | {"keep": 100_000, "features": texts}}).text

@@ -10,9 +10,9 @@ import numpy as np
 import pandas as pd
 from onnx import numpy_helper
 
-from .. import _toml
 from .._frames import listed
 from .._labels import canonical_label
+from .._resources import to_json
 from ..errors import InvalidError
 from .sample import Golden
 
@@ -83,15 +83,18 @@ class Package:
         return replace(self, output=replace(self.output, labels=labels))
 
     def manifest(self, name: str, version: int, atol: float) -> str:
-        return _toml.document(
-            name=name,
-            version=version,
-            file=FILES[self.kind],
-            kind=self.kind,
-            inputs=[each.manifest() for each in self.inputs],
-            outputs=[{"name": self.output.name, "labels": self.output.labels}],
-            golden={"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
-            training={"library": self.library},
+        return to_json(
+            {
+                "format": 1,
+                "name": name,
+                "version": version,
+                "file": FILES[self.kind],
+                "kind": self.kind,
+                "inputs": [each.manifest() for each in self.inputs],
+                "outputs": [{"name": self.output.name, "labels": self.output.labels}],
+                "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
+                "training": {"library": self.library},
+            }
         )
 
     def expected(self) -> Any:

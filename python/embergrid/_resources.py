@@ -1,0 +1,39 @@
+"""The documents that `apply` sends."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from .errors import InvalidError
+
+#: `kind`, `name`, `spec` and `status`.
+Resource = dict[str, Any]
+Declared = str | os.PathLike[str] | Mapping[str, Any] | Sequence[Mapping[str, Any]]
+
+
+def to_json(value: Any) -> str:
+    """The node treats an entry that is None as left out."""
+    return json.dumps(value, default=_as_dict)
+
+
+def _as_dict(value: Any) -> dict[str, Any]:
+    if isinstance(value, Mapping):
+        return dict(value)
+    raise TypeError(f"a {type(value).__name__} has no JSON form")
+
+
+def documents(declared: Declared) -> list[tuple[str, str]]:
+    """The name and the text of each document."""
+    if isinstance(declared, Mapping):
+        return [("resources", to_json(declared))]
+    if not isinstance(declared, str | os.PathLike):
+        return [("resources", to_json({"resources": list(declared)}))]
+    path = Path(declared)
+    files = sorted(file for file in path.glob("*.toml") if not file.is_dir()) if path.is_dir() else [path]
+    if not files:
+        raise InvalidError(f"the directory `{path}` has no file `*.toml`")
+    return [(str(file), file.read_text(encoding="utf-8")) for file in files]

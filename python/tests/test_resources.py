@@ -1,0 +1,38 @@
+"""Apply, get, list and delete."""
+
+import asyncio
+
+import pytest
+
+import embergrid
+
+SPEC = {"key": {"name": "id", "type": "i64"}, "columns": [{"name": "x", "type": "f64"}]}
+
+
+def test_a_resource_from_its_creation_to_its_deletion(grid, name):
+    assert grid.apply({"map": {name: SPEC}}, dry_run=True)[0].outcome == "created"
+    with pytest.raises(embergrid.NotFoundError):
+        grid.get("map", name)
+    (created,) = grid.apply({"map": {name: SPEC}})
+    assert (created.outcome, created.token) == ("created", None)
+    assert created.resource == grid.get("map", name)
+    assert created.resource in grid.resources("map")
+    assert [each.outcome for each in grid.apply([created.resource])] == ["unchanged"]
+
+    (changed,) = grid.apply({"map": {name: SPEC | {"ttl": "1d", "max_idle": None}}})
+    assert (changed.outcome, changed.diff) == ("changed", ['+ ttl = "1d"'])
+    grid.delete("map", name)
+    assert name not in grid.maps()
+
+
+def test_a_directory_is_applied_whole_or_not_at_all(address, name, tmp_path):
+    async def scenario():
+        async with await embergrid.connect_async(address, timeout=120) as grid:
+            (tmp_path / "a.toml").write_text(f"[map.{name}]\nkind = 'plain'\n")
+            (tmp_path / "b.toml").write_text(f"[map.{name}-b]\nkind = 'plain'\nttll = '1d'\n")
+            with pytest.raises(embergrid.InvalidError, match="b.toml:3"):
+                await grid.apply(tmp_path)
+            assert [each.outcome for each in await grid.apply(tmp_path / "a.toml")] == ["created"]
+            await grid.delete("map", name)
+
+    asyncio.run(scenario())
