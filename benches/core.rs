@@ -216,6 +216,7 @@ fn catalog() -> Catalog {
         version: 1,
         digest: Digest::of(b""),
         kind: ModelKind::Onnx,
+        backend: None,
         bytes: 0,
         inputs: vec![input],
         outputs: vec![OutputSignature::new("p", ElementKind::F32, OutputRole::Prediction, vec!["0".into()])],

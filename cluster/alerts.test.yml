@@ -135,7 +135,7 @@ tests:
           - exp_labels: { job: grid, instance: a, severity: critical }
             exp_annotations:
               summary: a cannot load a model
-              description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+              description: Writes that wait for its scores are refused. `embergrid cluster status` names it, and `embergrid model show` says why.
 
   - name: the audit log cannot be written
     interval: 15s

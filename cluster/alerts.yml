@@ -79,7 +79,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot load a model"
-          description: Writes that wait for its scores are refused. `embergrid cluster status` names it; deploy the same file again.
+          description: Writes that wait for its scores are refused. `embergrid cluster status` names it, and `embergrid model show` says why.
 
       - alert: EmbergridAuditLinesLost
         expr: increase(embergrid_audit_lines_lost_total[5m]) > 0

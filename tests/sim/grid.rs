@@ -115,6 +115,7 @@ fn model(version: u32) -> ModelVersion {
         version,
         digest: Digest::of(&version.to_le_bytes()),
         kind: ModelKind::Onnx,
+        backend: None,
         bytes: 4,
         inputs: vec![input],
         outputs: vec![output],

@@ -67,7 +67,7 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
     }
     for model in &status.unavailable_models {
         text.push_str(&format!(
-            "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: deploy the same file again"
+            "\nthe model {model} cannot be loaded by the contacted node, and cannot score rows: `embergrid model show` says why"
         ));
     }
     if status.restoring {

@@ -159,8 +159,9 @@ pub struct PartitionSection {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScoringSection {
-    /// The tensor backend: `flex`; with the features of these names also `ndarray`, and with `gpu` `wgpu`.
-    pub backend: String,
+    /// The backend of models whose manifest names none: `native`, `ndarray`, or `wgpu` in a build with the feature `gpu`. By
+    /// default `ndarray` for burn models and `native` for the others.
+    pub backend: Option<String>,
     /// Size of the thread pool for large batches; by default the number of cores minus one.
     pub threads: Option<usize>,
     /// Estimated run time above which a batch runs in the thread pool instead of inline with other operations.
@@ -286,7 +287,7 @@ impl Default for ScoringSection {
     fn default() -> Self {
         let node = runtime::Options::default();
         ScoringSection {
-            backend: node.engine.backend.to_string(),
+            backend: node.engine.backend.map(|backend| backend.to_string()),
             threads: node.score_threads,
             inline_us: node.inline_us,
         }

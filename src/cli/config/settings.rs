@@ -94,8 +94,8 @@ impl Settings {
             administrator: exposure.first_administrator(administrator),
             ..runtime::Options::default()
         };
-        node.engine.backend =
-            config.scoring.backend.parse().map_err(|error: Error| error.within("scoring.backend"))?;
+        let backend = config.scoring.backend.as_deref().map(str::parse).transpose();
+        node.engine.backend = backend.map_err(|error: Error| error.within("scoring.backend"))?;
         let limits = &mut node.engine.limits;
         limits.bytes = config.server.model_bytes;
         limits.nodes = config.models.operators;

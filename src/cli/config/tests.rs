@@ -106,8 +106,8 @@ fn a_wrong_value_is_refused_with_its_place() {
         "node.partitions = 0 is out of range (expected 1 to 4096)"
     );
     assert_eq!(
-        refusal(Some("[scoring]\nbackend = \"fles\"\n"), &[], Flags::default()),
-        "scoring.backend: no backend `fles` (did you mean `flex`?)"
+        refusal(Some("[scoring]\nbackend = \"nativ\"\n"), &[], Flags::default()),
+        "scoring.backend: no backend `nativ` (did you mean `native`?)"
     );
     assert_eq!(
         refusal(Some("[node]\nlisten = \"7700\"\n"), &[], Flags::default()),

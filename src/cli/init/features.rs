@@ -170,6 +170,7 @@ impl Features {
             version: 1,
             file: format.files()[0].to_owned(),
             kind: kind_of(format),
+            backend: None,
             inputs: inputs.collect(),
             outputs: Vec::new(),
             golden: None,

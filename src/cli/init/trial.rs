@@ -86,6 +86,7 @@ impl Trial {
             version: manifest.version,
             digest: Digest::of(sketch.model_bytes),
             kind: kind_of(sketch.format),
+            backend: manifest.backend,
             bytes: sketch.model_bytes.len() as u64,
             inputs,
             outputs,
@@ -130,7 +131,7 @@ impl Trial {
         let mut comparison =
             (!expect.is_empty()).then(|| Comparison::new(expect, &self.outputs, expect::TOLERANCE));
         let models = Models::default();
-        models.insert(self.binding.model.digest, Loaded::new(model, 0));
+        models.insert(self.binding.model.load_key, Loaded::new(model, 0));
         let (path, _) = dir.rows();
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         let mut lines = rows::read(Box::new(file), Format::Csv, &self.shape)?.peekable();

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::{codes::Codes, former::Former, reads::ReadSet};
 use crate::{
-    catalog::{ElementKind, Mode, Nan, NullPolicy, OnDeadline},
+    catalog::{ElementKind, LoadKey, Mode, Nan, NullPolicy, OnDeadline},
     expr::Expr,
 };
 use embergrid_base::{
     row::Kind,
-    types::{BindingId, Digest, MapId, SchemaId},
+    types::{BindingId, MapId, SchemaId},
 };
 
 /// A compiled binding.
@@ -50,8 +50,8 @@ pub struct ModelKey {
     pub name: Arc<str>,
     /// The version's number.
     pub version: u32,
-    /// The digest of the model's bytes.
-    pub digest: Digest,
+    /// The loaded model that runs it.
+    pub load_key: LoadKey,
 }
 
 /// Maps one element of the model's outputs to a score column.

@@ -62,6 +62,7 @@ fn model(inputs: Vec<InputSignature>) -> ModelVersion {
         version: 3,
         digest: Digest::of(b"fraud"),
         kind: ModelKind::Onnx,
+        backend: None,
         bytes: 5,
         inputs,
         outputs: vec![

@@ -29,7 +29,7 @@ impl Compiled {
             model: ModelKey {
                 name: model.name.as_str().into(),
                 version: model.version,
-                digest: model.digest,
+                load_key: model.load_key(),
             },
             mode: Mode::Sync,
             deadline_us: u64::MAX,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ElementKind, ModelKind, NullPolicy, check_name};
+use super::{BackendKind, ElementKind, ModelKind, NullPolicy, check_name};
 use embergrid_base::types::{Document, Error, Result};
 
 /// The present format of manifests.
@@ -22,6 +22,10 @@ pub struct Manifest {
     pub file: String,
     /// The model file's format.
     pub kind: ModelKind,
+    /// The backend that runs the model. By default the node's `scoring.backend`, or else `ndarray` for burn models and `native`
+    /// for the others.
+    #[serde(default)]
+    pub backend: Option<BackendKind>,
     /// The features of each input of the graph.
     #[serde(default)]
     pub inputs: Vec<InputFile>,
@@ -192,6 +196,18 @@ library = "scikit-learn==1.7"
             Some(GoldenFile { dirs: vec!["test_data_set_0".into()], rtol: 1e-5, atol: 1e-5 })
         );
         assert_eq!((manifest.kind, manifest.version), (ModelKind::Onnx, 1));
+    }
+
+    #[test]
+    fn names_a_backend_whether_or_not_the_build_has_it() {
+        let backend =
+            |line: &str| Manifest::parse("m.toml", &format!("{line}{FILE}")).map(|read| read.backend);
+        assert_eq!(backend(""), Ok(None));
+        assert_eq!(backend("backend = \"wgpu\""), Ok(Some(BackendKind::Wgpu)));
+        assert_eq!(
+            backend("backend = \"nativ\"").unwrap_err().hint.as_deref(),
+            Some("did you mean `native`?")
+        );
     }
 
     #[test]

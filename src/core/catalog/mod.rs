@@ -7,6 +7,7 @@
 
 mod adaptive_timeout;
 mod authority;
+mod backend;
 mod backup;
 mod balance;
 mod binding;
@@ -43,6 +44,7 @@ mod user;
 
 pub(crate) use adaptive_timeout::AdaptiveTimeout;
 pub use authority::Authority;
+pub use backend::BackendKind;
 pub use backup::{Metadata, RestoreStep};
 pub(crate) use backup::{RESTORING, WHILE_RESTORING};
 pub use binding::{Binding, FormerBinding};
@@ -59,7 +61,7 @@ pub use key::ClusterKey;
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};
 pub use member::{Member, MemberState, Node};
-pub use model::{ElementKind, InputSignature, Model, ModelKind, ModelVersion, NullPolicy};
+pub use model::{ElementKind, InputSignature, LoadKey, Model, ModelKind, ModelVersion, NullPolicy};
 pub use output::{OutputRole, OutputSignature};
 pub use quantity::{Location, Quantity};
 pub use recovery::{Divergence, FormerHolder, GenerationStart, Keep, Offer};

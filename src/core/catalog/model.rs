@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::OutputSignature;
+use super::{BackendKind, OutputSignature};
 use embergrid_base::types::{Categories, Digest};
 
 /// A model: its versions, and aliases that can be moved between them.
@@ -49,12 +49,30 @@ pub struct ModelVersion {
     pub digest: Digest,
     /// The format of the bytes.
     pub kind: ModelKind,
+    /// The backend that every node runs it on. `None`: the node's `scoring.backend`, or else the default of the format.
+    pub backend: Option<BackendKind>,
     /// The number of bytes.
     pub bytes: u64,
     /// Its inputs, in the model's order.
     pub inputs: Vec<InputSignature>,
     /// Its outputs, in the model's order.
     pub outputs: Vec<OutputSignature>,
+}
+
+impl ModelVersion {
+    /// The key under which a node holds this version in memory.
+    pub fn load_key(&self) -> LoadKey {
+        LoadKey { digest: self.digest, backend: self.backend }
+    }
+}
+
+/// Identifies a loaded model. Versions share one if they have the same file and name the same backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LoadKey {
+    /// The digest of the model's bytes.
+    pub digest: Digest,
+    /// The backend that the version names.
+    pub backend: Option<BackendKind>,
 }
 
 /// The format of a model's bytes.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{InputSignature, Model, ModelVersion, NullPolicy, OutputSignature};
+use super::{BackendKind, InputSignature, Model, ModelVersion, NullPolicy, OutputSignature};
 use embergrid_base::types::{Categories, CategoryValues};
 
 /// The most names in one sentence.
@@ -14,11 +14,13 @@ impl Model {
         self.versions.range(..version).next_back().map(|(_, before)| &**before)
     }
 
-    /// Describes the differences in format, inputs and outputs between a version and the one before it.
+    /// Describes the differences in format, backend, inputs and outputs between a version and the one before it.
     pub fn changes(&self, version: &ModelVersion) -> Vec<String> {
         let mut changes = Changes::default();
         if let Some(before) = self.version_before(version.version) {
             changes.value("the format", before.kind, version.kind);
+            let backend = |version: &ModelVersion| version.backend.map_or("the default", BackendKind::name);
+            changes.value("the backend", backend(before), backend(version));
             changes.inputs(&before.inputs, &version.inputs);
             changes.outputs(&before.outputs, &version.outputs);
         }

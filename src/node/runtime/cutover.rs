@@ -31,7 +31,7 @@ pub(super) async fn follow(grid: Grid, view: watch::Sender<Arc<View>>) {
         } else {
             // No partition scores with a removed version any more. Free it in a task: freeing waits for trial
             // runs, and a cutover must not.
-            let named = latest.model_versions().map(|version| version.digest).collect();
+            let named = latest.model_versions().map(|version| version.load_key()).collect();
             for removed in served.difference(&named) {
                 freeing.spawn(grid.clone().free_model(*removed));
             }

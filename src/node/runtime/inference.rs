@@ -84,7 +84,7 @@ impl Grid {
     /// Returns a loaded model version, with the ports of its graph. Fails with `unavailable` while it is
     /// being loaded.
     pub fn loaded_model(&self, version: &ModelVersion) -> Result<Arc<Loaded>> {
-        self.inner.shared.models.require(&version.digest)
+        self.inner.shared.models.require(&version.load_key())
     }
 
     /// The maximum number of rows that [`Grid::infer`] accepts for a version.

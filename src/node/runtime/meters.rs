@@ -5,14 +5,14 @@ use std::{collections::HashMap, sync::Arc};
 use parking_lot::RwLock;
 
 use crate::telemetry::{BindingMetrics, Metrics, ModelMetrics, Outcome};
-use embergrid_base::types::{BindingId, Digest, Error, Result};
-use embergrid_core::binding::Compiled;
+use embergrid_base::types::{BindingId, Error, Result};
+use embergrid_core::{binding::Compiled, catalog::LoadKey};
 
 /// A cache of the counters for each pair of binding and model, looked up once per batch.
 #[derive(Debug)]
 pub(super) struct Meters {
     metrics: Arc<Metrics>,
-    known: RwLock<HashMap<(BindingId, Digest), Arc<Meter>>>,
+    known: RwLock<HashMap<(BindingId, LoadKey), Arc<Meter>>>,
 }
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Meters {
     }
 
     fn of(&self, binding: &Compiled) -> Arc<Meter> {
-        let of = (binding.id, binding.model.digest);
+        let of = (binding.id, binding.model.load_key);
         if let Some(meter) = self.known.read().get(&of) {
             return Arc::clone(meter);
         }

@@ -2,12 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
+
 use super::grid::{Grid, Inner};
 use crate::{
     control::Control,
-    scoring::{Loaded, Models, format_of},
+    scoring::{Loaded, Models, format_of, options_for},
 };
-use embergrid_base::types::{Backoff, Error, Result};
+use embergrid_base::types::{Backoff, Class, Error, Result};
 use embergrid_core::catalog::{Catalog, ModelVersion};
 use embergrid_engine::Model;
 
@@ -15,6 +17,9 @@ use embergrid_engine::Model;
 const UNKNOWN_ROW_COST_NS: u64 = 10_000;
 /// Delays between attempts to load the models that are unavailable.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// The remedy for a model file that is damaged or missing.
+const REDEPLOY: &str =
+    "deploy the same file again, or start a node that has it: `embergrid cluster status` names the version";
 
 /// Loads the models of the catalog that were not tried yet: from the node's blobs, or from whichever node has their bytes. One
 /// that fails is unavailable, and left to [`repair`]: the node goes on with everything else.
@@ -25,23 +30,27 @@ pub(super) async fn load_missing(
     catalog: &Catalog,
 ) {
     for version in catalog.model_versions() {
-        if models.find(&version.digest).is_some() || models.failure(&version.digest).is_some() {
+        let key = version.load_key();
+        if models.find(&key).is_some() || models.failure(&key).is_some() {
             continue;
         }
-        match load(control, engine, version).await {
-            Ok(loaded) => drop(models.insert(version.digest, loaded)),
+        let loaded = match control.fetch_sized(version.digest, version.bytes).await {
+            Ok(bytes) => compile(bytes, engine, version).await,
+            Err(error) => Err(error.hint(REDEPLOY)),
+        };
+        match loaded.map_err(unavailable) {
+            Ok(loaded) => drop(models.insert(key, loaded)),
             Err(error) => {
-                tracing::error!(model = version.name, version = version.version, "{}", unavailable(&error));
-                models.fail(version.digest, unavailable(&error));
+                tracing::error!(model = version.name, version = version.version, "{error}");
+                models.fail(key, error);
             }
         }
     }
 }
 
 /// The error for the users of a model. It names no version, because several can share one file.
-fn unavailable(cause: &Error) -> Error {
-    Error::unavailable(format!("the model cannot be loaded: {}", cause.message))
-        .hint("deploy the same file again, or start a node that has it: `embergrid cluster status` names the version")
+fn unavailable(cause: Error) -> Error {
+    Error { class: Class::Unavailable, ..cause.within("the model cannot be loaded") }
 }
 
 /// Retries the models that are unavailable: a node that has their bytes may have come back.
@@ -56,7 +65,7 @@ pub(super) async fn repair(grid: Grid) {
         }
         for version in unavailable {
             if let Ok(loaded) = load(control, &options.engine, &version).await {
-                shared.models.insert(version.digest, loaded);
+                shared.models.insert(version.load_key(), loaded);
                 tracing::info!(
                     model = version.name,
                     version = version.version,
@@ -71,8 +80,16 @@ impl Grid {
     /// The model versions that this node has failed to load.
     pub fn unavailable_models(&self) -> Vec<Arc<ModelVersion>> {
         let has_failed =
-            |version: &&Arc<ModelVersion>| self.inner.shared.models.failure(&version.digest).is_some();
+            |version: &&Arc<ModelVersion>| self.inner.shared.models.failure(&version.load_key()).is_some();
         self.catalog().model_versions().filter(has_failed).cloned().collect()
+    }
+
+    /// One line that says what executes a version on this node, or why nothing does.
+    pub fn describe_execution(&self, version: &ModelVersion) -> String {
+        match self.loaded_model(version) {
+            Ok(loaded) => loaded.model.execution().to_string(),
+            Err(error) => format!("unavailable: {error}"),
+        }
     }
 }
 
@@ -83,8 +100,14 @@ pub(super) async fn load(
     version: &ModelVersion,
 ) -> Result<Loaded> {
     let bytes = control.fetch_sized(version.digest, version.bytes).await?;
-    let (engine, format) = (*engine, format_of(version.kind));
-    let model = tokio::task::spawn_blocking(move || Model::load(&bytes, format, &engine))
+    compile(bytes, engine, version).await
+}
+
+/// Compiles the file of a version for its backend.
+async fn compile(bytes: Bytes, engine: &embergrid_engine::Options, version: &ModelVersion) -> Result<Loaded> {
+    let (engine, format, backend) = (*engine, format_of(version.kind), version.backend);
+    let load = move || -> Result<Model> { Ok(Model::load(&bytes, format, &options_for(backend, &engine)?)?) };
+    let model = tokio::task::spawn_blocking(load)
         .await
         .map_err(|error| Error::internal(format!("loading failed: {error}")))??;
     Ok(Loaded::new(model, UNKNOWN_ROW_COST_NS))

@@ -38,7 +38,7 @@ impl<T> Batcher<T> {
         let at = match self.open.iter().position(|batch| Arc::ptr_eq(&batch.binding, binding)) {
             Some(at) => at,
             None => {
-                let model = models.require(&binding.model.digest)?;
+                let model = models.require(&binding.model.load_key)?;
                 self.open.push(Batch::new(binding.clone(), model));
                 self.open.len() - 1
             }

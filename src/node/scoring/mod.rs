@@ -3,6 +3,7 @@
 //! A worker gathers the rows of one tick that use the same binding into a [`Batch`]. It runs a cheap batch
 //! inline, and an expensive one on the score pool. Batches grow with the load, so no timer is needed.
 
+mod backend;
 mod batch;
 mod halves;
 mod inherit;
@@ -12,6 +13,7 @@ mod names;
 mod outputs;
 mod signature;
 
+pub use backend::options_for;
 pub use batch::{Batch, Batcher};
 pub use kind::{format_of, kind_of};
 pub use models::{Loaded, Models};

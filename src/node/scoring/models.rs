@@ -8,7 +8,8 @@ use std::{
     },
 };
 
-use embergrid_base::types::{Digest, Error, Result};
+use embergrid_base::types::{Error, Result};
+use embergrid_core::catalog::LoadKey;
 use embergrid_engine::Model;
 
 /// A model that was loaded, warmed up and measured.
@@ -39,52 +40,49 @@ impl Loaded {
     }
 }
 
-/// The loaded models, by the digest of their file.
+/// The loaded models, by file and backend.
 #[derive(Debug, Default)]
 pub struct Models {
-    loaded: RwLock<HashMap<Digest, Arc<Loaded>>>,
+    loaded: RwLock<HashMap<LoadKey, Arc<Loaded>>>,
     /// The errors of the models that failed to load.
-    failures: RwLock<HashMap<Digest, Error>>,
+    failures: RwLock<HashMap<LoadKey, Error>>,
 }
 
 impl Models {
-    /// Adds a model, unless one with this digest is loaded already.
-    pub fn insert(&self, digest: Digest, loaded: Loaded) -> Arc<Loaded> {
+    /// Adds a model, unless one with this key is loaded already.
+    pub fn insert(&self, key: LoadKey, loaded: Loaded) -> Arc<Loaded> {
         let mut held = self.loaded.write().unwrap_or_else(std::sync::PoisonError::into_inner);
-        held.entry(digest).or_insert_with(|| Arc::new(loaded)).clone()
+        held.entry(key).or_insert_with(|| Arc::new(loaded)).clone()
     }
 
     /// Records why a model cannot be loaded. It is the error of every use until the model is inserted.
-    pub fn fail(&self, digest: Digest, error: Error) {
-        self.failures.write().unwrap_or_else(std::sync::PoisonError::into_inner).insert(digest, error);
+    pub fn fail(&self, key: LoadKey, error: Error) {
+        self.failures.write().unwrap_or_else(std::sync::PoisonError::into_inner).insert(key, error);
     }
 
     /// The load error of a model that is not loaded.
-    pub fn failure(&self, digest: &Digest) -> Option<Error> {
+    pub fn failure(&self, key: &LoadKey) -> Option<Error> {
         let failures = self.failures.read().unwrap_or_else(std::sync::PoisonError::into_inner);
-        failures.get(digest).filter(|_| self.find(digest).is_none()).cloned()
+        failures.get(key).filter(|_| self.find(key).is_none()).cloned()
     }
 
-    /// The model of that digest.
-    pub fn find(&self, digest: &Digest) -> Option<Arc<Loaded>> {
-        self.loaded.read().unwrap_or_else(std::sync::PoisonError::into_inner).get(digest).cloned()
+    /// The model of that key.
+    pub fn find(&self, key: &LoadKey) -> Option<Arc<Loaded>> {
+        self.loaded.read().unwrap_or_else(std::sync::PoisonError::into_inner).get(key).cloned()
     }
 
-    /// Returns the model with this digest, or the reason why it is unavailable.
-    pub fn require(&self, digest: &Digest) -> Result<Arc<Loaded>> {
-        let pending = || Error::unavailable(format!("model {digest} is not loaded on this node"));
-        self.find(digest).ok_or_else(|| self.failure(digest).unwrap_or_else(pending))
+    /// Returns the model with this key, or the reason why it is unavailable.
+    pub fn require(&self, key: &LoadKey) -> Result<Arc<Loaded>> {
+        let pending = || Error::unavailable(format!("model {} is not loaded on this node", key.digest));
+        self.find(key).ok_or_else(|| self.failure(key).unwrap_or_else(pending))
     }
 
     /// Drops all models that `keep` rejects, and returns their number.
-    pub fn retain(&self, keep: impl Fn(&Digest) -> bool) -> usize {
-        self.failures
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .retain(|digest, _| keep(digest));
+    pub fn retain(&self, keep: impl Fn(&LoadKey) -> bool) -> usize {
+        self.failures.write().unwrap_or_else(std::sync::PoisonError::into_inner).retain(|key, _| keep(key));
         let mut held = self.loaded.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         let before = held.len();
-        held.retain(|digest, _| keep(digest));
+        held.retain(|key, _| keep(key));
         before - held.len()
     }
 }

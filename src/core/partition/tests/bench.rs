@@ -109,6 +109,7 @@ impl Bench {
             version,
             digest: Digest::of(&version.to_le_bytes()),
             kind: ModelKind::Onnx,
+            backend: None,
             bytes: 4,
             inputs: vec![InputSignature {
                 name: "X".into(),

@@ -230,6 +230,7 @@ fn model(name: &str, bytes: &[u8], features: Vec<String>) -> Command {
         version: 1,
         digest: Digest::of(bytes),
         kind: ModelKind::Onnx,
+        backend: None,
         bytes: bytes.len() as u64,
         inputs: vec![input],
         outputs: vec![output],

@@ -4,6 +4,7 @@
 //! The node that is asked goes first: most of what can be wrong with a model is wrong everywhere. Then it hands the files
 //! to every other node that is up, and each loads the model and runs its golden samples itself: another processor may
 //! compute otherwise. A node that is away meanwhile fetches the bytes when the catalog names them to it.
+//! A model that names a backend which some nodes may lack is deployed only while all nodes are up.
 
 mod files;
 mod trial;
@@ -22,8 +23,9 @@ use tokio::task::JoinSet;
 pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
 use super::{grid::Grid, memory::check_room_for_model};
+use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result};
-use embergrid_core::catalog::{Command, ModelVersion};
+use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
 
 /// How long another node may take to learn that a deploy is over.
 const SETTLE_WITHIN: Duration = Duration::from_secs(10);
@@ -58,7 +60,7 @@ pub struct Deployed {
     pub alias: Option<String>,
     /// How many nodes have loaded it.
     pub nodes: u32,
-    /// The version whose features and nulls a file without a manifest has inherited.
+    /// The version whose features, nulls and backend a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
     /// What differs from the version before, a sentence each.
     pub changes: Vec<String>,
@@ -96,6 +98,7 @@ impl Grid {
         };
         let others = self.others_up();
         let deployed = async {
+            self.check_backend(package.clone(), &others).await?;
             let version = self.try_model(deploy, package.clone()).await?;
             // From now on nobody is to choose.
             package.version = Some(version.version);
@@ -123,6 +126,25 @@ impl Grid {
         deployed
     }
 
+    /// Refuses a model whose backend this node lacks, or a node that is down may lack. The nodes in `others` find out in their trials.
+    async fn check_backend(&self, package: Package, others: &[(NodeId, String)]) -> Result<()> {
+        let (catalog, engine, me) = (self.catalog(), self.inner.options.engine, self.me());
+        let known = catalog.models().get(&package.name).cloned().unwrap_or_default();
+        let name = catalog.member(me).map_or_else(|| me.to_string(), |member| member.node.name.clone());
+        let check_here = move || -> Result<_> {
+            let backend = trial::backend(&package, trial::manifest(&package)?.as_ref(), &known);
+            options_for(backend, &engine).map_err(|error| error.within(format_args!("node {name}")))?;
+            Ok(backend)
+        };
+        let backend = tokio::task::spawn_blocking(check_here)
+            .await
+            .map_err(|error| Error::internal(format!("failed to check the backend: {error}")))??;
+        let is_tried = |node: NodeId| node == me || others.iter().any(|(other, _)| *other == node);
+        let down = catalog.members().filter(|member| !is_tried(member.node.id));
+        let down: Vec<&str> = down.map(|member| member.node.name.as_str()).collect();
+        backend.map_or(Ok(()), |backend| backend.check_down_nodes(&down))
+    }
+
     /// Loads and tries a model here, and holds it ready.
     async fn try_model(&self, deploy: DeployId, package: Package) -> Result<ModelVersion> {
         let deploys = &self.inner.deploys;
@@ -136,8 +158,8 @@ impl Grid {
             .map_err(|error| Error::internal(format!("loading the model failed: {error}")))??;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
-        deploys.uploads.hold(deploy, version.digest);
-        self.inner.shared.models.insert(version.digest, loaded);
+        deploys.uploads.hold(deploy, version.load_key());
+        self.inner.shared.models.insert(version.load_key(), loaded);
         Ok(version)
     }
 
@@ -184,23 +206,26 @@ impl Grid {
 
     /// Drops the models that neither the catalog knows nor a deploy holds.
     fn release_models(&self) {
-        self.inner.shared.models.retain(|digest| self.wants_model(digest));
+        self.inner.shared.models.retain(|key| self.wants_model(|wanted| wanted == *key));
     }
 
     /// The deploys are asked first: one lets go of its model only after the catalog has it.
-    fn wants_model(&self, digest: &Digest) -> bool {
-        self.inner.deploys.uploads.holds(digest)
-            || self.catalog().model_versions().any(|version| version.digest == *digest)
+    fn wants_model(&self, is_match: impl Fn(LoadKey) -> bool) -> bool {
+        self.inner.deploys.uploads.holds(&is_match)
+            || self.catalog().model_versions().any(|version| is_match(version.load_key()))
     }
 
-    /// Frees the memory and the file of a removed version, unless the same bytes were deployed again.
-    pub(super) async fn free_model(self, removed: Digest) {
+    /// Frees the memory and the file of a removed version, unless another version uses them.
+    pub(super) async fn free_model(self, removed: LoadKey) {
         let _no_trial = self.inner.deploys.loading.lock().await;
-        if self.wants_model(&removed) {
+        if self.wants_model(|wanted| wanted == removed) {
             return;
         }
-        self.inner.shared.models.retain(|digest| *digest != removed);
-        if let Err(error) = self.inner.control.blobs().remove(removed).await {
+        self.inner.shared.models.retain(|key| *key != removed);
+        if self.wants_model(|wanted| wanted.digest == removed.digest) {
+            return;
+        }
+        if let Err(error) = self.inner.control.blobs().remove(removed.digest).await {
             tracing::warn!(%error, "the file of a removed model stays until the node starts again");
         }
     }

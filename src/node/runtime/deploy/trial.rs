@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::Package;
 use crate::{
     runtime::Clock,
-    scoring::{Loaded, Signature, format_of, kind_of, may_refuse_zeros, zeros},
+    scoring::{Loaded, Signature, format_of, kind_of, may_refuse_zeros, options_for, zeros},
 };
 use embergrid_base::types::{Digest, Error, Result};
-use embergrid_core::catalog::{self, InputSignature, Manifest, ModelVersion};
+use embergrid_core::catalog::{self, BackendKind, InputSignature, Manifest, ModelVersion};
 use embergrid_engine::{
     self, Format, Model, Tensor, TensorView,
     golden::{Sample, Tolerance, verify},
@@ -41,10 +41,9 @@ pub(super) fn prepare(
     options: &embergrid_engine::Options,
     clock: Clock,
 ) -> Result<Prepared> {
-    let manifest = match &package.manifest {
-        Some(text) => Some(Manifest::parse("manifest.toml", text)?),
-        None => None,
-    };
+    let manifest = manifest(package)?;
+    let backend = backend(package, manifest.as_ref(), known);
+    let options = &options_for(backend, options)?;
     let number = agree(package, manifest.as_ref(), known.next_version())?;
     let file = manifest.as_ref().map_or(package.model_file.as_str(), |manifest| manifest.file.as_str());
     let bytes = package
@@ -69,11 +68,29 @@ pub(super) fn prepare(
         version: number,
         digest,
         kind,
+        backend,
         bytes: bytes.len() as u64,
         inputs: signature.inputs,
         outputs: signature.outputs,
     };
     Ok(Prepared { version, loaded: Loaded::new(model, row_cost_ns), bytes })
+}
+
+/// Parses the manifest of a package, if it has one.
+pub(super) fn manifest(package: &Package) -> Result<Option<Manifest>> {
+    package.manifest.as_deref().map(|text| Manifest::parse("manifest.toml", text)).transpose()
+}
+
+/// The backend that a new version of `known` names: that of its manifest, or without one that of the version before it.
+pub(super) fn backend(
+    package: &Package,
+    manifest: Option<&Manifest>,
+    known: &catalog::Model,
+) -> Option<BackendKind> {
+    match manifest {
+        Some(manifest) => manifest.backend,
+        None => known.version_before(package.version.unwrap_or(known.next_version()))?.backend,
+    }
 }
 
 /// The version's number, after what the command line and the manifest say was compared.

@@ -17,7 +17,8 @@ use crate::{
     net::Raw,
     runtime::receive_budget::{ReceiveBudget, ReceiveShare},
 };
-use embergrid_base::types::{Digest, Error, NodeId, Result};
+use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_core::catalog::LoadKey;
 
 /// An upload of which nothing has come for so long is abandoned: the other node gives up a part before.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
@@ -36,7 +37,7 @@ struct Upload {
     /// When the last part came.
     since_us: u64,
     /// A model that was loaded, and that the catalog may not know yet.
-    held: Option<Digest>,
+    held: Option<LoadKey>,
 }
 
 /// What bounds an upload.
@@ -100,16 +101,16 @@ impl Uploads {
     }
 
     /// Notes that a model was loaded for this deploy. Its files are not in memory any more.
-    pub(super) fn hold(&self, deploy: DeployId, digest: Digest) {
+    pub(super) fn hold(&self, deploy: DeployId, key: LoadKey) {
         let mut uploads = self.0.lock();
         let upload = of(&mut uploads, deploy);
-        upload.held = Some(digest);
+        upload.held = Some(key);
         upload.share = None;
     }
 
-    /// Whether a deploy that is not over holds the model.
-    pub(super) fn holds(&self, digest: &Digest) -> bool {
-        self.0.lock().values().any(|upload| upload.held.as_ref() == Some(digest))
+    /// Whether a deploy that is not over holds a matching model.
+    pub(super) fn holds(&self, is_match: impl Fn(LoadKey) -> bool) -> bool {
+        self.0.lock().values().any(|upload| upload.held.is_some_and(&is_match))
     }
 
     /// Forgets a deploy.
@@ -133,7 +134,7 @@ fn of(uploads: &mut HashMap<NodeId, Upload>, deploy: DeployId) -> &mut Upload {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_base::types::{Class, Incarnation};
+    use embergrid_base::types::{Class, Digest, Incarnation};
 
     fn deploy(number: u64) -> DeployId {
         DeployId { node: NodeId(1), incarnation: Incarnation(1), number }
@@ -183,10 +184,11 @@ mod tests {
     fn the_next_upload_of_a_node_takes_the_place_of_its_last() {
         let uploads = Uploads::default();
         take(&uploads, 1, part("a", 0, b"1"), 9).unwrap();
-        uploads.hold(deploy(1), Digest([7; 32]));
-        assert!(uploads.holds(&Digest([7; 32])));
+        let key = LoadKey { digest: Digest([7; 32]), backend: None };
+        uploads.hold(deploy(1), key);
+        assert!(uploads.holds(|held| held == key));
         take(&uploads, 2, part("b", 0, b"1"), 9).unwrap();
-        assert!(!uploads.holds(&Digest([7; 32])));
+        assert!(!uploads.holds(|held| held == key));
         uploads.end(deploy(1));
         assert_eq!(uploads.files(deploy(2)).unwrap().len(), 1);
     }

@@ -55,6 +55,7 @@ pub(in crate::catalog) fn version(number: u32) -> ModelVersion {
         version: number,
         digest: Digest::of(&number.to_le_bytes()),
         kind: ModelKind::Onnx,
+        backend: None,
         bytes: 9,
         inputs: vec![InputSignature {
             name: "X".into(),
