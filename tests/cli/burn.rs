@@ -1,6 +1,6 @@
 //! A model trained with burn, by the command line alone.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
@@ -27,6 +27,8 @@ fn a_burn_model_is_deployed_and_survives_a_restart() {
     assert_eq!(node.running.wait(), Some(0));
 
     let again = Node::start(&["--data-dir", data]);
+    let shown = again.run(&["model", "show", "digits-burn"]).json();
+    assert!(shown["versions"][0]["execution"].as_str().unwrap().contains("ndarray"), "{shown}");
     let loaded = again.run(&["map", "load", "digits", DATA, "--key", "id"]).json();
     assert_eq!((&loaded["acknowledged"], &loaded["scored"]), (&json!(1797), &json!(1797)));
     let zero = again.run(&["map", "get", "digits", "1"]).json();
@@ -42,7 +44,29 @@ fn a_burn_model_is_run_and_measured_without_a_node() {
         assert!(first[0].as_f64().unwrap() > 0.9, "{first:?}");
     }
     let cells = run(&["--json", "model", "bench", MODEL, "--batch", "8"]).json();
-    assert_eq!(cells[0]["batch"], 8);
-    let report = run(&["--json", "model", "verify", MODEL, "--rtol", "1e-5", "--backend", "flex"]).json();
+    assert_eq!((&cells[0]["batch"], &cells[0]["backend"]), (&json!(8), &json!("ndarray")));
+    let report = run(&["--json", "model", "verify", MODEL, "--rtol", "1e-5"]).json();
     assert_eq!((&report["ok"], &report["cases"][0]["name"]), (&json!(1), &Value::from(".")));
+    assert_eq!(report["cases"][0]["backend"], "ndarray");
+}
+
+#[test]
+fn local_commands_use_the_backend_of_the_manifest_unless_the_flag_overrides_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let (source, copy) = (Path::new(MODEL), directory.path());
+    fs::create_dir(copy.join("test_data_set_0")).unwrap();
+    for file in ["model.safetensors", "test_data_set_0/input_0.pb", "test_data_set_0/output_0.pb"] {
+        fs::copy(source.join(file), copy.join(file)).unwrap();
+    }
+    let manifest = fs::read_to_string(source.join("manifest.toml")).unwrap();
+    fs::write(copy.join("manifest.toml"), format!("backend = \"native\"\n{manifest}")).unwrap();
+    let copy = copy.to_str().unwrap();
+
+    let verified = run(&["--json", "model", "verify", copy]).json();
+    assert_eq!(verified["cases"][0]["backend"], "native");
+    let verified = run(&["--json", "model", "verify", copy, "--backend", "ndarray"]).json();
+    assert_eq!(verified["cases"][0]["backend"], "ndarray");
+    let executor = &run(&["--json", "model", "show", copy]).json()["executor"];
+    assert_eq!((&executor["backend"], &executor["kind"]), (&json!("native"), &json!("columnar")));
+    assert_eq!(executor["burn_operators"], 0);
 }

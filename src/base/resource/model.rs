@@ -47,6 +47,10 @@ pub struct VersionStatus {
     pub digest: String,
     /// The format: `onnx`, `xgboost`, `lightgbm` or `burn`.
     pub kind: String,
+    /// The backend that its manifest names. Absent: the node's setting, or else the default of the format.
+    pub backend: Option<String>,
+    /// The backend and executor on the node that was asked, or why it cannot run there. Absent in the result of an apply.
+    pub execution: Option<String>,
     /// The size of the model file.
     pub bytes: u64,
     /// The inputs, in the model's order.

@@ -5,14 +5,18 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use super::{local::Local, measure::measure, repeat::repeated};
+use super::{
+    local::{BackendFlag, Local},
+    measure::measure,
+    repeat::repeated,
+};
 use crate::{
     context::Context,
     failure::Result,
     figures::{count, significant, whole},
     table::Table,
 };
-use embergrid_engine::{Backend, Limits};
+use embergrid_engine::Limits;
 
 /// Measure a model on one thread at several batch sizes.
 ///
@@ -26,14 +30,15 @@ pub(super) struct Bench {
     #[arg(long, value_name = "ROWS,..", value_delimiter = ',', default_value = "1,8,64,1024",
         value_parser = clap::value_parser!(u32).range(1..))]
     batch: Vec<u32>,
-    /// The tensor backend: flex; with the feature `ndarray` also ndarray, with `gpu` also wgpu.
-    #[arg(long, default_value_t)]
-    backend: Backend,
+    #[command(flatten)]
+    backend: BackendFlag,
 }
 
 /// What one batch size came to.
 #[derive(Debug, Serialize)]
 struct Cell {
+    /// The backend that ran the model.
+    backend: String,
     batch: u32,
     us_per_call: f64,
     rows_per_s: f64,
@@ -46,13 +51,13 @@ impl Bench {
             let rows = repeated(&local, *batch as usize, &Limits::default())?;
             let us_per_call = measure(&local.model, &rows)?;
             let rows_per_s = (f64::from(*batch) / us_per_call * 1e6).round();
-            Ok(Cell { batch: *batch, us_per_call, rows_per_s })
+            Ok(Cell { backend: local.model.backend().to_string(), batch: *batch, us_per_call, rows_per_s })
         };
         let cells: Vec<Cell> = self.batch.iter().map(cell).collect::<Result<_>>()?;
         let mut table = Table::new(["BATCH", "US A CALL", "ROWS/S"]);
         for cell in &cells {
             table.row([count(cell.batch), significant(cell.us_per_call), whole(cell.rows_per_s)]);
         }
-        Ok(context.output.answer(&cells, table)?)
+        Ok(context.output.answer(&cells, format_args!("execution: {}\n{table}", local.model.execution()))?)
     }
 }

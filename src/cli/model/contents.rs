@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{
-    local::{Local, ModelFile},
+    local::{BackendFlag, Local, ModelFile},
     measure::measure,
     repeat::repeated,
 };
@@ -16,7 +16,7 @@ use crate::{
     figures::{count, significant},
     table::Table,
 };
-use embergrid_engine::{Contents, Limits, Model, Options, Port, Summary};
+use embergrid_engine::{Contents, Execution, Executor, Limits, Model, Port, Summary};
 
 /// Rows a call at which the cost is measured: one as it is written, and a batch.
 const BATCHES: [usize; 2] = [1, 64];
@@ -35,13 +35,15 @@ struct Shown {
     inputs: Vec<String>,
     outputs: Vec<String>,
     summary: Summary,
+    /// `None` if the model is refused.
+    execution: Option<Execution>,
     costs: Vec<Cost>,
     /// What the engine does not compute: each operator, with the reason.
     refused: Vec<String>,
 }
 
 /// Shows a model file, or the one of a version folder.
-pub(super) fn show(path: &Path, context: &Context) -> Result {
+pub(super) fn show(path: &Path, backend: BackendFlag, context: &Context) -> Result {
     let file = ModelFile::read(path)?;
     let limits = Limits::default();
     let contents = Contents::read(&file.bytes, file.format, &limits).map_err(|error| file.fault(error))?;
@@ -51,13 +53,16 @@ pub(super) fn show(path: &Path, context: &Context) -> Result {
         inputs: contents.inputs.iter().map(port).collect(),
         outputs: contents.outputs,
         summary: contents.summary,
+        execution: None,
         costs: Vec::new(),
         refused: Vec::new(),
     };
-    match Model::load(&file.bytes, file.format, &Options::default()) {
+    let options = backend.options(file.manifest.as_ref(), limits)?;
+    match Model::load(&file.bytes, file.format, &options) {
         Ok(model) => {
             shown.outputs = model.outputs().iter().map(port).collect();
             shown.summary = model.summary().clone();
+            shown.execution = Some(model.execution());
             shown.costs = costs(&Local::of(file, model), &limits)?;
         }
         Err(embergrid_engine::Error::Unsupported { reasons, .. }) => shown.refused = reasons,
@@ -69,6 +74,20 @@ pub(super) fn show(path: &Path, context: &Context) -> Result {
 fn port(port: &Port) -> String {
     let labels = port.labels.as_ref().map(|labels| format!(": {}", labels.names().join(", ")));
     format!("{} {}{}", port.name, port.text(), labels.unwrap_or_default())
+}
+
+fn executor(execution: &Execution) -> Value {
+    let (kind, obstacle) = match &execution.executor {
+        Executor::Columnar => ("columnar", None),
+        Executor::Plan { obstacle } => ("plan", obstacle.as_deref()),
+    };
+    json!({
+        "kind": kind,
+        "backend": execution.backend.to_string(),
+        "obstacle": obstacle,
+        "burn_operators": execution.burn_operators,
+        "native_operators": execution.native_operators,
+    })
 }
 
 fn costs(local: &Local, limits: &Limits) -> Result<Vec<Cost>> {
@@ -99,6 +118,8 @@ impl Shown {
             "outputs": self.outputs,
             "operators": operators,
             "steps": self.summary.steps,
+            "execution": self.execution.as_ref().map(ToString::to_string),
+            "executor": self.execution.as_ref().map(executor),
             "cost": self.costs,
             "refused": self.refused,
         })
@@ -128,8 +149,9 @@ impl Shown {
             table.row([operator.clone(), count(*times as u64)]);
         }
         lines.push(table.to_string());
-        if self.refused.is_empty() {
+        if let Some(execution) = &self.execution {
             lines.push(format!("executed as {}", steps.join(", ")));
+            lines.push(format!("execution: {execution}"));
         } else {
             lines.push("this model is refused, for it cannot be computed exactly:".to_owned());
             lines.extend(self.refused.iter().map(|reason| format!("  {reason}")));

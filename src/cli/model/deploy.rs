@@ -19,7 +19,7 @@ use embergrid_client::Deployment;
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version folder with its manifest, or a bare model file, which inherits the features and nulls of the version before.
+    /// A version folder with its manifest, or a bare model file, which inherits the features, nulls and backend of the version before.
     path: PathBuf,
     /// The version, where the manifest does not say it; never reused.
     #[arg(long, value_name = "N")]

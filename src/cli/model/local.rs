@@ -2,11 +2,35 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Args;
+
 use crate::{context::read_text, model::package::bare_model};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::{Backend, Format, Limits, Model, Options, golden};
-use embergrid_node::scoring::format_of;
+use embergrid_node::scoring::{format_of, options_for};
+
+/// The option `--backend` of the commands that run a model in this process.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(super) struct BackendFlag {
+    /// The backend that runs the model: `native`, `ndarray`, or `wgpu` in a build with the feature `gpu` [default: that of the
+    /// manifest, or else `ndarray` for burn models and `native` for the others].
+    #[arg(long)]
+    pub(super) backend: Option<Backend>,
+}
+
+impl BackendFlag {
+    /// The options for loading the model file at `path`.
+    pub(super) fn options_at(self, path: &Path, limits: Limits) -> Result<Options> {
+        self.options(manifest_of(path)?.as_ref(), limits)
+    }
+
+    /// The options for loading a model with this manifest. The flag overrides its backend.
+    pub(super) fn options(self, manifest: Option<&Manifest>, limits: Limits) -> Result<Options> {
+        let named = manifest.and_then(|manifest| manifest.backend).filter(|_| self.backend.is_none());
+        options_for(named, &Options { backend: self.backend, limits, ..Options::default() })
+    }
+}
 
 /// A model's file, with what stands beside it.
 pub(super) struct ModelFile {
@@ -14,7 +38,7 @@ pub(super) struct ModelFile {
     pub(super) format: Format,
     pub(super) bytes: Vec<u8>,
     /// The manifest, if there is one and it is of this file.
-    manifest: Option<Manifest>,
+    pub(super) manifest: Option<Manifest>,
     /// Where it lies.
     folder: PathBuf,
 }
@@ -23,16 +47,15 @@ impl ModelFile {
     /// Reads a model file, or the one of a version folder.
     pub(super) fn read(path: &Path) -> Result<Self> {
         let folder = if path.is_dir() { path } else { path.parent().unwrap_or(Path::new("")) };
-        let manifest = manifest(folder)?;
         let (path, manifest) = if path.is_dir() {
+            let manifest = manifest(folder)?;
             let file = match &manifest {
                 Some(manifest) => folder.join(&manifest.file),
                 None => bare_model(folder).unwrap_or_else(|| folder.join(Format::Onnx.files()[0])),
             };
             (file, manifest)
         } else {
-            let is_of = |manifest: &Manifest| path.ends_with(&manifest.file);
-            (path.to_owned(), manifest.filter(is_of))
+            (path.to_owned(), manifest_of(path)?)
         };
         let bytes = golden::read_file(&path, Limits::default().bytes)?;
         let format = match &manifest {
@@ -59,9 +82,9 @@ pub(super) struct Local {
 
 impl Local {
     /// Loads a model file, or the one of a version folder.
-    pub(super) fn load(path: &Path, backend: Backend) -> Result<Self> {
+    pub(super) fn load(path: &Path, backend: BackendFlag) -> Result<Self> {
         let file = ModelFile::read(path)?;
-        let options = Options { backend, limits: Limits::attended(), ..Options::default() };
+        let options = backend.options(file.manifest.as_ref(), Limits::attended())?;
         let model = Model::load(&file.bytes, file.format, &options).map_err(|error| file.fault(error))?;
         Ok(Local::of(file, model))
     }
@@ -75,6 +98,12 @@ impl Local {
     pub(super) fn of(file: ModelFile, model: Model) -> Self {
         Local { model, manifest: file.manifest, folder: file.folder }
     }
+}
+
+/// The manifest beside a model file, if it describes that file.
+fn manifest_of(file: &Path) -> Result<Option<Manifest>> {
+    let beside = manifest(file.parent().unwrap_or(Path::new("")))?;
+    Ok(beside.filter(|manifest| file.ends_with(&manifest.file)))
 }
 
 fn manifest(folder: &Path) -> Result<Option<Manifest>> {

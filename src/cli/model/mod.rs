@@ -48,7 +48,7 @@ impl Model {
             Command::Deploy(command) => context.block_on(command.run(context)),
             Command::List(command) => context.block_on(command.run(context)),
             Command::Show(command) => match command.file() {
-                Some(file) => contents::show(file, context),
+                Some(file) => contents::show(file, command.backend, context),
                 None => context.block_on(command.run(context)),
             },
             Command::Alias(command) => context.block_on(command.run(context)),

@@ -7,14 +7,14 @@ use serde_json::{Map, Value, json};
 
 use super::{
     input::{self, Batch},
-    local::Local,
+    local::{BackendFlag, Local},
 };
 use crate::{context::Context, failure::Result, rows::DialectArgs};
 use embergrid_base::{
     row::{Scalar, scalar_to_json},
     types::Error,
 };
-use embergrid_engine::{Backend, Data, Tensor, TensorView};
+use embergrid_engine::{Data, Tensor, TensorView};
 
 /// Score a file's rows with a model file, here and now, without a cluster.
 ///
@@ -32,9 +32,8 @@ pub(super) struct Run {
     input: PathBuf,
     #[command(flatten)]
     dialect: DialectArgs,
-    /// The tensor backend: flex; with the feature `ndarray` also ndarray, with `gpu` also wgpu.
-    #[arg(long, default_value_t)]
-    backend: Backend,
+    #[command(flatten)]
+    backend: BackendFlag,
 }
 
 impl Run {

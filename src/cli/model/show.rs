@@ -4,19 +4,29 @@ use std::path::Path;
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, figures::count};
-use embergrid_base::resource::{Typed, model::ModelSpec};
+use super::local::BackendFlag;
+use crate::{
+    context::Context,
+    failure::{Failure, Result},
+    figures::count,
+};
+use embergrid_base::{
+    resource::{Typed, model::ModelSpec},
+    types::Error,
+};
 
 /// Show a deployed model's versions, aliases, inputs and outputs and what differs between versions, or what a model file holds.
 ///
 /// Of a file: its inputs, outputs, operators, parameters and size, what a row costs on this machine, and what would be refused when it is
-/// deployed, and why.
+/// deployed, and why. Of both: what executes the model, and which node of its graph, if any, keeps it from the columnar program.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model show models/payments/1/model.onnx")]
 pub(super) struct Show {
     /// The name of a deployed model, as `breast-cancer`, or a model file or version folder: what has a `/` or a `.` in it.
     #[arg(value_name = "NAME|FILE")]
     model: String,
+    #[command(flatten)]
+    pub(super) backend: BackendFlag,
 }
 
 impl Show {
@@ -26,6 +36,12 @@ impl Show {
     }
 
     pub(super) async fn run(self, context: &Context) -> Result {
+        if self.backend.backend.is_some() {
+            let error = Error::invalid("`--backend` applies to a model file, not to a deployed model");
+            return Err(Failure::Usage(
+                error.hint("to change the backend, deploy a version whose manifest names it"),
+            ));
+        }
         let model = context.connect().await?.model(&self.model).await?;
         Ok(context.output.answer(&model, text(&model))?)
     }
@@ -41,6 +57,9 @@ fn text(model: &Typed<ModelSpec>) -> String {
             version.kind,
             count(version.bytes)
         ));
+        if let Some(execution) = &version.execution {
+            lines.push(format!("  execution: {execution}"));
+        }
         for input in &version.inputs {
             let null = input.missing.as_ref().map_or(input.null.clone(), |text| format!("{text:?}"));
             lines.push(format!(

@@ -3,8 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde::Serialize;
 
-use super::{input, local::Local, run::elements};
+use super::{
+    input,
+    local::{BackendFlag, Local},
+    run::elements,
+};
 use crate::{
     context::Context,
     expect::{self, Comparison},
@@ -14,8 +19,8 @@ use crate::{
 };
 use embergrid_base::types::Error;
 use embergrid_engine::{
-    Backend, Limits, Options, Tensor,
-    golden::{Report, Tolerance, Verdict, verify_dirs},
+    Limits, Tensor,
+    golden::{Report, Tolerance, Verdict, verify_dirs_with},
 };
 use embergrid_node::scoring::Signature;
 
@@ -41,26 +46,37 @@ pub(super) struct Verify {
     /// Absolute tolerance.
     #[arg(long, default_value_t = Tolerance::default().atol)]
     atol: f64,
-    /// The tensor backend: flex; with the feature `ndarray` also ndarray, with `gpu` also wgpu.
-    #[arg(long, default_value_t)]
-    backend: Backend,
+    #[command(flatten)]
+    backend: BackendFlag,
+}
+
+/// The result of `--expect`.
+#[derive(Serialize)]
+struct Compared {
+    /// The backend that ran the model.
+    backend: String,
+    #[serde(flatten)]
+    report: expect::Report,
 }
 
 impl Verify {
     pub(super) fn run(self, context: &Context) -> Result {
         if let Some(rows) = &self.rows {
-            let report = self.compare(rows)?;
-            context.output.answer(&report, report.text())?;
+            let compared = self.compare(rows)?;
+            let Compared { backend, report } = &compared;
+            context.output.answer(&compared, format_args!("backend: {backend}\n{}", report.text()))?;
             return Ok(report.check()?);
         }
         let tolerance = Tolerance { rtol: self.rtol.unwrap_or(Tolerance::default().rtol), atol: self.atol };
-        let options = Options { backend: self.backend, limits: Limits::attended(), ..Options::default() };
-        let report = verify_dirs(&self.dirs, tolerance, &options)?;
+        // Without its device, the backend of the flag would fail every model for the same reason.
+        self.backend.options(None, Limits::attended())?;
+        let options = |file: &Path| self.backend.options_at(file, Limits::attended());
+        let report = verify_dirs_with(&self.dirs, tolerance, &options)?;
         context.output.answer(&report, text(&report))?;
         if report.all_ok() { Ok(()) } else { Err(Failure::Told) }
     }
 
-    fn compare(&self, rows: &Path) -> Result<expect::Report> {
+    fn compare(&self, rows: &Path) -> Result<Compared> {
         let [model] = &self.dirs[..] else {
             return Err(Failure::Usage(Error::invalid("`--expect` compares one model at a time")));
         };
@@ -78,12 +94,12 @@ impl Verify {
                 comparison.add(&format!("line {line}"), &scores, expected);
             }
         }
-        Ok(comparison.finish()?)
+        Ok(Compared { backend: local.model.backend().to_string(), report: comparison.finish()? })
     }
 }
 
 fn text(report: &Report) -> String {
-    let mut table = Table::new(["MODEL", "VERDICT", "MAX ABS ERROR", ""]);
+    let mut table = Table::new(["MODEL", "BACKEND", "VERDICT", "MAX ABS ERROR", ""]);
     for case in &report.cases {
         let verdict = match case.verdict {
             Verdict::Ok => "ok",
@@ -93,6 +109,7 @@ fn text(report: &Report) -> String {
         };
         table.row([
             case.name.clone(),
+            case.backend.clone().unwrap_or_default(),
             verdict.to_owned(),
             format!("{:.1e}", case.max_abs_err),
             case.message.clone(),

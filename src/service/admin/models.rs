@@ -3,8 +3,11 @@
 use futures_util::{FutureExt, future::BoxFuture};
 
 use crate::{Caller, Service};
-use embergrid_base::types::Result;
-use embergrid_core::catalog::{Action, Command};
+use embergrid_base::{
+    resource::{Json, Resource, model::ModelStatus},
+    types::Result,
+};
+use embergrid_core::catalog::{Action, Catalog, Command};
 use embergrid_node::runtime::{Deployed, Package};
 
 impl Service {
@@ -30,5 +33,15 @@ impl Service {
     pub async fn remove_model_version(&self, caller: &Caller, name: &str, version: u32) -> Result<()> {
         let act = caller.begin("Admin/RemoveModel", Action::Deploy(name), &format!("{name}@{version}"))?;
         self.propose(act, Command::RemoveModel { model: name.to_owned(), version }).await.map(drop)
+    }
+
+    /// Adds to a model's status what executes each version on this node.
+    pub(super) fn observe_model(&self, catalog: &Catalog, resource: Resource) -> Result<Resource> {
+        let mut status: ModelStatus = resource.status.parse()?;
+        let versions = catalog.model(&resource.name)?.versions().values();
+        for (reported, version) in status.versions.iter_mut().zip(versions) {
+            reported.execution = Some(self.grid.describe_execution(version));
+        }
+        Ok(Resource { status: Json::of(&status), ..resource })
     }
 }

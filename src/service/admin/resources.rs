@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 
 use crate::{Caller, Service, access::Act, offload::offload};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Outcome, Resource, Source},
+    resource::{Applied, ApplyOptions, Outcome, Resource, Source, Spec, model::ModelSpec},
     types::{AccessToken, Error, Result, shown_name},
 };
 use embergrid_core::{
@@ -84,7 +84,15 @@ impl Service {
     pub fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
         let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
         caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
-        kind.get(&catalog, name, self.grid.time_of_day())
+        self.observe(&catalog, kind.get(&catalog, name, self.grid.time_of_day())?)
+    }
+
+    /// Completes a status with the state of this node, which the catalog does not have.
+    fn observe(&self, catalog: &Catalog, resource: Resource) -> Result<Resource> {
+        match resource.kind.as_str() {
+            ModelSpec::KIND => self.observe_model(catalog, resource),
+            _ => Ok(resource),
+        }
     }
 
     /// The resources that the caller may see, of one kind or of all, in dependency order and then by name.
@@ -96,7 +104,7 @@ impl Service {
         for kind in only.as_ref().map_or(kinds(), std::slice::from_ref) {
             for name in kind.names(&catalog) {
                 if caller.may(kind.to_see(&catalog, name).action()) {
-                    resources.push(kind.get(&catalog, name, now)?);
+                    resources.push(self.observe(&catalog, kind.get(&catalog, name, now)?)?);
                 }
             }
         }

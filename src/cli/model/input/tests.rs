@@ -1,11 +1,12 @@
 use std::{fs, io::Write};
 
 use super::*;
-use embergrid_engine::{Backend, Data};
+use crate::model::local::BackendFlag;
+use embergrid_engine::Data;
 
 fn breast_cancer() -> Local {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1");
-    Local::load(&folder, Backend::default()).expect("a bundled model")
+    Local::load(&folder, BackendFlag::default()).expect("a bundled model")
 }
 
 /// The first two rows of the bundled data, written to a file of this name.

@@ -120,6 +120,8 @@ fn version_status(model: &Model, version: &ModelVersion) -> VersionStatus {
         version: version.version,
         digest: version.digest.to_string(),
         kind: version.kind.to_string(),
+        backend: version.backend.map(|backend| backend.to_string()),
+        execution: None,
         bytes: version.bytes,
         inputs: version.inputs.iter().map(input).collect(),
         outputs: version.outputs.iter().map(output).collect(),
