@@ -7,6 +7,7 @@ import json
 import re
 import warnings
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -64,6 +65,7 @@ class AsyncGrid:
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
         tolerance: float = 1e-5,
+        backend: Literal["native", "ndarray", "wgpu"] | None = None,
     ) -> Deployed:
         """See `Grid.deploy`."""
         from ._export import export
@@ -72,7 +74,7 @@ class AsyncGrid:
         exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
         if classes is not None:
             exported = exported.with_classes(classes)
-        version = await upload(self._session, name, exported, alias, tolerance)
+        version = await upload(self._session, name, replace(exported, backend=backend), alias, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.scores()))
 
     async def set_alias(self, name: str, alias: str, version: int) -> None:

@@ -78,6 +78,7 @@ class Grid:
         converters: Mapping[type, tuple[Any, ...]] | None = None,
         nulls: Literal["auto", "reject"] = "auto",
         tolerance: float = 1e-5,
+        backend: Literal["native", "ndarray", "wgpu"] | None = None,
     ) -> Deployed:
         """Deploys a trained model as the next version of `name`, if the grid predicts what its library does.
 
@@ -94,10 +95,12 @@ class Grid:
             nulls: `auto`: a feature may be null if the library takes that. `reject`: none may be.
             tolerance: How far predictions may differ, times the largest in the sample if that is above 1. Generated
                 rows may differ ten times as far.
+            backend: What runs the model on every node: `native` (the grid's own kernels), `ndarray` (burn on the CPU)
+                or `wgpu` (burn on a GPU). By default the node's `scoring.backend`, or else `native`.
 
         Raises:
             ExportError: A step has no exact converter, a subclass overrides how it predicts, or the grid's predictions
-                differ. Nothing is deployed.
+                differ, or a node was built without the backend. Nothing is deployed.
             InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it; or
                 `classes` contradicts the model's own.
 
@@ -115,6 +118,7 @@ class Grid:
                 converters=converters,
                 nulls=nulls,
                 tolerance=tolerance,
+                backend=backend,
             )
         )
 

@@ -213,6 +213,13 @@ def test_nulls_can_be_refused_although_the_library_takes_them(grid, name):
         grid.predict(name, X)
 
 
+def test_a_backend_can_be_chosen(grid, name):
+    ridge = linear_model.Ridge().fit(PLAIN, TARGET)
+    check(grid, name, ridge, PLAIN, backend="ndarray")
+    with pytest.raises(embergrid.InvalidError, match="nativ"):
+        grid.deploy(name, ridge, sample=PLAIN, backend="nativ")
+
+
 def test_an_alias_moves_unless_a_bound_map_cannot_feed_the_model(grid, name):
     rows = PLAIN.rename_axis("id")
     first, second = (linear_model.Ridge().fit(PLAIN, sign * TARGET) for sign in (1, -1))

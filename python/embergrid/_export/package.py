@@ -69,6 +69,8 @@ class Package:
     library: str
     #: The classes of the steps that others have converted: the suspects if predictions differ.
     foreign_steps: list[str] = field(default_factory=list)
+    #: None: the node decides.
+    backend: str | None = None
 
     def with_classes(self, classes: Sequence[Any]) -> Package:
         """Names numbered classes, or renames all. Labels that are partly the model's own contradict it."""
@@ -90,6 +92,7 @@ class Package:
                 "version": version,
                 "file": FILES[self.kind],
                 "kind": self.kind,
+                "backend": self.backend,
                 "inputs": [each.manifest() for each in self.inputs],
                 "outputs": [{"name": self.output.name, "labels": self.output.labels}],
                 "golden": {"dirs": [GOLDEN], "rtol": 0.0, "atol": atol},
