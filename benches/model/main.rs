@@ -1,5 +1,6 @@
 //! Microseconds a call at batch 1, 8, 64 and 1,024, one thread: the bundled models and, with the feature `rivals`, eight more of the
-//! kinds that score events, beside ONNX Runtime in the same process, through its C API.
+//! kinds that score events, beside ONNX Runtime in the same process, through its C API. Then `digits-burn` on the backends
+//! `native` and `ndarray`.
 //!
 //! `cargo bench --bench model [--features rivals] [-- --json]`. The rival and what trains the eight models are Python's: see
 //! `benches/rivals/requirements.txt`, then `RIVALS_PYTHON=V/bin/python`.
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use embergrid_cli::payments::{Inputs, Simulator};
-use embergrid_engine::{Format, Model, Options, TensorView};
+use embergrid_engine::{Backend, Format, Model, Options, TensorView};
 use harness::{Arguments, Cell, Report, Side, medians};
 
 /// How long one side runs in one round.
@@ -34,7 +35,10 @@ fn main() {
     let mut report = Report::new("model");
     match folder {
         Some(folder) => folder::measure(Path::new(&folder), &arguments, &mut report),
-        None => measure_subjects(&arguments, &mut report),
+        None => {
+            measure_subjects(&arguments, &mut report);
+            measure_backends(&arguments, &mut report);
+        }
     }
     report.print(arguments.format);
 }
@@ -65,6 +69,30 @@ fn measure_subjects(arguments: &Arguments, report: &mut Report) {
                 [ours, ..] => Cell::alone(name, "us", ours[0]),
                 [] => continue,
             });
+        }
+    }
+}
+
+/// The cost of running a burn model on burn, beside our own kernels.
+fn measure_backends(arguments: &Arguments, report: &mut Report) {
+    // Both models of digits take the same rows.
+    let digits = Subject::bundled("digits");
+    let file = include_bytes!("../../models/digits-burn/1/model.safetensors");
+    let models = [Backend::Native, Backend::Ndarray].map(|backend| {
+        let options = Options { backend: Some(backend), ..Options::default() };
+        Model::load(file, Format::Burn, &options).expect("it loads")
+    });
+    for batch in [1, 8, 64, 1024] {
+        let shape = [batch, digits.row[0]];
+        let [mut native, mut ndarray] = models.each_ref().map(|model| {
+            digits.side(batch, arguments.divisor, move |rows| {
+                black_box(model.run(&[TensorView::F32 { shape: &shape, data: rows }]).expect("it runs"));
+            })
+        });
+        let mut sides: [Side<'_>; 2] = [&mut native, &mut ndarray];
+        for (model, figures) in models.iter().zip(medians(arguments.rounds, &mut sides)) {
+            let name = format!("digits-burn on {}, batch {batch}", model.backend());
+            report.add(Cell::alone(name, "us", figures[0]));
         }
     }
 }
