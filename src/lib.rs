@@ -103,6 +103,9 @@ pub mod docs {
         #[doc = include_str!("docs/reference/metrics.md")]
         pub mod metrics {}
 
+        #[doc = include_str!("docs/reference/operators.md")]
+        pub mod operators {}
+
         #[doc = include_str!("docs/reference/resources.md")]
         pub mod resources {}
 

@@ -2,8 +2,6 @@
 
 /// Types of elements, as ONNX numbers them.
 const FLOAT: u64 = 1;
-const UINT8: u64 = 2;
-const INT32: u64 = 6;
 const INT64: u64 = 7;
 
 /// The value of an attribute.
@@ -11,7 +9,6 @@ const INT64: u64 = 7;
 pub(crate) enum Kind {
     Int(i64),
     Ints(Vec<i64>),
-    Floats(Vec<f32>),
 }
 
 /// An attribute's name and value.
@@ -49,11 +46,6 @@ pub(crate) fn indices(data: &[i64]) -> Vec<u8> {
     tensor(&[data.len()], INT64, &bytes)
 }
 
-/// An initializer of bytes.
-pub(crate) fn bytes(shape: &[usize], data: &[u8]) -> Vec<u8> {
-    tensor(shape, UINT8, data)
-}
-
 fn tensor(shape: &[usize], element: u64, bytes: &[u8]) -> Vec<u8> {
     let dims: Vec<u8> = shape.iter().flat_map(|&size| count(1, size as u64)).collect();
     [dims, count(2, element), field(9, bytes)].concat()
@@ -63,17 +55,12 @@ fn attribute((name, kind): &Attribute) -> Vec<u8> {
     let (number, value) = match kind {
         Kind::Int(value) => (2, count(3, *value as u64)),
         Kind::Ints(values) => (7, values.iter().flat_map(|&value| count(8, value as u64)).collect()),
-        Kind::Floats(values) => {
-            let bytes: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
-            (6, field(7, &bytes))
-        }
     };
     [field(1, name.as_bytes()), count(20, number), value].concat()
 }
 
 /// A model of one operator from `x` to `y`. Its other inputs are the weights, in their order.
 pub(crate) fn file(
-    domain: &str,
     op: &str,
     inputs: &[&str],
     attributes: &[Attribute],
@@ -86,11 +73,10 @@ pub(crate) fn file(
     let weights: Vec<u8> = weights.collect();
     let inputs: Vec<u8> = inputs.iter().flat_map(|input| field(1, input.as_bytes())).collect();
     let attributes: Vec<u8> = attributes.iter().flat_map(|pair| field(5, &attribute(pair))).collect();
-    let name = [field(4, op.as_bytes()), field(7, domain.as_bytes())].concat();
+    let name = field(4, op.as_bytes());
     let node = [inputs, field(2, b"y"), name, attributes].concat();
     let port = |name: &[u8], element| [field(1, name), field(2, &field(1, &count(1, element)))].concat();
-    let (given, result) = if op.ends_with("Integer") { (UINT8, INT32) } else { (FLOAT, FLOAT) };
-    let ports = [field(11, &port(b"x", given)), field(12, &port(b"y", result))].concat();
+    let ports = [field(11, &port(b"x", FLOAT)), field(12, &port(b"y", FLOAT))].concat();
     let graph = [field(1, &node), weights, ports].concat();
     let import = |domain: &str, version| field(8, &[field(1, domain.as_bytes()), count(2, version)].concat());
     let version = match op {
@@ -100,5 +86,5 @@ pub(crate) fn file(
         // Before version 13 the axes of a reduction are attributes.
         _ => 12,
     };
-    [count(1, 8), import("", version), import("ai.onnx.ml", 3), field(7, &graph)].concat()
+    [count(1, 8), import("", version), field(7, &graph)].concat()
 }

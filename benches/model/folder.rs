@@ -149,7 +149,7 @@ impl Totals {
     fn profile(&mut self, model: &Model, batches: &[Vec<TensorView<'_>>]) {
         for batch in batches {
             let mut start = Instant::now();
-            let mut finished = |operator: &str| {
+            let mut finished = |operator: &str, _| {
                 let micros = start.elapsed().as_secs_f64() * 1e6;
                 *self.operators.entry(operator.to_owned()).or_default() += micros / batches.len() as f64;
                 start = Instant::now();

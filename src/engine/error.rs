@@ -58,6 +58,9 @@ pub enum Error {
         /// Why not.
         reason: String,
     },
+    /// The backend `wgpu` was asked of a build without the cargo feature `gpu`.
+    #[error("backend `wgpu` is not built into this binary")]
+    NoGpuSupport,
     /// The backend's device is not there.
     #[error("backend `wgpu` has no device: {reason}")]
     Device {
@@ -126,8 +129,10 @@ impl From<Error> for types::Error {
                 types::Error::invalid(message).hint("`embergrid model show` prints what a model takes")
             }
             Error::Run { .. } => types::Error::invalid(message),
+            Error::NoGpuSupport => types::Error::invalid(message)
+                .hint("build it with `cargo build --release --features gpu`, or use `native` or `ndarray`"),
             Error::Device { .. } => types::Error::unavailable(message).hint(
-                "install the GPU's Vulkan driver, or `mesa-vulkan-drivers` to compute on the CPU; or use `flex`",
+                "install the GPU's Vulkan driver, or `mesa-vulkan-drivers` to compute on the CPU; or use `native`",
             ),
             Error::Panic { .. } => types::Error::internal(message),
         }

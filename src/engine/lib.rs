@@ -1,23 +1,24 @@
-//! A trained model: formats, graph, plan, execution on burn backends.
+//! A trained model: formats, graph, plan, and execution on native kernels or on burn.
 //!
 //! A file (ONNX, a burn module's weights, or trees as XGBoost and LightGBM save them) is decoded within [`Limits`] into a
-//! graph of our own, which passes simplify and check: every operator that is not supported is named at load. A plan of
-//! kernels over slots then runs on a burn backend; trees run as a [`forest`]. A graph that treats each row separately, as
-//! nearly all models over tables do, is also compiled to one *columnar* program, which runs instead of the plan.
+//! graph of our own, which passes simplify and check: every operator that is not supported is named at load. The graph
+//! becomes a plan of kernels over slots; the [`Backend`] decides whether a kernel is native or runs on burn. Trees run as a
+//! [`forest`]. On the native backend, a graph that treats each row separately, as nearly all models over tables do, is also
+//! compiled to one *columnar* program, which runs instead of the plan.
 
+mod backend;
 mod boosted;
 mod budget;
 mod burn;
 mod columnar;
 mod contents;
+mod device;
 mod dictionary;
 mod error;
 mod foreign;
 pub mod forest;
 mod format;
 pub mod golden;
-#[cfg(feature = "gpu")]
-mod gpu;
 mod graph;
 mod lightgbm;
 mod one_row;
@@ -35,13 +36,15 @@ mod xgboost;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub use backend::{Backend, Execution, Executor};
 use budget::Budget;
 use contents::Decoded;
 pub use contents::{Contents, Summary};
 pub use error::Error;
 pub use format::Format;
 pub use graph::Missing;
-pub use options::{Backend, Limits, Options};
+pub use options::{Limits, Options};
+pub use plan::RanOn;
 pub use port::{Dim, Labels, Port};
 pub use tensor::{DType, Data, Tensor, TensorView};
 
@@ -54,23 +57,18 @@ pub struct Model {
     outputs: Vec<Port>,
     summary: Summary,
     limits: Limits,
-    plan: BackendPlan,
-    columnar: Option<columnar::Program>,
-}
-
-/// The plan on the backend that was chosen.
-enum BackendPlan {
-    Flex(Plan<burn_flex::Flex>),
-    #[cfg(feature = "ndarray")]
-    #[allow(deprecated)]
-    Ndarray(Plan<burn_ndarray::NdArray>),
-    #[cfg(feature = "gpu")]
-    Wgpu(Plan<burn_wgpu::Wgpu>),
+    backend: Backend,
+    plan: Plan,
+    /// The columnar program, or the obstacle to it; `None` if none was attempted.
+    columnar: Option<Result<columnar::Program, String>>,
 }
 
 impl Model {
     /// Loads a model. Everything that could not be executed exactly is refused here, never at the first row.
     pub fn load(bytes: &[u8], format: Format, options: &Options) -> Result<Model, Error> {
+        let backend = options.backend.unwrap_or(Backend::default_for(format));
+        backend.ready()?;
+        let options = &Options { backend: Some(backend), ..*options };
         let _budget = Budget::of_file(bytes.len(), &options.limits);
         let decoded = Decoded::of(bytes, format, &options.limits)?;
         let mut summary = decoded.summary(bytes.len());
@@ -80,15 +78,29 @@ impl Model {
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
         // The passes leave weights behind that nobody reads any more.
         budget::settle(graph.bytes());
-        let (plan, columnar) = match options.backend {
-            Backend::Flex => compile(&graph, options, Default::default(), BackendPlan::Flex)?,
-            #[cfg(feature = "ndarray")]
-            Backend::Ndarray => compile(&graph, options, Default::default(), BackendPlan::Ndarray)?,
-            #[cfg(feature = "gpu")]
-            Backend::Wgpu => compile(&graph, options, gpu::device()?, BackendPlan::Wgpu)?,
-        };
+        // The plan and the columnar program share their packed weights.
+        let cache = operators::WeightCache::default();
+        let plan = plan::build(&graph, options, &cache)?;
+        let is_attempted = options.columnar && backend == Backend::Native;
+        let columnar = is_attempted.then(|| columnar::compile(&graph, &plan, options, &cache)).transpose()?;
         let (inputs, outputs) = ports(&graph);
-        Ok(Model { inputs, outputs, summary, limits: options.limits, plan, columnar })
+        Ok(Model { inputs, outputs, summary, limits: options.limits, backend, plan, columnar })
+    }
+
+    /// The backend that it was loaded for.
+    pub fn backend(&self) -> Backend {
+        self.backend
+    }
+
+    /// Describes what executes it.
+    pub fn execution(&self) -> Execution {
+        let (burn, native) = self.plan.count_steps();
+        let (executor, burn_operators, native_operators) = match &self.columnar {
+            Some(Ok(_)) => (Executor::Columnar, 0, burn + native),
+            Some(Err(obstacle)) => (Executor::Plan { obstacle: Some(obstacle.clone()) }, burn, native),
+            None => (Executor::Plan { obstacle: None }, burn, native),
+        };
+        Execution { backend: self.backend, executor, burn_operators, native_operators }
     }
 
     /// What it takes, in the order of [`Model::run`]'s arguments.
@@ -108,16 +120,16 @@ impl Model {
 
     /// Computes the outputs from the inputs. A model that was exported for one row is given any number of them.
     pub fn run(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {
-        self.run_traced(inputs, &mut |_| {})
+        self.run_traced(inputs, &mut |_, _| {})
     }
 
-    /// Like [`Model::run`], for profilers: calls `finished` with the operator's name after each step.
+    /// Like [`Model::run`], for profilers: calls `finished` after each step, with the operator's name and what ran it.
     pub fn run_traced(
         &self,
         inputs: &[TensorView<'_>],
-        finished: &mut dyn FnMut(&str),
+        finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
-        if let Some(program) = &self.columnar
+        if let Some(Ok(program)) = &self.columnar
             && port::fit_in_any_number(&self.inputs, inputs)
         {
             let outputs = catch_unwind(AssertUnwindSafe(|| program.run(inputs, finished)));
@@ -137,16 +149,10 @@ impl Model {
     fn run_together(
         &self,
         inputs: &[TensorView<'_>],
-        finished: &mut dyn FnMut(&str),
+        finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
         port::check(&self.inputs, inputs)?;
-        match &self.plan {
-            BackendPlan::Flex(plan) => plan.run(inputs, finished),
-            #[cfg(feature = "ndarray")]
-            BackendPlan::Ndarray(plan) => plan.run(inputs, finished),
-            #[cfg(feature = "gpu")]
-            BackendPlan::Wgpu(plan) => plan.run(inputs, finished),
-        }
+        self.plan.run(inputs, finished)
     }
 }
 
@@ -157,19 +163,6 @@ impl fmt::Debug for Model {
             .field("outputs", &self.outputs)
             .finish_non_exhaustive()
     }
-}
-
-/// The graph's plan on a device, and its columnar program if it has one. The two share their weights.
-fn compile<B: burn_backend::Backend>(
-    graph: &Graph,
-    options: &Options,
-    device: B::Device,
-    wrap: fn(Plan<B>) -> BackendPlan,
-) -> Result<(BackendPlan, Option<columnar::Program>), Error> {
-    let cache = operators::WeightCache::default();
-    let plan = plan::build(graph, options, device, &cache)?;
-    let columnar = columnar::compile(graph, &plan, options, &cache)?;
-    Ok((wrap(plan), columnar))
 }
 
 fn ports(graph: &Graph) -> (Vec<Port>, Vec<Port>) {

@@ -9,9 +9,8 @@ use embergrid_engine::{
 
 use crate::{bytes, models};
 
-/// Everything that the backend can compute goes through it.
 fn load(backend: Backend, bytes: &[u8], format: Format) -> Model {
-    let options = Options { backend, loop_elements: 0, ..Options::default() };
+    let options = Options { backend: Some(backend), ..Options::default() };
     Model::load(bytes, format, &options).unwrap_or_else(|error| panic!("{backend}: {error}"))
 }
 
@@ -32,7 +31,7 @@ fn alike(given: &[Tensor], expected: &[Tensor]) {
 #[test]
 fn batches_of_every_size_give_what_the_cpu_gives() {
     let file = std::fs::read(models().join("digits-burn/1/model.safetensors")).expect("a bundled model");
-    let [gpu, cpu] = [Backend::Wgpu, Backend::Flex].map(|backend| load(backend, &file, Format::Burn));
+    let [gpu, cpu] = [Backend::Wgpu, Backend::Native].map(|backend| load(backend, &file, Format::Burn));
     for count in [1, 2, 7, 64, 1000, 4096] {
         let rows = rows(count, 64);
         alike(&gpu.run(&[rows.view()]).expect("it runs"), &cpu.run(&[rows.view()]).expect("it runs"));
@@ -42,7 +41,7 @@ fn batches_of_every_size_give_what_the_cpu_gives() {
 #[test]
 fn nan_and_infinities_come_through_as_on_the_cpu() {
     let [gpu, cpu] =
-        [Backend::Wgpu, Backend::Flex].map(|backend| load(backend, &bytes("torch_mlp"), Format::Onnx));
+        [Backend::Wgpu, Backend::Native].map(|backend| load(backend, &bytes("torch_mlp"), Format::Onnx));
     for odd in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY, f32::MAX] {
         let mut rows = rows(8, 10);
         let Data::F32(data) = &mut rows.data else { unreachable!("rows are f32") };
@@ -80,10 +79,10 @@ fn without_a_driver_the_model_is_refused_with_what_to_install() {
         let told = String::from_utf8_lossy(&output.stderr);
         return assert!(output.status.success(), "{told}");
     }
-    let options = Options { backend: Backend::Wgpu, ..Options::default() };
+    let options = Options { backend: Some(Backend::Wgpu), ..Options::default() };
     let error = Model::load(&bytes("torch_mlp"), Format::Onnx, &options).expect_err("there is no device");
     let told = embergrid_base::types::Error::from(error).to_string();
     let text = "backend `wgpu` has no device: no Vulkan driver offers a device (install the GPU's Vulkan driver, or \
-        `mesa-vulkan-drivers` to compute on the CPU; or use `flex`)";
+        `mesa-vulkan-drivers` to compute on the CPU; or use `native`)";
     assert_eq!(told, text);
 }

@@ -4,6 +4,7 @@
 //! of burn (`burn_*`) are written by the program `layers` of models/digits-burn/train, those in
 //! `exported/torch` by `torch_exports.py`.
 
+mod backends;
 #[cfg(feature = "gpu")]
 mod gpu;
 
@@ -33,15 +34,12 @@ fn load(bytes: &[u8]) -> Result<Model, Error> {
 #[test]
 fn every_export_gives_what_its_library_predicts() {
     for &backend in Backend::ALL {
-        // With no loops of our own everything goes through the backend.
-        for loop_elements in [Options::default().loop_elements, 0] {
-            let options = Options { backend, loop_elements, ..Options::default() };
-            let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
-            let report = verify_dirs(&[fixtures()], tolerance, &options).expect("fixtures");
-            let failed: Vec<_> = report.cases.iter().filter(|case| !case.message.is_empty()).collect();
-            assert!(report.all_ok(), "{backend}, loops up to {loop_elements}: {failed:#?}");
-            assert_eq!(report.ok, 64);
-        }
+        let options = Options { backend: Some(backend), ..Options::default() };
+        let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
+        let report = verify_dirs(&[fixtures()], tolerance, &options).expect("fixtures");
+        let failed: Vec<_> = report.cases.iter().filter(|case| !case.message.is_empty()).collect();
+        assert!(report.all_ok(), "{backend}: {failed:#?}");
+        assert_eq!(report.ok, 64);
     }
 }
 
@@ -49,21 +47,19 @@ fn every_export_gives_what_its_library_predicts() {
 #[test]
 fn later_exports_give_it_on_the_processor() {
     for &backend in Backend::ALL.iter().filter(|backend| backend.name() != "wgpu") {
-        for loop_elements in [Options::default().loop_elements, 0] {
-            let options = Options { backend, loop_elements, ..Options::default() };
-            let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
-            let exported = fixtures().with_file_name("exported");
-            let report = verify_dirs(&[exported], tolerance, &options).expect("exports");
-            assert!(report.all_ok(), "{backend}, loops up to {loop_elements}: {:#?}", report.cases);
-            assert_eq!(report.ok, 11);
-        }
+        let options = Options { backend: Some(backend), ..Options::default() };
+        let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
+        let exported = fixtures().with_file_name("exported");
+        let report = verify_dirs(&[exported], tolerance, &options).expect("exports");
+        assert!(report.all_ok(), "{backend}: {:#?}", report.cases);
+        assert_eq!(report.ok, 11);
     }
 }
 
 #[test]
 fn files_of_xgboost_and_lightgbm_give_what_their_libraries_predict() {
     for &backend in Backend::ALL {
-        let options = Options { backend, ..Options::default() };
+        let options = Options { backend: Some(backend), ..Options::default() };
         // Where the exponential is that of the machine on which they were trained, they are equal to the bit.
         let tolerance = Tolerance { rtol: 1e-6, atol: 1e-6 };
         let report = verify_dirs(&[fixtures().join("native")], tolerance, &options).expect("fixtures");
@@ -110,7 +106,7 @@ fn a_native_file_cut_or_changed_anywhere_never_panics() {
 fn the_bundled_models_reproduce_their_golden_samples() {
     let tolerance = Tolerance { rtol: 1e-5, atol: 1e-5 };
     for &backend in Backend::ALL {
-        let options = Options { backend, ..Options::default() };
+        let options = Options { backend: Some(backend), ..Options::default() };
         let report = verify_dirs(&[models()], tolerance, &options).expect("models");
         assert!(report.all_ok(), "{backend}: {:#?}", report.cases);
         assert_eq!(report.ok, 4);
@@ -148,8 +144,12 @@ fn no_rows_give_no_scores() {
         for name in
             ["logistic", "mlp_binary", "xgb_multiclass", "bayes", "torch_mlp", "svc_probability", "knn"]
         {
-            let model = Model::load(&bytes(name), Format::Onnx, &Options { backend, ..Options::default() })
-                .expect("it loads");
+            let model = Model::load(
+                &bytes(name),
+                Format::Onnx,
+                &Options { backend: Some(backend), ..Options::default() },
+            )
+            .expect("it loads");
             let Dim::Fixed(columns) = model.inputs()[0].shape[1] else { panic!("{name} has no width") };
             let outputs = model.run(&[TensorView::F32 { shape: &[0, columns], data: &[] }]);
             let outputs = outputs.unwrap_or_else(|error| panic!("{name} on {backend}: {error}"));

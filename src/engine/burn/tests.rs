@@ -36,15 +36,13 @@ fn refusal(bytes: &[u8]) -> String {
     load(bytes).expect_err("it is refused").to_string()
 }
 
-/// What the model of a file gives for one row: on every backend, in loops and without.
+/// What the model of a file gives for one row, on every backend.
 fn run(bytes: &[u8], row: [f32; 2]) -> Vec<Tensor> {
     let mut results = Vec::new();
     for &backend in Backend::ALL {
-        for loop_elements in [0, 1024] {
-            let options = Options { backend, loop_elements, ..Options::default() };
-            let model = Model::load(bytes, Format::Burn, &options).expect("it loads");
-            results.extend(model.run(&[Tensor::f32([1, 2], row.to_vec()).view()]).expect("it runs"));
-        }
+        let options = Options { backend: Some(backend), ..Options::default() };
+        let model = Model::load(bytes, Format::Burn, &options).expect("it loads");
+        results.extend(model.run(&[Tensor::f32([1, 2], row.to_vec()).view()]).expect("it runs"));
     }
     results
 }
@@ -60,7 +58,7 @@ fn a_layer_is_a_product_a_sum_and_what_follows() {
         assert_eq!(result, Tensor::f32([1, 3], vec![9.0, 12.5, 0.0]));
     }
     let model = load(&bytes).expect("it loads");
-    assert_eq!(model.summary().steps, ["Mul", "Dense"]);
+    assert_eq!(model.summary().steps, ["Mul", "Gemm", "Relu"]);
     assert_eq!(model.summary().operators["burn:linear"], 1);
     let ports = [&model.inputs()[0], &model.outputs()[0]].map(|port| (port.name.as_str(), port.text()));
     assert_eq!(ports, [("x", "f32 [N, 2]".to_owned()), ("y", "f32 [N, 3]".to_owned())]);

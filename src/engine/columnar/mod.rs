@@ -7,13 +7,13 @@
 //!
 //! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower) has no program,
 //! and a program that meets an unusual value (an index out of range, a huge integer) *bails out*: the plan runs the batch and
-//! reports any error. `None` means one of these two throughout this module.
+//! reports any error. `None` means one of these two throughout this module; [`compile`] turns it into a reason.
 
 mod allocate;
 mod builder;
 mod instruction;
 mod kernels;
-mod lower;
+pub(crate) mod lower;
 mod output;
 mod symbol;
 #[cfg(test)]
@@ -21,11 +21,11 @@ mod tests;
 
 pub(crate) use builder::{Builder, Math};
 pub(crate) use kernels::{Binary, Lines, Metric, Order, Reduction};
-pub(crate) use lower::{Call, Lowered, Rule, compile};
+pub(crate) use lower::{Call, Form, Lowered, Rule, compile};
 pub(crate) use symbol::{Precision, Term, constants, repeat_each};
 
 use crate::{
-    Limits, Tensor, TensorView,
+    Limits, RanOn, Tensor, TensorView,
     budget::{self, Budget},
     scratch,
 };
@@ -73,7 +73,7 @@ impl Program {
     pub(crate) fn run(
         &self,
         inputs: &[TensorView<'_>],
-        finished: &mut dyn FnMut(&str),
+        finished: &mut dyn FnMut(&str, RanOn),
     ) -> Option<Vec<Tensor>> {
         let rows = *inputs.first()?.shape().first()?;
         let is_batch =
@@ -94,12 +94,12 @@ impl Program {
                 let tile = Tile { inputs, texts: &self.texts, first, rows: lanes.min(rows - first), lanes };
                 for instruction in &self.instructions {
                     (instruction.kernel)(&tile, &instruction.layout, memory)?;
-                    finished(&instruction.operator);
+                    finished(&instruction.operator, RanOn::Native);
                 }
                 for (output, result) in self.outputs.iter().zip(&mut results) {
                     output.store(&tile, memory, &mut result.data)?;
                 }
-                finished("Output");
+                finished("Output", RanOn::Native);
                 first += tile.rows;
             }
             Some(results)

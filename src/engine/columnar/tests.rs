@@ -8,7 +8,7 @@ use crate::onnx::proto::{
     attribute, element,
 };
 use crate::onnx::sample::{file, graph, node};
-use crate::{Data, Format, Limits, Model, Options, Tensor};
+use crate::{Data, Executor, Format, Limits, Model, Options, Tensor};
 
 /// Single rows, parts of a block, and several tiles with each kind of remainder.
 const BATCHES: [usize; 7] = [1, 2, 3, 4, 17, 66, 261];
@@ -31,7 +31,7 @@ impl Pair {
     fn agree(&self, name: &str, inputs: &[Tensor]) -> bool {
         let (views, mut is_columnar) = (Vec::from_iter(inputs.iter().map(Tensor::view)), false);
         match (
-            self.columnar.run_traced(&views, &mut |operator| is_columnar = operator == "Output"),
+            self.columnar.run_traced(&views, &mut |operator, _| is_columnar = operator == "Output"),
             self.plan.run(&views),
         ) {
             (Ok(given), Ok(expected)) => {
@@ -73,7 +73,7 @@ fn exports_give_the_results_of_the_plan_in_batches_of_any_size() {
     for case in exports() {
         let name = case.file_name().unwrap().to_string_lossy().into_owned();
         let pair = Pair::load(&std::fs::read(case.join("model.onnx")).unwrap(), Limits::default());
-        if pair.columnar.columnar.is_none() {
+        if pair.columnar.execution().executor != Executor::Columnar {
             interpreted.push(name);
             continue;
         }
@@ -202,7 +202,8 @@ fn graphs_that_mix_rows_are_not_compiled() {
         "ReduceSum x [1]; Squeeze a [1]; Add a b",
         "Shape x end=1; Cast a to=1; Div x b",
     ] {
-        assert!(model(text, None, Limits::default()).columnar.columnar.is_none(), "{text}");
+        let executor = model(text, None, Limits::default()).columnar.execution().executor;
+        assert!(matches!(executor, Executor::Plan { obstacle: Some(_) }), "{text}");
     }
 }
 

@@ -77,7 +77,7 @@ const DEPTH: usize = 16;
 /// Verifies every model in the folders, if the backend's device is there.
 pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) -> types::Result<Report> {
     // Without it every model would fail for the same reason.
-    options.backend.ready()?;
+    options.backend.unwrap_or_default().ready()?;
     let mut report = Report::default();
     for dir in dirs {
         let mut found = Vec::new();

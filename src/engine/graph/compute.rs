@@ -22,13 +22,13 @@ pub(super) fn compute(
     options: &Options,
 ) -> Result<Option<Vec<Tensor>>, Error> {
     let invalid = |reason: String| Error::invalid(format!("node {}", node.place()), reason);
-    let kernel =
-        compile::<burn_flex::Flex>(&Spec::new(graph, node, options)).map_err(|refusal| match refusal {
-            Refusal::Unsupported(reason) | Refusal::Invalid(reason) => invalid(reason),
-        })?;
+    // Constants are folded by native kernels on every backend.
+    let options = &Options { backend: None, ..*options };
+    let kernel = compile(&Spec::new(graph, node, options)).map_err(|refusal| match refusal {
+        Refusal::Unsupported(reason) | Refusal::Invalid(reason) => invalid(reason),
+    })?;
     budget::attempt(|| {
-        let tensors = match catch_unwind(AssertUnwindSafe(|| evaluate(&kernel, inputs, &Default::default())))
-        {
+        let tensors = match catch_unwind(AssertUnwindSafe(|| evaluate(&kernel, inputs))) {
             Ok(result) => result.map_err(invalid)?,
             Err(_) => return Err(invalid("the backend panicked".to_owned())),
         };

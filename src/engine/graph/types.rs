@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{
     super::{
         Error, Options,
-        operators::{Refusal, Spec, formals, held, knows, types},
+        operators::{Refusal, Spec, check_known, formals, held, types},
     },
     Body, Graph, Node, Type, body,
     branch::{Fixed, inline},
@@ -110,9 +110,7 @@ impl Inference<'_> {
 /// operator refused before.
 fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Refusal> {
     let spec = Spec::new(graph, node, options);
-    if !knows(&spec) {
-        return Err(Refusal::unsupported("it is not known"));
-    }
+    check_known(&spec)?;
     let unknown = |body: &Body| {
         body.graph.outputs.iter().any(|output| body.graph.value(output.value).kind == Type::Unknown)
     };

@@ -147,9 +147,9 @@ impl Entry<'_> {
 
 /// As much of a text as a message has room for.
 pub(super) fn shown(text: &str) -> String {
-    const MOST: usize = 40;
-    if text.chars().nth(MOST).is_some() {
-        text.chars().take(MOST).chain(['…']).collect()
+    const MAX_CHARS: usize = 40;
+    if text.chars().nth(MAX_CHARS).is_some() {
+        text.chars().take(MAX_CHARS).chain(['…']).collect()
     } else {
         text.to_owned()
     }

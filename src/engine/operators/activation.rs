@@ -1,8 +1,7 @@
 //! The activations that a layer may end with.
 
-use burn_backend::Backend;
-
 use super::{elementary::Elementary, panel::Panels};
+use crate::device::Unary;
 
 /// What a layer does with its sums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +40,13 @@ impl Activation {
         }
     }
 
-    pub(super) fn on_backend<B: Backend>(self, tensor: B::FloatTensorPrimitive) -> B::FloatTensorPrimitive {
+    /// The same function as a burn primitive.
+    pub(super) fn on_burn(self) -> Option<Unary> {
         match self {
-            Activation::None => tensor,
-            Activation::Relu => B::relu(tensor),
-            Activation::Sigmoid => B::sigmoid(tensor),
-            Activation::Tanh => B::float_tanh(tensor),
+            Activation::None => None,
+            Activation::Relu => Some(Unary::Relu),
+            Activation::Sigmoid => Some(Unary::Sigmoid),
+            Activation::Tanh => Some(Unary::Tanh),
         }
     }
 }

@@ -1,19 +1,12 @@
 //! The second operand of old versions, whose dimensions are those of the first from a given one on: it is given the
 //! trailing dimensions by which it fits as later versions stretch it.
 
-use burn_backend::Backend;
-
 use super::{
     super::{Tensor, plan::Kernel},
-    Operator, Refusal, Spec,
-    select::second_type,
+    Refusal, Spec,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == super::ALIGN.1).then_some(Operator { types: second_type, kernel })
-}
-
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     Ok(Kernel::host(move |args| {
         let rank = args.shape(0)?.len();

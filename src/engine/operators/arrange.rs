@@ -1,6 +1,5 @@
 //! Operators that change a tensor's shape and leave its elements as they are.
 
-use burn_backend::Backend;
 use smallvec::smallvec;
 
 use super::{
@@ -8,30 +7,16 @@ use super::{
         DType, Data, Tensor,
         plan::{Args, Kernel, Reason},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::{limited, rank},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Identity" => Operator { types: same_types, kernel: identity },
-        "Dropout" => Operator { types: dropout_types, kernel: dropout },
-        "Reshape" => Operator { types: same_types, kernel: reshape },
-        "Flatten" => Operator { types: same_types, kernel: flatten },
-        "Squeeze" => Operator { types: same_types, kernel: squeeze },
-        "Unsqueeze" => Operator { types: same_types, kernel: unsqueeze },
-        "Shape" => Operator { types: index_types, kernel: shape },
-        "Size" => Operator { types: index_types, kernel: size },
-        _ => return None,
-    })
-}
-
-fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?])
 }
 
 /// Outside of training nothing is dropped.
-fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let training = match spec.version() {
         ..7 => !spec.flag("is_test", false)?,
         _ => spec.has(2) && spec.constant(2).is_none_or(|mode| mode.data != Data::Bool(vec![false])),
@@ -45,16 +30,16 @@ fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::Bool])
 }
 
-fn index_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn index_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     spec.dtype(0)?;
     Ok(vec![DType::I64])
 }
 
-fn identity<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn identity(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| args.take(0)))
 }
 
-fn dropout<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn dropout(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
         let tensor = args.take(0)?;
         let mask = Tensor::new(tensor.shape.clone(), Data::Bool(vec![true; tensor.data.len()]));
@@ -62,24 +47,40 @@ fn dropout<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn with_shape<B: Backend>(args: &mut Args<'_, '_, B>, shape: Vec<usize>) -> Result<Tensor, Reason> {
-    let tensor = args.take(0)?;
-    if shape.iter().product::<usize>() != tensor.data.len() {
-        return Err(format!("shape {:?} does not become {shape:?}", tensor.shape));
+/// Computes the shape of a result from the shape of argument 0, and from the other arguments in host memory.
+pub(super) type NewShape = Box<dyn Fn(&Args<'_, '_>) -> Result<Vec<usize>, Reason> + Send + Sync>;
+
+/// The new shape for Reshape, Flatten, Squeeze or Unsqueeze.
+pub(super) fn new_shape(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
+    match spec.op().name.as_str() {
+        "Flatten" => flatten(spec),
+        "Squeeze" => squeeze(spec),
+        "Unsqueeze" => unsqueeze(spec),
+        _ => requested(spec),
     }
-    Ok(Tensor { shape, data: tensor.data })
 }
 
-fn reshape<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn reshape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let new_shape = new_shape(spec)?;
+    Ok(Kernel::host(move |args| {
+        let (shape, tensor) = (new_shape(args)?, args.take(0)?);
+        if shape.iter().product::<usize>() != tensor.data.len() {
+            return Err(format!("shape {:?} does not become {shape:?}", tensor.shape));
+        }
+        Ok(Tensor { shape, data: tensor.data })
+    }))
+}
+
+fn requested(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let zero_stays = spec.flag("allowzero", false)?;
     let limits = *spec.limits();
     let listed = spec.ints("shape")?.map(<[i64]>::to_vec);
-    Ok(Kernel::host(move |args| {
+    Ok(Box::new(move |args| {
         let old = args.shape(0)?;
         let new = resolve(&old, listed.as_deref().map_or_else(|| args.i64(1), Ok)?, zero_stays)?;
         rank(&new, &limits)?;
         limited(&new, limits.elements)?;
-        with_shape(args, new)
+        Ok(new)
     }))
 }
 
@@ -111,21 +112,20 @@ fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>,
     Ok(shape)
 }
 
-fn flatten<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+fn flatten(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let at = spec.int("axis", 1)?;
-    Ok(Kernel::host(move |args| {
+    Ok(Box::new(move |args| {
         let old = args.shape(0)?;
         let rank = old.len() as i64;
         let at = if at < 0 { at + rank } else { at };
         let at = usize::try_from(at).ok().filter(|&at| at <= old.len());
         let (rows, columns) = old.split_at(at.ok_or_else(|| format!("shape {old:?} has no such axis"))?);
-        let shape = vec![rows.iter().product(), columns.iter().product()];
-        with_shape(args, shape)
+        Ok(vec![rows.iter().product(), columns.iter().product()])
     }))
 }
 
 /// Axes given as an attribute or, in later versions, as an input.
-fn axes<B: Backend>(args: &Args<'_, '_, B>, listed: Option<&[i64]>) -> Result<Option<Vec<i64>>, Reason> {
+fn axes(args: &Args<'_, '_>, listed: Option<&[i64]>) -> Result<Option<Vec<i64>>, Reason> {
     match listed {
         Some(axes) => Ok(Some(axes.to_vec())),
         None if args.has(1) => Ok(Some(args.i64(1)?.to_vec())),
@@ -133,9 +133,9 @@ fn axes<B: Backend>(args: &Args<'_, '_, B>, listed: Option<&[i64]>) -> Result<Op
     }
 }
 
-fn squeeze<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+fn squeeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let listed = spec.ints("axes")?.map(<[i64]>::to_vec);
-    Ok(Kernel::host(move |args| {
+    Ok(Box::new(move |args| {
         let mut shape = args.shape(0)?.to_vec();
         match axes(args, listed.as_deref())? {
             None => shape.retain(|&size| size != 1),
@@ -151,14 +151,14 @@ fn squeeze<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
                 }
             }
         }
-        with_shape(args, shape)
+        Ok(shape)
     }))
 }
 
-fn unsqueeze<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+fn unsqueeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let listed = spec.ints("axes")?.map(<[i64]>::to_vec);
     let most = spec.limits().rank;
-    Ok(Kernel::host(move |args| {
+    Ok(Box::new(move |args| {
         let mut shape = args.shape(0)?.to_vec();
         let axes = axes(args, listed.as_deref())?.ok_or("its axes are missing")?;
         let rank = shape.len() + axes.len();
@@ -173,11 +173,11 @@ fn unsqueeze<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             }
             shape.insert(at, 1);
         }
-        with_shape(args, shape)
+        Ok(shape)
     }))
 }
 
-fn shape<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn shape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (start, end) = (spec.int("start", 0)?, spec.int("end", i64::MAX)?);
     Ok(Kernel::anywhere(move |args| {
         let shape = args.shape(0)?;
@@ -188,7 +188,7 @@ fn shape<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn size<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn size(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::anywhere(|args| {
         let count: usize = args.shape(0)?.iter().product();
         Ok(Tensor::i64([], vec![count as i64]).into())

@@ -1,17 +1,14 @@
 //! Operators on two tensors that are stretched to fit each other: arithmetic, comparisons, logic.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Data, Tensor, TensorView,
-        plan::{Given, Kernel, Reason, widen},
+        plan::{Kernel, Reason},
         tensor::{Element, each_number, each_view},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::{Dims, Of, broadcast, elements, zip, zip_by},
     number::Number,
-    on_backend,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,20 +41,6 @@ enum Logic {
     Xor,
 }
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Add" | "Sub" | "Mul" | "Div" | "Max" | "Min" | "Sum" | "Mean" | "Mod" => {
-            Operator { types: number_types, kernel: arithmetic }
-        }
-        "Pow" => Operator { types: pow_types, kernel: pow },
-        "Equal" | "Less" | "LessOrEqual" | "Greater" | "GreaterOrEqual" => {
-            Operator { types: comparison_types, kernel: comparison }
-        }
-        "And" | "Or" | "Xor" => Operator { types: logic_types, kernel: logic },
-        _ => return None,
-    })
-}
-
 /// The type that all inputs share.
 fn shared_type(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let dtype = spec.dtype(0)?;
@@ -70,7 +53,7 @@ fn shared_type(spec: &Spec<'_>) -> Result<DType, Refusal> {
     Ok(dtype)
 }
 
-fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match shared_type(spec)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compute with {dtype}")))
@@ -79,7 +62,7 @@ fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn pow_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn pow_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         if let dtype @ (DType::F16 | DType::Bool | DType::Str) = spec.dtype(input)? {
             return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
@@ -88,12 +71,12 @@ fn pow_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?])
 }
 
-fn comparison_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn comparison_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     shared_type(spec)?;
     Ok(vec![DType::Bool])
 }
 
-fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match shared_type(spec)? {
         DType::Bool => Ok(vec![DType::Bool]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
@@ -160,7 +143,7 @@ fn divide(tensor: &mut Tensor, by: usize) {
     }
 }
 
-fn arithmetic<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn arithmetic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match spec.op().name.as_str() {
         "Add" | "Sum" => Arithmetic::Add,
         "Sub" => Arithmetic::Sub,
@@ -173,21 +156,6 @@ fn arithmetic<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         _ => Arithmetic::Modulo,
     };
     let limit = spec.limits().elements;
-    let small = spec.packed_elements();
-    let computable = matches!(op, Arithmetic::Add | Arithmetic::Sub | Arithmetic::Mul | Arithmetic::Div);
-    if computable && spec.inputs() == 2 && spec.dtype(0)?.is_float() {
-        return Ok(Kernel::anywhere(move |args| {
-            let shape = broadcast(&args.shape(0)?, &args.shape(1)?)?;
-            elements(&shape, limit)?;
-            if !on_backend(&shape, small) {
-                args.bring_home()?;
-                return Ok(step(args.view(0)?, args.view(1)?, op, limit)?.into());
-            }
-            let left = widen::<B>(args.float(0)?, shape.len());
-            let right = widen::<B>(args.float(1)?, shape.len());
-            Ok(Given::Float(by_backend::<B>(op, left, right)))
-        }));
-    }
     Ok(Kernel::host(move |args| {
         if args.len() == 1 {
             return args.take(0);
@@ -203,21 +171,8 @@ fn arithmetic<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn by_backend<B: Backend>(
-    op: Arithmetic,
-    left: B::FloatTensorPrimitive,
-    right: B::FloatTensorPrimitive,
-) -> B::FloatTensorPrimitive {
-    match op {
-        Arithmetic::Sub => B::float_sub(left, right),
-        Arithmetic::Mul => B::float_mul(left, right),
-        Arithmetic::Div => B::float_div(left, right),
-        _ => B::float_add(left, right),
-    }
-}
-
 /// The exponent may be of another type than the base, whose type the result has.
-fn pow<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (base, exponent) = (args.view(0)?, args.view(1)?);
@@ -242,7 +197,7 @@ fn mixed_pow(base: TensorView<'_>, exponent: TensorView<'_>, shape: &Dims) -> Re
     super::cast::of_f64(powers, base.dtype())
 }
 
-fn comparison<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn comparison(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match spec.op().name.as_str() {
         "Equal" => Comparison::Equal,
         "Less" => Comparison::Less,
@@ -273,7 +228,7 @@ fn compare<T: PartialOrd>(left: Of<'_, T>, right: Of<'_, T>, wide: &[usize], op:
     }
 }
 
-fn logic<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn logic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match spec.op().name.as_str() {
         "And" => Logic::And,
         "Or" => Logic::Or,

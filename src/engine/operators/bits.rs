@@ -1,13 +1,11 @@
 //! Operators on the bits of integers, and bits taken for another type.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Data, Tensor, TensorView, onnx,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::{broadcast, elements, zip},
 };
 
@@ -20,17 +18,6 @@ enum Bitwise {
     Right,
 }
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "BitwiseAnd" | "BitwiseOr" | "BitwiseXor" | "BitShift" => {
-            Operator { types: pair_types, kernel: pair }
-        }
-        "BitwiseNot" => Operator { types: not_types, kernel: not },
-        "BitCast" => Operator { types: bit_cast_types, kernel: bit_cast },
-        _ => return None,
-    })
-}
-
 fn integer(spec: &Spec<'_>, input: usize) -> Result<DType, Refusal> {
     match spec.dtype(input)? {
         dtype if dtype.is_integer() => Ok(dtype),
@@ -38,7 +25,7 @@ fn integer(spec: &Spec<'_>, input: usize) -> Result<DType, Refusal> {
     }
 }
 
-fn pair_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn pair_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (left, right) = (integer(spec, 0)?, integer(spec, 1)?);
     if left != right {
         return Err(Refusal::invalid(format!("its inputs are of different types, {left} and {right}")));
@@ -46,7 +33,7 @@ fn pair_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![left])
 }
 
-fn not_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn not_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![integer(spec, 0)?])
 }
 
@@ -91,7 +78,7 @@ macro_rules! bits {
 
 bits!(i64, i32, i16, i8, u64, u32, u16, u8);
 
-fn pair<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match (spec.op().name.as_str(), spec.text("direction", "")?) {
         ("BitwiseAnd", _) => Bitwise::And,
         ("BitwiseOr", _) => Bitwise::Or,
@@ -126,7 +113,7 @@ fn pair<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn not<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn not(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| {
         let mut tensor = args.take(0)?;
         macro_rules! each {
@@ -142,7 +129,7 @@ fn not<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn bit_cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn bit_cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let from = spec.dtype(0)?;
     let to = target(spec)?;
     if from == DType::Str || to == DType::Str || from.size() != to.size() {
@@ -156,7 +143,7 @@ fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     onnx::dtype(to).ok_or_else(|| Refusal::unsupported(format!("to {}", onnx::element_name(to))))
 }
 
-fn bit_cast<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // What is cast to its own type may be kept in wider floats.
     let to = spec.output(0).unwrap_or(target(spec)?);
     Ok(Kernel::host(move |args| {

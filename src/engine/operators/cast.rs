@@ -2,7 +2,6 @@
 
 use std::{fmt::Display, str::FromStr};
 
-use burn_backend::Backend;
 use half::f16;
 use num_traits::AsPrimitive;
 
@@ -12,42 +11,34 @@ use super::{
         plan::{Kernel, Reason},
         tensor::each_number,
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Cast" => Operator { types: cast_types, kernel: cast },
-        "CastLike" => Operator { types: cast_like_types, kernel: cast_like },
-        _ => return None,
-    })
-}
 
 fn possible(from: DType, to: DType) -> Result<Vec<DType>, Refusal> {
     let text = matches!((from, to), (DType::F32 | DType::F64 | DType::F16 | DType::Bool, DType::Str));
     if text { Err(Refusal::unsupported(format!("{from} to str"))) } else { Ok(vec![to]) }
 }
 
-fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
+pub(super) fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let to = spec.int("to", 0)?;
     let element = i32::try_from(to).unwrap_or(0);
     onnx::dtype(element).ok_or_else(|| Refusal::unsupported(format!("to {}", onnx::element_name(element))))
 }
 
-fn cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     possible(spec.dtype(0)?, target(spec)?)
 }
 
-fn cast_like_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn cast_like_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     possible(spec.dtype(0)?, spec.dtype(1)?)
 }
 
-fn cast<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let to = target(spec)?;
     Ok(Kernel::host(move |args| convert(args.take(0)?, to)))
 }
 
-fn cast_like<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn cast_like(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let to = spec.dtype(1)?;
     Ok(Kernel::host(move |args| convert(args.take(0)?, to)))
 }

@@ -2,26 +2,15 @@
 
 use std::sync::Arc;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Data, Tensor, TensorView,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::elements,
     select::sizes,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Constant" => Operator { types: constant_types, kernel: constant },
-        "ConstantOfShape" => Operator { types: fill_types, kernel: fill },
-        "Range" => Operator { types: range_types, kernel: range },
-        _ => return None,
-    })
-}
 
 /// The tensor that a `Constant` holds, in whichever attribute.
 pub(crate) fn held(spec: &Spec<'_>) -> Result<Arc<Tensor>, Refusal> {
@@ -46,16 +35,16 @@ pub(crate) fn held(spec: &Spec<'_>) -> Result<Arc<Tensor>, Refusal> {
     Ok(Arc::new(tensor))
 }
 
-fn constant_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn constant_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![held(spec)?.dtype()])
 }
 
-fn constant<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn constant(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let tensor = held(spec)?;
     Ok(Kernel::host(move |_| Ok((*tensor).clone())))
 }
 
-fn filler(spec: &Spec<'_>) -> Result<Tensor, Refusal> {
+pub(super) fn filler(spec: &Spec<'_>) -> Result<Tensor, Refusal> {
     match spec.tensor("value")? {
         None => Ok(Tensor::f32([1], vec![0.0])),
         Some(tensor) if tensor.data.len() == 1 => Ok((**tensor).clone()),
@@ -63,11 +52,11 @@ fn filler(spec: &Spec<'_>) -> Result<Tensor, Refusal> {
     }
 }
 
-fn fill_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn fill_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![filler(spec)?.dtype()])
 }
 
-fn fill<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn fill(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let value = filler(spec)?;
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {
@@ -78,7 +67,7 @@ fn fill<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     // 16-bit floats are counted in 32-bit ones, which is what 1 stands for.
     if spec.int("stash_type", 1)? != 1 {
         return Err(Refusal::unsupported("attribute `stash_type` other than 1"));
@@ -89,7 +78,7 @@ fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn range<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (start, end, step) = (args.view(0)?, args.view(1)?, args.view(2)?);

@@ -1,23 +1,17 @@
 //! Running sums and products along an axis.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor,
         plan::{Kernel, Reason},
         tensor::{Element, each_number},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     number::Number,
     pick::{around, ints},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "CumSum" | "CumProd").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compute with {dtype}")))
@@ -26,7 +20,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let running = Running {
         product: spec.op().name == "CumProd",
         exclusive: spec.flag("exclusive", false)?,

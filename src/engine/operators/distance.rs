@@ -1,26 +1,20 @@
 //! CDist of ONNX Runtime: how far each row of one matrix is from each row of another. Neighbours are found by it.
 
-use burn_backend::Backend;
-
 use super::{
     super::{DType, Data, Tensor, TensorView, budget, plan::Kernel},
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::elements,
     number::Number,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "CDist").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?) {
         (left, right) if left == right && left.is_float() => Ok(vec![left]),
         (left, right) => Err(Refusal::invalid(format!("it does not measure between {left} and {right}"))),
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let root = match spec.text("metric", "sqeuclidean")? {
         "sqeuclidean" => false,
         "euclidean" => true,

@@ -1,6 +1,5 @@
 //! DFT and STFT: discrete Fourier transforms, of a whole dimension or of frames of a signal.
 
-use burn_backend::Backend;
 use rustfft::{FftDirection, FftPlanner, num_complex::Complex64 as Complex};
 
 use super::{
@@ -8,21 +7,13 @@ use super::{
         DType, Tensor, TensorView,
         plan::{Args, Kernel, Reason},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::elements,
     cast::{of_f64, to_f64},
     pick::{around, ints},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "DFT" => Operator { types, kernel: dft },
-        "STFT" => Operator { types, kernel: stft },
-        _ => return None,
-    })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::F32 if spec.flag("inverse", false)? && !spec.flag("onesided", false)? => {
             // The conformance cases hold numpy's noise to a tolerance that is narrower than it.
@@ -36,7 +27,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// A length given as an argument.
-fn length<B: Backend>(args: &Args<'_, '_, B>, input: usize) -> Result<Option<usize>, Reason> {
+fn length(args: &Args<'_, '_>, input: usize) -> Result<Option<usize>, Reason> {
     match args.has(input).then(|| args.view(input).and_then(ints)).transpose()?.as_deref() {
         None => Ok(None),
         Some([length]) if *length > 0 => Ok(usize::try_from(*length).ok()),
@@ -52,7 +43,7 @@ struct Sides {
     one: bool,
 }
 
-fn dft<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sides = Sides { inverse: spec.flag("inverse", false)?, one: spec.flag("onesided", false)? };
     // Since version 20 the axis is an input.
     let fixed = if spec.version() < 20 { Some(spec.int("axis", 1)?) } else { None };
@@ -155,7 +146,7 @@ fn mirror(line: &mut [Complex]) {
     }
 }
 
-fn stft<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let one = spec.flag("onesided", true)?;
     if spec.has(2) && spec.dtype(2)? != spec.dtype(0)? {
         return Err(Refusal::invalid("its window is not of the signal's type"));

@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor,
@@ -24,10 +22,7 @@ pub(super) enum Width {
 }
 
 /// The types that a node's operator gives, and in which floats. What is refused for its 16-bit floats is tried with wider ones.
-pub(super) fn types<B: Backend>(
-    operator: &Operator<B>,
-    spec: &Spec<'_>,
-) -> Result<(Vec<DType>, Width), Refusal> {
+pub(super) fn types(operator: &Operator, spec: &Spec<'_>) -> Result<(Vec<DType>, Width), Refusal> {
     let refusal = match (operator.types)(spec) {
         Ok(types) => return Ok((types, Width::Own)),
         Err(refusal) => refusal,
@@ -51,29 +46,29 @@ pub(super) fn widen(tensor: &Tensor) -> Result<Arc<Tensor>, Reason> {
 
 /// Compiles a node: its kernel is given wider floats if it is to compute in those, and what the graph knows as 16-bit
 /// floats is made such.
-pub(super) fn compile<B: Backend>(operator: &Operator<B>, spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (types, width) = types(operator, spec)?;
     // Graphs inside of it ask by themselves.
     let texts = types.contains(&DType::Str) && !spec.has_bodies();
     let rounded = |(output, dtype)| dtype == DType::F32 && spec.output(output) == Some(DType::F16);
     let rounded: Vec<bool> = types.into_iter().enumerate().map(rounded).collect();
-    let kernel = |spec: &Spec<'_>| -> Result<Kernel<B>, Refusal> {
+    let kernel = |spec: &Spec<'_>| -> Result<Kernel, Refusal> {
         let kernel = (operator.kernel)(spec)?;
         Ok(if texts { kernel.with_texts(spec.longest_text()) } else { kernel })
     };
     match width {
-        Width::Own if !rounded.contains(&true) => kernel(spec),
+        Width::Own if !rounded.contains(&true) => operator.prefer_burn(spec, kernel(spec)?),
         Width::Own => Ok(around(kernel(spec)?, false, rounded)),
         Width::Wider => Ok(around(kernel(&spec.widened())?, true, rounded)),
     }
 }
 
-fn around<B: Backend>(kernel: Kernel<B>, widens: bool, rounded: Vec<bool>) -> Kernel<B> {
-    Kernel::whole(move |mut inputs, device| {
+fn around(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel {
+    Kernel::whole(move |mut inputs| {
         for input in inputs.iter_mut().flatten().filter(|input| widens && input.dtype() == DType::F16) {
             *input = widen(input)?;
         }
-        let outputs = evaluate(&kernel, &inputs, device)?;
+        let outputs = evaluate(&kernel, &inputs)?;
         let round = |(output, rounded)| if rounded { convert(output, DType::F16) } else { Ok(output) };
         outputs.into_iter().zip(rounded.iter().copied()).map(round).collect()
     })

@@ -1,26 +1,20 @@
 //! Hardmax: one where the largest element along an axis is, zero elsewhere.
 
-use burn_backend::Backend;
-
 use super::{
     super::{DType, Data, Tensor, TensorView, plan::Kernel},
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     number::Number,
     pick::around,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "Hardmax").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Before version 13 all dimensions from the axis on were taken together.
     let together = spec.version() < 13;
     let at = spec.int("axis", if together { 1 } else { -1 })?;

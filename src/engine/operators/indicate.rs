@@ -1,30 +1,18 @@
 //! Operators between places and marks of places: which elements are marked or not zero, and marks for given places.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, TensorView,
         plan::{Kernel, Reason},
         tensor::{Element, each_number, each_view},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::{bounded, elements},
     cast::to_f64,
     pick::{around, pick},
-    select::first_type,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Compress" => Operator { types: first_type, kernel: compress },
-        "NonZero" => Operator { types: non_zero_types, kernel: non_zero },
-        "OneHot" => Operator { types: one_hot_types, kernel: one_hot },
-        _ => return None,
-    })
-}
-
-fn compress<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = if spec.has_attribute("axis") { Some(spec.int("axis", 0)?) } else { None };
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -46,14 +34,14 @@ fn compress<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn non_zero_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn non_zero_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Str) => Err(Refusal::unsupported(format!("zeros of {dtype}"))),
         _ => Ok(vec![DType::I64]),
     }
 }
 
-fn non_zero<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn non_zero(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -77,7 +65,7 @@ fn filled<T: Default + PartialEq>(data: &[T]) -> Vec<usize> {
     (0..data.len()).filter(|&place| data[place] != T::default()).collect()
 }
 
-fn one_hot_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn one_hot_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         if let dtype @ (DType::Bool | DType::Str) = spec.dtype(input)? {
             return Err(Refusal::invalid(format!("input {input} is {dtype}")));
@@ -86,7 +74,7 @@ fn one_hot_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(2)?])
 }
 
-fn one_hot<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, limits) = (spec.int("axis", -1)?, *spec.limits());
     // Before version 11 no index counts from the end.
     let wraps = spec.version() >= 11;

@@ -1,14 +1,12 @@
 //! What a loop has collected, joined as the tensors of a sequence are.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor,
         plan::Kernel,
         tensor::{Element, each_view},
     },
-    OWN, Operator, Refusal, Spec, axis,
+    OWN, Refusal, Spec, axis,
     broadcast::{Dims, row_major},
     pick::walked,
 };
@@ -16,15 +14,11 @@ use super::{
 /// The slices of a tensor along its first dimension, joined along another.
 pub(crate) const JOIN: (&str, &str) = (OWN, "Join");
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == JOIN.1).then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?])
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, stays) = (spec.int("axis", 0)?, spec.flag("new_axis", false)?);
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;

@@ -1,31 +1,26 @@
-//! Products of matrices: general ones on the backend, and layers whose weights never change.
+//! Matrix products: general ones on burn, and native layers whose weights never change.
 
-use burn_backend::{Backend, Shape};
+use std::sync::OnceLock;
 
 use super::{
-    super::{
-        DType, Data, Tensor, TensorView, budget,
-        plan::{Args, Given, Kernel, Reason, reshaped, widen},
-    },
-    Operator, Panels, Refusal, Spec,
+    Loops, Panels, Refusal, Spec,
     activation::Activation,
-    broadcast::{Dims, broadcast, elements},
+    broadcast::{Dims, broadcast, elements, strides},
+    float::zeros,
+    on_burn,
+    pick::walked,
+    unary::in_place,
+};
+use crate::{
+    DType, Data, Tensor, budget,
+    device::{Binary, DeviceTensor, Fault, Layer, MAX_RANK, Unary},
+    plan::{Kernel, Operands, Output, Reason},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "MatMul" => Operator { types: float_types, kernel: matmul },
-        "Gemm" => Operator { types: float_types, kernel: gemm },
-        _ => return None,
-    })
-}
+/// Units of work for each matrix of a batch, apart from its elements.
+const MATRIX_WORK: usize = 256;
 
-/// The layer that a pass makes of a product, a sum and an activation.
-pub(super) fn find_fused<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "Dense").then_some(Operator { types: float_types, kernel: dense })
-}
-
-fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         if spec.dtype(input)? != dtype {
@@ -33,12 +28,6 @@ fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
         }
     }
     if dtype.is_float() { Ok(vec![dtype]) } else { Err(Refusal::unsupported(format!("products of {dtype}"))) }
-}
-
-fn zeros(shape: Vec<usize>, dtype: DType) -> Tensor {
-    let count = shape.iter().product();
-    let data = if dtype == DType::F64 { Data::F64(vec![0.0; count]) } else { Data::F32(vec![0.0; count]) };
-    Tensor { shape, data }
 }
 
 /// The sizes of two tensors as numpy multiplies them: matrices, or vectors, or batches of matrices.
@@ -84,77 +73,112 @@ pub(super) fn outer(shape: &[usize]) -> &[usize] {
     &shape[..shape.len().saturating_sub(2)]
 }
 
-fn matmul<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+/// Multiplies two tensors that are not empty, as numpy does. The caller has charged the multiplications.
+pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<DeviceTensor, Fault> {
+    let factors = Factors::new(left.shape(), right.shape())?;
+    let (rows, inner, columns) = (factors.rows.unwrap_or(1), factors.inner, factors.columns.unwrap_or(1));
+    let matrices = |tensor: &DeviceTensor, matrix: [usize; 2]| {
+        let (own, batch) = (outer(tensor.shape()), &factors.batch);
+        if batch.len() + 2 <= MAX_RANK {
+            return tensor.reshape(&[own, &matrix].concat())?.with_rank(batch.len() + 2);
+        }
+        // Too many dimensions for burn: the batch is broadcast explicitly, into one dimension.
+        budget::ask(batch.iter().product())?;
+        let all: Vec<usize> = (0..own.iter().product()).collect();
+        tensor
+            .reshape(&[all.len(), matrix[0], matrix[1]])?
+            .select(0, &walked(&all, batch, &strides(own, batch)))
+    };
+    let (left, right) = if outer(right.shape()).is_empty() {
+        (left.reshape(&[left.len() / inner, inner])?, right.reshape(&[inner, columns])?)
+    } else {
+        budget::work(factors.batch.iter().product::<usize>().saturating_mul(MATRIX_WORK))?;
+        (matrices(left, [rows, inner])?, matrices(right, [inner, columns])?)
+    };
+    left.layer(Layer::MatMul, &[Some(right)], &factors.product(), 0)
+}
+
+pub(super) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
-    Ok(Kernel::anywhere(move |args| {
-        let (left, right) = (args.shape(0)?, args.shape(1)?);
-        let factors = Factors::new(&left, &right)?;
+    on_burn::always(spec, move |operands| {
+        let factors = Factors::new(&operands.args.shape(0)?, &operands.args.shape(1)?)?;
         let shape = factors.product();
         let count = elements(&shape, limit)?;
         budget::products(count, factors.inner)?;
         if count == 0 || factors.inner == 0 {
-            return Ok(zeros(shape, args.dtype(0)?).into());
+            return Ok(Tensor { shape, data: zeros(count, operands.args.dtype(0)?) }.into());
         }
-        let matrix = |shape: &[usize], row, column| Shape::from([outer(shape), &[row, column]].concat());
-        let left = matrix(&left, factors.rows.unwrap_or(1), factors.inner);
-        let right = matrix(&right, factors.inner, factors.columns.unwrap_or(1));
-        let left = B::float_reshape(args.float(0)?, left);
-        let right = B::float_reshape(args.float(1)?, right);
-        let rank = factors.batch.len() + 2;
-        let product = B::float_matmul(widen::<B>(left, rank), widen::<B>(right, rank));
-        reshaped::<B>(product, shape)
-    }))
+        Ok(multiply(&operands.get(0)?, &operands.get(1)?)?.into())
+    })
 }
 
 /// `alpha * A * B + beta * C`.
-fn gemm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (alpha, beta) = (spec.float("alpha", 1.0)?, spec.float("beta", 1.0)?);
-    let (turn_a, turn_b) = (spec.flag("transA", false)?, spec.flag("transB", false)?);
-    let limit = spec.limits().elements;
-    Ok(Kernel::anywhere(move |args| {
-        let (a, b) = (args.shape(0)?, args.shape(1)?);
-        let (&[mut rows, mut inner], &[mut depth, mut columns]) = (&a[..], &b[..]) else {
-            return Err(format!("shapes {a:?} and {b:?} are not those of matrices"));
+struct Gemm {
+    alpha: f64,
+    beta: f64,
+    transposes: [bool; 2],
+    /// A constant `B` is transposed once, if there is memory to keep it.
+    transposed_b: Option<OnceLock<DeviceTensor>>,
+    limit: usize,
+}
+
+pub(super) fn gemm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let transposes = [spec.flag("transA", false)?, spec.flag("transB", false)?];
+    let is_kept = transposes[1] && spec.constant(1).is_some_and(|b| budget::hold(b.view().bytes()).is_ok());
+    let gemm = Gemm {
+        alpha: spec.float("alpha", 1.0)?.into(),
+        beta: spec.float("beta", 1.0)?.into(),
+        transposes,
+        transposed_b: is_kept.then(OnceLock::new),
+        limit: spec.limits().elements,
+    };
+    on_burn::always(spec, move |operands| gemm.call(operands))
+}
+
+impl Gemm {
+    fn call(&self, operands: &mut Operands<'_, '_, '_>) -> Result<Output, Fault> {
+        let args = &*operands.args;
+        let [rows, inner, columns] = self.sizes(&args.shape(0)?, &args.shape(1)?)?;
+        let (shape, dtype) = ([rows, columns], args.dtype(0)?);
+        let count = elements(&shape, self.limit)?;
+        budget::products(count, inner)?;
+        if args.has(2) && broadcast(&shape, &args.shape(2)?)?[..] != shape {
+            return Err(format!("shape {:?} does not fit the product's {shape:?}", args.shape(2)?).into());
+        }
+        let product = match (count, inner) {
+            (0, _) => return Ok(Tensor::new(shape, zeros(0, dtype)).into()),
+            (_, 0) => operands.upload(Tensor::new(shape, zeros(count, dtype)))?,
+            _ => multiply(&self.factor(operands, 0)?, &self.factor(operands, 1)?)?,
         };
-        if turn_a {
-            (rows, inner) = (inner, rows);
+        let scaled = |x: DeviceTensor, by| if by == 1.0 { Ok(x) } else { x.unary(Unary::MulScalar(by)) };
+        let product = scaled(product, self.alpha)?;
+        if !operands.args.has(2) || self.beta == 0.0 {
+            return Ok(product.into());
         }
-        if turn_b {
-            (depth, columns) = (columns, depth);
+        Ok(product.binary(Binary::Add, &scaled(operands.get(2)?, self.beta)?)?.into())
+    }
+
+    /// `[rows, inner, columns]`.
+    fn sizes(&self, a: &[usize], b: &[usize]) -> Result<[usize; 3], Reason> {
+        if a.len() != 2 || b.len() != 2 {
+            return Err(format!("shapes {a:?} and {b:?} are not those of matrices"));
         }
-        if inner != depth {
+        let [of_a, of_b] = self.transposes.map(usize::from);
+        if a[1 - of_a] != b[of_b] {
             return Err(format!("shapes {a:?} and {b:?} have no product"));
         }
-        let count = elements(&[rows, columns], limit)?;
-        budget::products(count, inner)?;
-        if args.has(2) && broadcast(&[rows, columns], &args.shape(2)?)?[..] != [rows, columns] {
-            return Err(format!(
-                "shape {:?} does not fit the product's {:?}",
-                args.shape(2)?,
-                [rows, columns]
-            ));
+        Ok([a[of_a], b[of_b], b[1 - of_b]])
+    }
+
+    /// `A` or `B`, transposed if the node says so.
+    fn factor(&self, operands: &mut Operands<'_, '_, '_>, index: usize) -> Result<DeviceTensor, Fault> {
+        let cache = self.transposed_b.as_ref().filter(|_| index == 1);
+        if let Some(cached) = cache.and_then(OnceLock::get) {
+            return Ok(cached.clone());
         }
-        if count == 0 {
-            return Ok(zeros(vec![rows, columns], args.dtype(0)?).into());
-        }
-        let mut product = if inner == 0 {
-            args.upload(zeros(vec![rows, columns], args.dtype(0)?))?
-        } else {
-            let turned = |tensor, turn| if turn { B::float_transpose(tensor) } else { tensor };
-            B::float_matmul(turned(args.float(0)?, turn_a), turned(args.float(1)?, turn_b))
-        };
-        if alpha != 1.0 {
-            product = B::float_mul_scalar(product, alpha.into());
-        }
-        if args.has(2) && beta != 0.0 {
-            let mut sum = widen::<B>(args.float(2)?, 2);
-            if beta != 1.0 {
-                sum = B::float_mul_scalar(sum, beta.into());
-            }
-            product = B::float_add(product, sum);
-        }
-        Ok(Given::Float(product))
-    }))
+        let factor = operands.get(index)?.permute(if self.transposes[index] { &[1, 0] } else { &[0, 1] })?;
+        Ok(cache.map_or(&factor, |cache| cache.get_or_init(|| factor.clone())).clone())
+    }
 }
 
 /// The packed weights and bias of a layer in `f32`, rectified if that is its activation.
@@ -167,64 +191,82 @@ pub(crate) fn dense_panels(spec: &Spec<'_>) -> Option<Panels> {
     Some(Activation::named(spec.text("activation", "").ok()?)?.bound(panels))
 }
 
+/// The same of a layer in `f64`, without its activation.
+fn double_panels(spec: &Spec<'_>, columns: usize) -> Option<Panels<f64>> {
+    let Data::F64(weights) = &spec.constant(1)?.data else { return None };
+    match spec.constant(2).as_ref().map(|bias| &bias.data) {
+        Some(Data::F64(bias)) => Some(Panels::new(weights, columns)?.with_bias(bias)),
+        Some(_) => None,
+        None => Panels::new(weights, columns),
+    }
+}
+
 /// A layer: weights `[inner, columns]` and a bias `[columns]`, both constant, then an activation.
-fn dense<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (Some(weights), Some(activation)) =
-        (spec.constant(1), Activation::named(spec.text("activation", "")?))
-    else {
+pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let name = spec.text("activation", "")?;
+    let (Some(weights), Some(activation)) = (spec.constant(1), Activation::named(name)) else {
         return Err(Refusal::invalid("it is no layer"));
     };
     let &[inner, columns] = weights.shape.as_slice() else {
         return Err(Refusal::invalid("its weights are no matrix"));
     };
-    let wide = spec.flag("wide", false)?;
-    let panels = dense_panels(spec);
-    let limit = spec.limits().elements;
-    let packed = spec.packed_elements();
-    Ok(Kernel::anywhere(move |args| {
-        let mut shape = args.shape(0)?.to_vec();
-        match shape.last_mut() {
-            Some(last) if *last == inner => *last = columns,
-            _ => return Err(format!("a tensor of shape {shape:?} does not fit weights of {inner} rows")),
-        }
-        // A bias of two dimensions makes a matrix of a vector.
-        if wide && shape.len() == 1 {
-            shape.insert(0, 1);
-        }
-        let count = elements(&shape, limit)?;
-        budget::products(count, inner)?;
-        if panels.is_some() && packed == usize::MAX {
-            // On the processor this moves nothing.
-            args.bring_home()?;
-        }
-        if let (Some(panels), true) = (&panels, count <= packed || count == 0)
-            && let Some(TensorView::F32 { data, .. }) = args.at_home(0)
-        {
+    let layer = Dense { inner, columns, wide: spec.flag("wide", false)?, limit: spec.limits().elements };
+    if let Some(panels) = dense_panels(spec) {
+        return Ok(Kernel::host(move |args| {
+            let (shape, count) = layer.output(args.view(0)?.shape())?;
             let mut out = vec![0.0; count];
-            panels.multiply(data, &mut out);
+            panels.multiply(args.elements(0)?, &mut out);
             activation.apply(&mut out);
-            return Ok(Tensor::f32(shape, out).into());
+            Ok(Tensor::f32(shape, out))
+        }));
+    }
+    if let Some(panels) = double_panels(spec, columns) {
+        let activation = Loops::named(name);
+        return Ok(Kernel::host(move |args| {
+            let (shape, count) = layer.output(args.view(0)?.shape())?;
+            let mut out = vec![0.0; count];
+            panels.multiply(args.elements(0)?, &mut out);
+            activation.iter().for_each(|function| in_place(&function.f64, &mut out));
+            Ok(Tensor::new(shape, Data::F64(out)))
+        }));
+    }
+    // There is no memory to pack the weights.
+    on_burn::always(spec, move |operands| {
+        let (shape, count) = layer.output(&operands.args.shape(0)?)?;
+        if count == 0 {
+            return Ok(Tensor { shape, data: zeros(0, operands.args.dtype(0)?) }.into());
         }
-        on_backend(args, shape, inner, columns, activation)
-    }))
+        let mut sums = multiply(&operands.get(0)?, &operands.get(1)?)?.reshape(&shape)?;
+        if let Some(bias) = operands.optional(2)? {
+            sums = sums.binary(Binary::Add, &bias.reshape(&[columns])?)?;
+        }
+        Ok(sums.chain(activation.on_burn().as_slice())?.into())
+    })
 }
 
-fn on_backend<B: Backend>(
-    args: &mut Args<'_, '_, B>,
-    shape: Vec<usize>,
+#[derive(Clone, Copy)]
+struct Dense {
     inner: usize,
     columns: usize,
-    activation: Activation,
-) -> Result<Given<B>, Reason> {
-    let count: usize = shape.iter().product();
-    if count == 0 {
-        return Ok(zeros(shape, args.dtype(0)?).into());
+    /// Whether the bias has two dimensions, which makes a matrix of a vector.
+    wide: bool,
+    limit: usize,
+}
+
+impl Dense {
+    /// The shape of the result and its number of elements. Charges the budget for computing it.
+    #[inline]
+    fn output(&self, input: &[usize]) -> Result<(Vec<usize>, usize), Reason> {
+        let (inner, mut shape) = (self.inner, input.to_vec());
+        match shape.last_mut() {
+            Some(last) if *last == inner => *last = self.columns,
+            _ => return Err(format!("a tensor of shape {shape:?} does not fit weights of {inner} rows")),
+        }
+        if self.wide && shape.len() == 1 {
+            shape.insert(0, 1);
+        }
+        let count = elements(&shape, self.limit)?;
+        budget::products(count, inner)?;
+        Ok((shape, count))
     }
-    let rows = Shape::new([count / columns, inner]);
-    let mut product = B::float_matmul(B::float_reshape(args.float(0)?, rows), args.float(1)?);
-    if args.has(2) {
-        let bias = B::float_reshape(args.float(2)?, Shape::new([1, columns]));
-        product = B::float_add(product, bias);
-    }
-    Ok(Given::Float(B::float_reshape(activation.on_backend::<B>(product), Shape::from(shape))))
 }

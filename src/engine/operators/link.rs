@@ -1,19 +1,12 @@
 //! What makes predictions of the margins that trees give.
 
-use burn_backend::Backend;
-
 use super::{
     super::{Data, Tensor, plan::Kernel},
-    OWN, Operator, Refusal, Spec,
+    OWN, Refusal, Spec,
     float::Float,
-    trees::float_types,
 };
 
 pub(crate) const LINK: (&str, &str) = (OWN, "Link");
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == LINK.1).then_some(Operator { types: float_types, kernel: link })
-}
 
 /// How margins become predictions. In 32 bits it is computed as XGBoost does it, in 64 bits as LightGBM does.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,7 +27,7 @@ pub(crate) enum Link {
     Argmax,
 }
 
-fn link<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn link(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let link = spec.link("link")?;
     Ok(Kernel::host(move |args| {
         let Tensor { mut shape, data } = args.take(0)?;

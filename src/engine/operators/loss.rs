@@ -1,6 +1,5 @@
 //! Losses: how far scores of classes are from the classes that are expected.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -8,19 +7,14 @@ use super::{
         DType, Data, Tensor, TensorView, budget,
         plan::{Args, Kernel, Reason},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     float::{Float, each_float},
     pick::ints,
     softmax::{each, log_softmax_f32, log_softmax_f64},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "NegativeLogLikelihoodLoss" | "SoftmaxCrossEntropyLoss")
-        .then_some(Operator { types, kernel: loss })
-}
-
 /// Floats of one type but for the expected classes.
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, expected) = (spec.dtype(0)?, spec.dtype(1)?);
     if !dtype.is_float() || (spec.has(2) && spec.dtype(2)? != dtype) {
         return Err(Refusal::invalid(format!("it does not compute with {dtype} and such weights")));
@@ -46,7 +40,7 @@ struct Loss {
     is_raw: bool,
 }
 
-fn loss<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn loss(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let loss = Loss {
         reduction: match spec.text("reduction", "mean")? {
             "none" => Reduction::None,
@@ -64,7 +58,7 @@ fn loss<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             scores = logarithms(scores)?;
         }
         each_float!(scores.dtype(), F => {
-            let output = loss.of::<F, B>(args, scores.view())?;
+            let output = loss.of::<F>(args, scores.view())?;
             Ok::<SmallVec<[Tensor; 2]>, Reason>(smallvec![output, scores])
         })
     }))
@@ -83,11 +77,7 @@ fn logarithms(mut scores: Tensor) -> Result<Tensor, Reason> {
 }
 
 impl Loss {
-    fn of<T: Float, B: Backend>(
-        &self,
-        args: &Args<'_, '_, B>,
-        scores: TensorView<'_>,
-    ) -> Result<Tensor, Reason> {
+    fn of<T: Float>(&self, args: &Args<'_, '_>, scores: TensorView<'_>) -> Result<Tensor, Reason> {
         let shape = scores.shape();
         let (&[batch, classes, ref sizes @ ..], Some(scores)) = (shape, T::of(scores)) else {
             return Err(format!("scores of shape {shape:?} have no classes"));

@@ -1,34 +1,22 @@
 //! Operators on matrices as such: triangles, diagonals, determinants.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, budget, onnx,
         plan::Kernel,
         tensor::{Element, each_data},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     cast::{convert, of_f64, to_f64},
     pick::ints,
-    select::first_type,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Trilu" => Operator { types: first_type, kernel: triangle },
-        "EyeLike" => Operator { types: eye_types, kernel: eye },
-        "Det" => Operator { types: det_types, kernel: det },
-        _ => return None,
-    })
-}
 
 /// How far right of the main diagonal a place is.
 fn offset(row: usize, column: usize) -> i64 {
     column as i64 - row as i64
 }
 
-fn triangle<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn triangle(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let upper = spec.flag("upper", true)?;
     Ok(Kernel::host(move |args| {
         let diagonal = match args.has(1).then(|| args.view(1).and_then(ints)).transpose()?.as_deref() {
@@ -55,7 +43,7 @@ fn triangle<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn eye_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn eye_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let own = spec.dtype(0)?;
     let element = i32::try_from(spec.int("dtype", 0)?).unwrap_or(0);
     let dtype = match element {
@@ -66,7 +54,7 @@ fn eye_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if dtype == DType::Str { Err(Refusal::unsupported("of strings")) } else { Ok(vec![dtype]) }
 }
 
-fn eye<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // 16-bit floats may be kept in wider ones.
     let dtype = match spec.output(0) {
         Some(dtype) => dtype,
@@ -96,14 +84,14 @@ fn marked<T: Clone + Default>(one: &T, rows: usize, columns: usize, diagonal: i6
     data
 }
 
-fn det_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn det_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-fn det<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn det(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| {
         let view = args.view(0)?;
         let (outer, size) = match view.shape() {

@@ -3,6 +3,7 @@
 mod activation;
 mod align;
 mod arrange;
+#[cfg(feature = "media")]
 mod attention;
 mod binary;
 mod bits;
@@ -16,6 +17,7 @@ mod einsum;
 mod elementary;
 mod float;
 mod flow;
+#[cfg(feature = "media")]
 mod fourier;
 mod gated;
 mod half;
@@ -24,11 +26,13 @@ mod indicate;
 mod join;
 mod linear;
 mod link;
+#[cfg(feature = "media")]
 mod loss;
 mod matrix;
 mod ml;
 mod norm;
 mod number;
+mod on_burn;
 mod pad;
 mod panel;
 mod pick;
@@ -38,25 +42,29 @@ mod quant;
 mod rearrange;
 mod recurrent;
 mod reduce;
+#[cfg(feature = "media")]
 mod resize;
+#[cfg(feature = "media")]
 mod sample;
 mod scatter;
 mod select;
 mod sliding;
 mod softmax;
 mod spec;
+#[cfg(feature = "media")]
 mod suppression;
+mod table;
 mod text;
 mod trees;
 mod unary;
 mod unique;
 mod weight_cache;
+#[cfg(feature = "media")]
 mod windows;
-
-use burn_backend::Backend;
 
 use super::{
     DType,
+    columnar::Form,
     plan::{Kernel, Reason},
 };
 
@@ -71,82 +79,15 @@ pub(super) use flow::formals;
 pub(super) use join::JOIN;
 pub(super) use linear::dense_panels;
 pub(super) use link::{LINK, Link};
-pub(super) use ml::{float_key, lowering_rule};
+pub(super) use ml::float_key;
 pub(super) use panel::{Packed, PanelView, Panels};
 pub(super) use pick::{ints, walked};
 pub(super) use spec::{Refusal, Spec};
+use table::Operator;
 pub(super) use trees::{TREES, bounds};
 pub(super) use unary::Loops;
 pub(super) use weight_cache::WeightCache;
 
-/// What a family of operators says of one of them.
-pub(super) struct Operator<B: Backend> {
-    /// The types it gives, or why it cannot take what it is given.
-    types: fn(&Spec<'_>) -> Result<Vec<DType>, Refusal>,
-    /// Its kernel for one node.
-    kernel: fn(&Spec<'_>) -> Result<Kernel<B>, Refusal>,
-}
-
-fn find<B: Backend>(spec: &Spec<'_>) -> Option<Operator<B>> {
-    let (domain, name) = spec.op().parts();
-    match domain {
-        "ai.onnx" if spec.version() <= NEWEST => unary::find(name)
-            .or_else(|| binary::find(name))
-            .or_else(|| arrange::find(name))
-            .or_else(|| select::find(name))
-            .or_else(|| reduce::find(name))
-            .or_else(|| cast::find(name))
-            .or_else(|| constants::find(name))
-            .or_else(|| softmax::find(name))
-            .or_else(|| linear::find(name))
-            .or_else(|| flow::find(name))
-            .or_else(|| text::find(name))
-            .or_else(|| bits::find(name))
-            .or_else(|| cumulative::find(name))
-            .or_else(|| einsum::find(name))
-            .or_else(|| fourier::find(name))
-            .or_else(|| hardmax::find(name))
-            .or_else(|| indicate::find(name))
-            .or_else(|| matrix::find(name))
-            .or_else(|| pad::find(name))
-            .or_else(|| prelu::find(name))
-            .or_else(|| rearrange::find(name))
-            .or_else(|| resize::find(name))
-            .or_else(|| scatter::find(name))
-            .or_else(|| suppression::find(name))
-            .or_else(|| unique::find(name))
-            .or_else(|| windows::find(name))
-            .or_else(|| conv::find(name))
-            .or_else(|| pool::find(name))
-            .or_else(|| norm::find(name))
-            .or_else(|| recurrent::find(name))
-            .or_else(|| attention::find(name))
-            .or_else(|| quant::find(name))
-            .or_else(|| sample::find(name))
-            .or_else(|| gated::find(name))
-            .or_else(|| loss::find(name)),
-        "ai.onnx.preview" if spec.version() <= 1 => attention::find_preview(name),
-        "ai.onnx.ml" if spec.version() <= NEWEST_ML => ml::find(name),
-        "com.microsoft" if spec.version() <= NEWEST_MICROSOFT => {
-            text::find_microsoft(name).or_else(|| distance::find(name))
-        }
-        OWN => linear::find_fused(name)
-            .or_else(|| conv::find_fused(name))
-            .or_else(|| align::find(name))
-            .or_else(|| join::find(name))
-            .or_else(|| text::find_fused(name))
-            .or_else(|| trees::find(name))
-            .or_else(|| link::find(name)),
-        _ => None,
-    }
-}
-
-/// The newest version of `ai.onnx` whose operators are known to mean what they are taken to mean.
-const NEWEST: i64 = 28;
-/// The same of `ai.onnx.ml`.
-const NEWEST_ML: i64 = 5;
-/// The same of `com.microsoft`, ONNX Runtime's own operators.
-const NEWEST_MICROSOFT: i64 = 1;
 /// The domain of the operators that the engine itself makes. No file names it: it is no word.
 pub(super) const OWN: &str = " ";
 /// The layer that a pass makes of a product, a sum and an activation.
@@ -158,12 +99,6 @@ pub(super) const TOKEN_NUMBERS: (&str, &str) = (OWN, "TokenNumbers");
 /// What lays an operand along another from a given dimension on.
 pub(super) const ALIGN: (&str, &str) = (OWN, "Align");
 
-/// Whether a tensor is computed by the backend: neither so small that a loop is faster, nor of a rank that
-/// burn-ndarray does not have.
-fn on_backend(shape: &[usize], loop_elements: usize) -> bool {
-    (1..=6).contains(&shape.len()) && shape.iter().product::<usize>() > loop_elements
-}
-
 /// A dimension that may count from the last.
 pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
     let place = if at < 0 { at + rank as i64 } else { at };
@@ -171,29 +106,27 @@ pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
     place.ok_or_else(|| format!("axis {at} is outside of {rank} dimensions"))
 }
 
-/// Whether the engine knows the operator at all.
-pub(super) fn knows(spec: &Spec<'_>) -> bool {
-    find::<burn_flex::Flex>(spec).is_some()
+/// Refuses an operator that the engine does not know, or that this build leaves out.
+pub(super) fn check_known(spec: &Spec<'_>) -> Result<(), Refusal> {
+    table::find(spec).map(|_| ())
 }
 
 /// Whether the node's 16-bit floats are computed with as 32-bit ones.
 pub(super) fn widens(spec: &Spec<'_>) -> bool {
-    let operator = find::<burn_flex::Flex>(spec);
-    operator.is_some_and(|operator| matches!(half::types(&operator, spec), Ok((_, half::Width::Wider))))
+    table::find(spec).is_ok_and(|operator| matches!(half::types(operator, spec), Ok((_, half::Width::Wider))))
 }
 
 /// The types that a node gives.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    match find::<burn_flex::Flex>(spec) {
-        Some(operator) => half::types(&operator, spec).map(half::narrowed),
-        None => Err(Refusal::unsupported("it is not known")),
-    }
+    half::types(table::find(spec)?, spec).map(half::narrowed)
 }
 
 /// Compiles a node.
-pub(super) fn compile<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    match find::<B>(spec) {
-        Some(operator) => half::compile(&operator, spec),
-        None => Err(Refusal::unsupported("it is not known")),
-    }
+pub(super) fn compile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    half::compile(table::find(spec)?, spec)
+}
+
+/// The columnar form of a node's operator, if it has one.
+pub(super) fn columnar_form(spec: &Spec<'_>) -> Option<Form> {
+    table::find(spec).ok()?.columnar
 }

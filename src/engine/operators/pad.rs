@@ -1,31 +1,20 @@
 //! Operators that add elements at the edges of a tensor, or take them away.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Limits, Tensor, TensorView,
-        plan::{Args, Kernel, Reason},
+        plan::{Kernel, Reason},
         tensor::{Element, each_view},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::bounded,
     cast::of_f64,
     pick::{ints, pick_along},
-    select::first_type,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Pad" => Operator { types: pad_types, kernel: pad },
-        "CenterCropPad" => Operator { types: first_type, kernel: center },
-        _ => return None,
-    })
-}
 
 /// What is added at the edges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
+pub(super) enum Mode {
     Constant,
     /// The tensor mirrored, without the edge itself.
     Reflect,
@@ -37,7 +26,7 @@ enum Mode {
 
 impl Mode {
     /// The place of the tensor that an element `at` of its edge means; `at` counts from the first of the tensor.
-    fn source(self, at: i64, size: usize) -> Option<usize> {
+    pub(super) fn source(self, at: i64, size: usize) -> Option<usize> {
         let size = size as i64;
         if (0..size).contains(&at) {
             return Some(at as usize);
@@ -58,17 +47,15 @@ impl Mode {
 }
 
 /// How many elements are added at the two ends of a dimension; taken away, if negative.
-type Edges = (i64, i64);
+pub(super) type Edges = (i64, i64);
 
-/// The tensor with other edges.
-fn padded(
-    view: TensorView<'_>,
+/// The shape of a tensor with other edges. Charges the budget for it.
+pub(super) fn padded_shape(
+    old: &[usize],
     edges: &[Edges],
     mode: Mode,
-    fill: Option<TensorView<'_>>,
     limits: &Limits,
-) -> Result<Tensor, Reason> {
-    let old = view.shape();
+) -> Result<Vec<usize>, Reason> {
     let mut shape = Vec::with_capacity(old.len());
     for (&size, &(before, after)) in old.iter().zip(edges) {
         let new = before.checked_add(after).and_then(|added| added.checked_add(size as i64));
@@ -81,6 +68,19 @@ fn padded(
         }
     }
     bounded(&shape, limits)?;
+    Ok(shape)
+}
+
+/// The tensor with other edges.
+fn padded(
+    view: TensorView<'_>,
+    edges: &[Edges],
+    mode: Mode,
+    fill: Option<TensorView<'_>>,
+    limits: &Limits,
+) -> Result<Tensor, Reason> {
+    let old = view.shape();
+    let shape = padded_shape(old, edges, mode, limits)?;
     let changed = (0..old.len()).filter(|&at| edges[at] != (0, 0));
     let source = |at: usize, place: usize| mode.source((place as i64).saturating_sub(edges[at].0), old[at]);
     let data = each_view!(view, data => {
@@ -94,7 +94,7 @@ fn padded(
     Ok(Tensor { shape, data })
 }
 
-fn mode(spec: &Spec<'_>) -> Result<Mode, Refusal> {
+pub(super) fn mode(spec: &Spec<'_>) -> Result<Mode, Refusal> {
     Ok(match spec.text("mode", "constant")? {
         "constant" => Mode::Constant,
         "reflect" => Mode::Reflect,
@@ -104,7 +104,7 @@ fn mode(spec: &Spec<'_>) -> Result<Mode, Refusal> {
     })
 }
 
-fn pad_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn pad_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if spec.has(2) && spec.dtype(2)? != dtype {
         return Err(Refusal::invalid(format!("it does not add {} to {dtype}", spec.dtype(2)?)));
@@ -112,7 +112,7 @@ fn pad_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![dtype])
 }
 
-fn pad<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn pad(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (mode, limits) = (mode(spec)?, *spec.limits());
     if spec.version() >= 11 {
         return Ok(Kernel::host(move |args| {
@@ -127,14 +127,14 @@ fn pad<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     let pads = pads.ok_or_else(|| Refusal::invalid("its `pads` are missing"))?.to_vec();
     let value = of_f64(vec![spec.float("value", 0.0)?.into()], spec.dtype(0)?).map_err(Refusal::invalid)?;
     let fill = Tensor::new([1], value);
-    Ok(Kernel::host(move |args: &mut Args<'_, '_, B>| {
+    Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         padded(view, &edges(view.shape().len(), &pads, None)?, mode, Some(fill.view()), &limits)
     }))
 }
 
 /// For each dimension what is added: `pads` lists all beginnings, then all ends.
-fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<Vec<Edges>, Reason> {
+pub(super) fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<Vec<Edges>, Reason> {
     let all: Vec<i64> = (0..rank as i64).collect();
     let axes = axes.unwrap_or(&all);
     if pads.len() != 2 * axes.len() {
@@ -148,7 +148,7 @@ fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<Vec<Edges>, 
     Ok(edges)
 }
 
-fn center<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn center(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let listed = spec.ints("axes")?.map(<[i64]>::to_vec);
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {

@@ -1,23 +1,17 @@
 //! PRelu: a line of one slope for positive numbers, of another that is given for negative ones.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor,
         plan::Kernel,
         tensor::{Element, each_number},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::{broadcast, zip},
     number::Number,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "PRelu").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, slope) = (spec.dtype(0)?, spec.dtype(1)?);
     match dtype {
         _ if slope != dtype => Err(Refusal::invalid(format!("its slope is {slope}, not {dtype}"))),
@@ -28,7 +22,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn kernel<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| {
         let (view, slope) = (args.view(0)?, args.view(1)?);
         let shape = view.shape();

@@ -1,34 +1,45 @@
 //! Operators that move elements between places, or between dimensions: blocks of pixels to channels and back, sequences turned round.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
-        DType, Tensor, TensorView,
+        DType, Tensor,
         plan::{Kernel, Reason},
         tensor::{Element, each_view},
     },
-    Operator, Refusal, Spec,
-    broadcast::{Dims, elements, row_major},
+    Refusal, Spec,
+    broadcast::{elements, row_major},
     pick::{found, ints, walked},
-    select::first_type,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "DepthToSpace" => Operator { types: first_type, kernel: depth_to_space },
-        "SpaceToDepth" => Operator { types: first_type, kernel: space_to_depth },
-        "ReverseSequence" => Operator { types: first_type, kernel: reverse },
-        _ => return None,
+/// A rearrangement: a tensor is reshaped to `split`, permuted by `order`, and reshaped to `shape`.
+pub(super) struct Shuffle {
+    pub(super) split: [usize; 6],
+    pub(super) order: [usize; 6],
+    pub(super) shape: Vec<usize>,
+}
+
+/// The rearrangement that DepthToSpace or SpaceToDepth applies to a shape. Charges the budget for the result.
+pub(super) fn shuffle(
+    spec: &Spec<'_>,
+) -> Result<impl Fn(&[usize]) -> Result<Shuffle, Reason> + use<>, Refusal> {
+    let ((block, channels_first), limit) = (blocks(spec)?, spec.limits().elements);
+    let of = if spec.op().name == "DepthToSpace" { depth_to_space } else { space_to_depth };
+    Ok(move |shape: &[usize]| {
+        let shuffle = of(shape.try_into().map_err(|_| not_images(shape))?, block, channels_first)?;
+        elements(&shuffle.shape, limit)?;
+        Ok(shuffle)
     })
 }
 
-/// A tensor taken as one of `split` dimensions, those in another order, then taken as one of `shape`.
-fn turned(view: TensorView<'_>, split: [usize; 6], order: [usize; 6], shape: Vec<usize>) -> Tensor {
-    let steps = row_major(&split);
-    let sizes: Dims = order.iter().map(|&at| split[at]).collect();
-    let steps: Dims = order.iter().map(|&at| steps[at]).collect();
-    Tensor { shape, data: each_view!(view, data => Element::data(walked(data, &sizes, &steps))) }
+pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let shuffle = shuffle(spec)?;
+    Ok(Kernel::host(move |args| {
+        let view = args.view(0)?;
+        let Shuffle { split, order, shape } = shuffle(view.shape())?;
+        let steps = row_major(&split);
+        let (sizes, steps) = (order.map(|at| split[at]), order.map(|at| steps[at]));
+        Ok(Tensor { shape, data: each_view!(view, data => Element::data(walked(data, &sizes, &steps))) })
+    }))
 }
 
 /// The block's size, and whether the channels of a block come before its places.
@@ -44,40 +55,29 @@ fn blocks(spec: &Spec<'_>) -> Result<(usize, bool), Refusal> {
     }
 }
 
-fn depth_to_space<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (block, channels_first) = blocks(spec)?;
-    let limit = spec.limits().elements;
-    Ok(Kernel::host(move |args| {
-        let view = args.view(0)?;
-        let &[batch, depth, height, width] = view.shape() else { return Err(not_images(view.shape())) };
-        let channels = block.checked_mul(block).filter(|area| depth.is_multiple_of(*area));
-        let channels = depth / channels.ok_or_else(|| misfit(view.shape(), block))?;
-        let shape = vec![batch, channels, height.saturating_mul(block), width.saturating_mul(block)];
-        elements(&shape, limit)?;
-        Ok(if channels_first {
-            turned(view, [batch, channels, block, block, height, width], [0, 1, 4, 2, 5, 3], shape)
-        } else {
-            turned(view, [batch, block, block, channels, height, width], [0, 3, 4, 1, 5, 2], shape)
-        })
-    }))
+fn depth_to_space(old: [usize; 4], block: usize, channels_first: bool) -> Result<Shuffle, Reason> {
+    let [batch, depth, height, width] = old;
+    let channels = block.checked_mul(block).filter(|area| depth.is_multiple_of(*area));
+    let channels = depth / channels.ok_or_else(|| misfit(&old, block))?;
+    let shape = vec![batch, channels, height.saturating_mul(block), width.saturating_mul(block)];
+    Ok(if channels_first {
+        Shuffle { split: [batch, channels, block, block, height, width], order: [0, 1, 4, 2, 5, 3], shape }
+    } else {
+        Shuffle { split: [batch, block, block, channels, height, width], order: [0, 3, 4, 1, 5, 2], shape }
+    })
 }
 
-fn space_to_depth<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (block, channels_first) = blocks(spec)?;
-    let limit = spec.limits().elements;
-    Ok(Kernel::host(move |args| {
-        let view = args.view(0)?;
-        let &[batch, channels, height, width] = view.shape() else { return Err(not_images(view.shape())) };
-        if !height.is_multiple_of(block) || !width.is_multiple_of(block) {
-            return Err(misfit(view.shape(), block));
-        }
-        let (rows, columns) = (height / block, width / block);
-        let shape = vec![batch, block.saturating_mul(block).saturating_mul(channels), rows, columns];
-        elements(&shape, limit)?;
-        let split = [batch, channels, rows, block, columns, block];
-        let order = if channels_first { [0, 1, 3, 5, 2, 4] } else { [0, 3, 5, 1, 2, 4] };
-        Ok(turned(view, split, order, shape))
-    }))
+fn space_to_depth(old: [usize; 4], block: usize, channels_first: bool) -> Result<Shuffle, Reason> {
+    let [batch, channels, height, width] = old;
+    if !height.is_multiple_of(block) || !width.is_multiple_of(block) {
+        return Err(misfit(&old, block));
+    }
+    let (rows, columns) = (height / block, width / block);
+    Ok(Shuffle {
+        split: [batch, channels, rows, block, columns, block],
+        order: if channels_first { [0, 1, 3, 5, 2, 4] } else { [0, 3, 5, 1, 2, 4] },
+        shape: vec![batch, block.saturating_mul(block).saturating_mul(channels), rows, columns],
+    })
 }
 
 fn not_images(shape: &[usize]) -> Reason {
@@ -88,7 +88,7 @@ fn misfit(shape: &[usize], block: usize) -> Reason {
     format!("shape {shape:?} is not made of blocks of {block} by {block}")
 }
 
-fn reverse<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn reverse(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let time_first = match (spec.int("time_axis", 0)?, spec.int("batch_axis", 1)?) {
         (0, 1) => true,
         (1, 0) => false,

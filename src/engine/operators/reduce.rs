@@ -2,20 +2,17 @@
 
 use std::borrow::Cow;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Data, Tensor, TensorView, budget,
-        plan::{Args, Given, Kernel, Reason, reshaped},
+        plan::{Args, Kernel, Reason},
         tensor::{Element, each_number},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::Dims,
     float::Float,
     norm::sum,
     number::Number,
-    on_backend,
     pick::walked,
 };
 
@@ -33,19 +30,7 @@ enum Fold {
     LogSumExp,
 }
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "ReduceSum" | "ReduceMean" | "ReduceProd" | "ReduceMax" | "ReduceMin" | "ReduceL1" | "ReduceL2"
-        | "ReduceSumSquare" | "ReduceLogSum" | "ReduceLogSumExp" => {
-            Operator { types: fold_types, kernel: fold }
-        }
-        "ArgMax" | "ArgMin" => Operator { types: place_types, kernel: extreme },
-        "TopK" => Operator { types: top_types, kernel: top },
-        _ => return None,
-    })
-}
-
-fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let extreme = matches!(spec.op().name.as_str(), "ReduceMax" | "ReduceMin");
     match spec.dtype(0)? {
         DType::Bool if extreme => Ok(vec![DType::Bool]),
@@ -56,7 +41,7 @@ fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compare {dtype}")))
@@ -65,22 +50,22 @@ fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn top_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn top_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     place_types(spec)?;
     Ok(vec![spec.dtype(0)?, DType::I64])
 }
 
 /// Which dimensions a fold takes, and what it leaves of them.
 #[derive(Clone, Debug)]
-struct Axes {
+pub(super) struct Axes {
     listed: Option<Vec<i64>>,
-    keep: bool,
+    pub(super) keep: bool,
     /// Without axes nothing is folded, instead of everything.
     none_is_noop: bool,
 }
 
 impl Axes {
-    fn new(spec: &Spec<'_>) -> Result<Axes, Refusal> {
+    pub(super) fn new(spec: &Spec<'_>) -> Result<Axes, Refusal> {
         Ok(Axes {
             listed: spec.ints("axes")?.map(<[i64]>::to_vec),
             keep: spec.flag("keepdims", true)?,
@@ -89,10 +74,10 @@ impl Axes {
     }
 
     /// For each dimension whether it is folded.
-    fn folded<B: Backend>(&self, args: &Args<'_, '_, B>, rank: usize) -> Result<Vec<bool>, Reason> {
+    pub(super) fn folded(&self, args: &Args<'_, '_>, rank: usize) -> Result<Vec<bool>, Reason> {
         let given = match &self.listed {
             Some(listed) => listed.as_slice(),
-            None if args.has(1) => match args.at_home(1) {
+            None if args.has(1) => match args.host_view(1) {
                 Some(TensorView::I64 { data, .. }) => data,
                 _ => return Err("its axes are not integers".to_owned()),
             },
@@ -106,7 +91,7 @@ impl Axes {
     }
 }
 
-fn fold<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match spec.op().name.as_str() {
         "ReduceSum" => Fold::Sum,
         "ReduceMean" => Fold::Mean,
@@ -120,45 +105,16 @@ fn fold<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         _ => Fold::LogSumExp,
     };
     let axes = Axes::new(spec)?;
-    let small = spec.packed_elements();
-    Ok(Kernel::anywhere(move |args| {
-        let shape = args.shape(0)?;
-        let folded = axes.folded(args, shape.len())?;
-        budget::computed(shape.iter().product())?;
-        if on_backend(&shape, small)
-            && args.dtype(0)?.is_float()
-            && let Some(result) = by_backend::<B>(args, op, &folded, &shape, axes.keep)?
-        {
-            return Ok(result);
-        }
-        args.bring_home()?;
-        Ok(in_loop(args.view(0)?, op, &folded, axes.keep)?.into())
+    Ok(Kernel::host(move |args| {
+        let view = args.view(0)?;
+        let folded = axes.folded(args, view.shape().len())?;
+        budget::computed(view.len())?;
+        in_loop(view, op, &folded, axes.keep)
     }))
 }
 
-/// The folds that the backend has.
-fn by_backend<B: Backend>(
-    args: &mut Args<'_, '_, B>,
-    op: Fold,
-    folded: &[bool],
-    shape: &[usize],
-    keep: bool,
-) -> Result<Option<Given<B>>, Reason> {
-    let call = match op {
-        Fold::Sum => B::float_sum_dim,
-        Fold::Mean => B::float_mean_dim,
-        Fold::Prod => B::float_prod_dim,
-        _ => return Ok(None),
-    };
-    let mut tensor = args.float(0)?;
-    for (at, _) in folded.iter().enumerate().filter(|(_, folded)| **folded) {
-        tensor = call(tensor, at);
-    }
-    reshaped::<B>(tensor, left(shape, folded, keep)).map(Some)
-}
-
 /// The shape that a fold leaves.
-fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
+pub(super) fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
     let size = |(&size, &folded): (&usize, &bool)| match (folded, keep) {
         (false, _) => Some(size),
         (true, true) => Some(1),
@@ -332,7 +288,7 @@ macro_rules! wrapping {
 
 wrapping!(i64, i32, i16, i8, u64, u32, u16, u8);
 
-fn extreme<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     let keep = spec.flag("keepdims", true)?;
     let last = spec.flag("select_last_index", false)?;
@@ -375,7 +331,7 @@ fn places<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: bo
     out
 }
 
-fn top<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let largest = spec.flag("largest", true)?;
     let fixed = if spec.has_attribute("k") { Some(spec.int("k", 0)?) } else { None };

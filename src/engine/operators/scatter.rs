@@ -1,29 +1,16 @@
 //! Operators that write into a tensor at given places, and one that reads from there.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, TensorView,
         plan::{Kernel, Reason},
         tensor::{Element, each_number, each_view},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::{bounded, row_major},
     number::Number,
     pick::{around, found, ints, place, places_along},
-    select::first_type,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "ScatterElements" | "Scatter" => Operator { types: scatter_types, kernel: scatter_elements },
-        "ScatterND" => Operator { types: scatter_types, kernel: scatter_nd },
-        "TensorScatter" => Operator { types: update_types, kernel: update },
-        "GatherND" => Operator { types: first_type, kernel: gather_nd },
-        _ => return None,
-    })
-}
 
 /// What becomes of an element that is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +45,7 @@ impl Reduction {
     }
 }
 
-fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, updates) = (spec.dtype(0)?, spec.dtype(2)?);
     if dtype != updates {
         return Err(Refusal::invalid(format!("it does not write {updates} into {dtype}")));
@@ -108,7 +95,7 @@ fn reduced<T: Number>(
     data
 }
 
-fn scatter_elements<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, by) = (spec.int("axis", 0)?, Reduction::of(spec)?);
     Ok(Kernel::host(move |args| {
         let (view, chosen, updates) = (args.view(0)?, args.view(1)?, args.view(2)?);
@@ -123,7 +110,11 @@ fn scatter_elements<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 
 /// Where the slices begin that indices of several dimensions mean, and how many elements each has. The first `batch`
 /// dimensions are common to both tensors.
-fn slices(shape: &[usize], chosen: TensorView<'_>, batch: usize) -> Result<(Vec<usize>, usize), Reason> {
+pub(super) fn slices(
+    shape: &[usize],
+    chosen: TensorView<'_>,
+    batch: usize,
+) -> Result<(Vec<usize>, usize), Reason> {
     let misfit = || format!("indices of shape {:?} do not fit a tensor of shape {shape:?}", chosen.shape());
     let (&depth, outer) = chosen.shape().split_last().ok_or_else(misfit)?;
     if batch > outer.len() || batch + depth > shape.len() || outer[..batch] != shape[..batch] {
@@ -144,7 +135,7 @@ fn slices(shape: &[usize], chosen: TensorView<'_>, batch: usize) -> Result<(Vec<
     Ok((starts, shape[batch + depth..].iter().product()))
 }
 
-fn scatter_nd<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn scatter_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let by = Reduction::of(spec)?;
     Ok(Kernel::host(move |args| {
         let (view, chosen, updates) = (args.view(0)?, args.view(1)?, args.view(2)?);
@@ -158,7 +149,7 @@ fn scatter_nd<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn gather_nd<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let batch = usize::try_from(spec.int("batch_dims", 0)?);
     let batch = batch.map_err(|_| Refusal::invalid("its `batch_dims` is negative"))?;
     let limits = *spec.limits();
@@ -173,7 +164,7 @@ fn gather_nd<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, updates) = (spec.dtype(0)?, spec.dtype(1)?);
     if dtype != updates {
         return Err(Refusal::invalid(format!("it does not write {updates} into {dtype}")));
@@ -182,7 +173,7 @@ fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// Writes a block into a cache, for each entry of the batch from a place of its own on.
-fn update<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -2)?;
     let circular = match spec.text("mode", "linear")? {
         "linear" => false,

@@ -1,34 +1,18 @@
 //! Operators that pick, repeat or order elements without computing with them. Every element type goes through the
-//! same loops, strings included, which no backend holds.
+//! same loops, strings included.
 
-use burn_backend::Backend;
 use smallvec::SmallVec;
 
 use super::{
     super::{
-        DType, Data, Tensor, TensorView, budget,
-        plan::{Kernel, Reason},
+        DType, Data, Limits, Tensor, TensorView, budget,
+        plan::{Args, Kernel, Reason},
         tensor::{Element, each_view},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     broadcast::{Dims, Runs, bounded, broadcast, elements, row_major, strides},
     pick::{around, found, indices, ints, pick, places_along, walked},
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Gather" => Operator { types: first_type, kernel: gather },
-        "GatherElements" => Operator { types: first_type, kernel: gather_elements },
-        "Concat" => Operator { types: shared_type, kernel: concat },
-        "Slice" => Operator { types: first_type, kernel: slice },
-        "Split" => Operator { types: split_types, kernel: split },
-        "Transpose" => Operator { types: first_type, kernel: transpose },
-        "Expand" => Operator { types: first_type, kernel: expand },
-        "Tile" => Operator { types: first_type, kernel: tile },
-        "Where" => Operator { types: where_types, kernel: choose },
-        _ => return None,
-    })
-}
 
 pub(super) fn first_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?])
@@ -38,7 +22,7 @@ pub(super) fn second_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(1)?])
 }
 
-fn shared_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn shared_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     for input in 1..spec.inputs() {
         if spec.dtype(input)? != dtype {
@@ -48,11 +32,11 @@ fn shared_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![dtype])
 }
 
-fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?; spec.outputs()])
 }
 
-fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (condition, yes, no) = (spec.dtype(0)?, spec.dtype(1)?, spec.dtype(2)?);
     if condition != DType::Bool || yes != no {
         return Err(Refusal::invalid(format!("it does not choose by {condition} between {yes} and {no}")));
@@ -60,7 +44,7 @@ fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![yes])
 }
 
-fn gather<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, limits) = (spec.int("axis", 0)?, *spec.limits());
     Ok(Kernel::host(move |args| {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
@@ -76,7 +60,7 @@ fn gather<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn gather_elements<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn gather_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     Ok(Kernel::host(move |args| {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
@@ -86,26 +70,32 @@ fn gather_elements<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn concat<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, limit) = (spec.int("axis", 1)?, spec.limits().elements);
     Ok(Kernel::host(move |args| {
         let views = (0..args.len()).map(|index| args.view(index)).collect::<Result<SmallVec<[_; 8]>, _>>()?;
-        let mut shape = views.first().ok_or("it has no inputs")?.shape().to_vec();
-        let at = axis(at, shape.len())?;
-        for view in &views[1..] {
-            let other = view.shape();
-            let same = other.len() == shape.len()
-                && (0..shape.len()).all(|axis| axis == at || shape[axis] == other[axis]);
-            if !same {
-                return Err(format!("shapes {shape:?} and {other:?} do not fit each other"));
-            }
-            shape[at] += other[at];
-        }
+        let (shape, at) = joined_shape(args, at)?;
         elements(&shape, limit)?;
         let before = around(&shape, at).0;
         let data = each_view!(views[0], first => joined(first, &views, before, shape.iter().product())?);
         Ok(Tensor { shape, data })
     }))
+}
+
+/// The shape of all arguments joined along an axis, and that axis.
+pub(super) fn joined_shape(args: &Args<'_, '_>, at: i64) -> Result<(Vec<usize>, usize), Reason> {
+    let mut shape = args.shape(0)?.to_vec();
+    let at = axis(at, shape.len())?;
+    for index in 1..args.len() {
+        let other = args.shape(index)?;
+        let same = other.len() == shape.len()
+            && (0..shape.len()).all(|axis| axis == at || shape[axis] == other[axis]);
+        if !same {
+            return Err(format!("shapes {shape:?} and {other:?} do not fit each other"));
+        }
+        shape[at] += other[at];
+    }
+    Ok((shape, at))
 }
 
 /// For each of `before`, a block of each view. `first` says of which type they all are.
@@ -130,17 +120,22 @@ fn joined<T: Element>(
     Ok(T::data(out))
 }
 
-fn slice<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    // Before version 10 the ranges are attributes.
-    let fixed = match (spec.ints("starts")?, spec.ints("ends")?) {
-        (Some(starts), Some(ends)) => {
-            Some((starts.to_vec(), ends.to_vec(), spec.ints("axes")?.map(<[i64]>::to_vec)))
-        }
-        _ => None,
-    };
-    Ok(Kernel::host(move |args| {
-        let view = args.view(0)?;
-        let (starts, ends, axes) = match &fixed {
+/// The ranges of a Slice: attributes before version 10, and arguments since.
+pub(super) struct Ranges(Option<(Vec<i64>, Vec<i64>, Option<Vec<i64>>)>);
+
+impl Ranges {
+    pub(super) fn new(spec: &Spec<'_>) -> Result<Ranges, Refusal> {
+        Ok(Ranges(match (spec.ints("starts")?, spec.ints("ends")?) {
+            (Some(starts), Some(ends)) => {
+                Some((starts.to_vec(), ends.to_vec(), spec.ints("axes")?.map(<[i64]>::to_vec)))
+            }
+            _ => None,
+        }))
+    }
+
+    /// `[start, end, axis, step]` of each range.
+    pub(super) fn read(&self, args: &Args<'_, '_>) -> Result<SmallVec<[[i64; 4]; 2]>, Reason> {
+        let (starts, ends, axes) = match &self.0 {
             Some(fixed) => fixed.clone(),
             None => {
                 let axes = if args.has(3) { Some(ints(args.view(3)?)?) } else { None };
@@ -152,8 +147,16 @@ fn slice<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         if ends.len() != starts.len() || axes.len() != starts.len() || steps.len() != starts.len() {
             return Err("starts, ends, axes and steps are not of one length".to_owned());
         }
+        Ok((0..starts.len()).map(|at| [starts[at], ends[at], axes[at], steps[at]]).collect())
+    }
+}
+
+pub(super) fn slice(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let ranges = Ranges::new(spec)?;
+    Ok(Kernel::host(move |args| {
+        let view = args.view(0)?;
         let mut tensor = None::<Tensor>;
-        for (((start, end), at), step) in starts.into_iter().zip(ends).zip(axes).zip(steps) {
+        for [start, end, at, step] in ranges.read(args)? {
             let view = tensor.as_ref().map_or(view, Tensor::view);
             budget::work(view.len())?;
             let at = axis(at, view.shape().len())?;
@@ -168,7 +171,7 @@ fn slice<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// The places that a slice takes, clamped as numpy clamps them.
-fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<usize>, Reason> {
+pub(super) fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<usize>, Reason> {
     let size = size as i64;
     let wrap = |at: i64| if at < 0 { at.saturating_add(size) } else { at };
     let mut places = Vec::new();
@@ -184,25 +187,35 @@ fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<usize>, Rea
     Ok(places)
 }
 
-fn split<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+/// The sizes of the `parts` into which a Split divides `size`; none is negative.
+pub(super) fn part_sizes(
+    args: &Args<'_, '_>,
+    fixed: Option<&[i64]>,
+    size: usize,
+    parts: usize,
+) -> Result<Vec<i64>, Reason> {
+    let sizes = match fixed {
+        Some(sizes) => sizes.to_vec(),
+        None if args.has(1) => args.i64(1)?.to_vec(),
+        None => {
+            let whole = size.div_ceil(parts);
+            (0..parts).map(|part| whole.min(size.saturating_sub(part * whole)) as i64).collect()
+        }
+    };
+    let sum = sizes.iter().try_fold(0_usize, |sum, &part| sum.checked_add(usize::try_from(part).ok()?));
+    if sizes.len() != parts || sum != Some(size) {
+        return Err(format!("{sizes:?} does not divide {size} into {parts}"));
+    }
+    Ok(sizes)
+}
+
+pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, parts) = (spec.int("axis", 0)?, spec.outputs());
     let fixed = spec.ints("split")?.map(<[i64]>::to_vec);
     Ok(Kernel::host_many(move |args| {
         let view = args.view(0)?;
         let at = axis(at, view.shape().len())?;
-        let size = view.shape()[at];
-        let sizes = match &fixed {
-            Some(sizes) => sizes.clone(),
-            None if args.has(1) => args.i64(1)?.to_vec(),
-            None => {
-                let whole = size.div_ceil(parts);
-                (0..parts).map(|part| whole.min(size.saturating_sub(part * whole)) as i64).collect()
-            }
-        };
-        let sum = sizes.iter().try_fold(0_usize, |sum, &part| sum.checked_add(usize::try_from(part).ok()?));
-        if sizes.len() != parts || sum != Some(size) {
-            return Err(format!("{sizes:?} does not divide {size} into {parts}"));
-        }
+        let sizes = part_sizes(args, fixed.as_deref(), view.shape()[at], parts)?;
         let mut start = 0;
         let mut tensors = SmallVec::new();
         for part in sizes {
@@ -217,20 +230,26 @@ fn split<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn transpose<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+/// The order of the axes that a Transpose asks for; without `perm` it reverses them.
+pub(super) fn permutation(perm: Option<&[i64]>, shape: &[usize]) -> Result<Dims, Reason> {
+    let order = match perm {
+        Some(order) => order.iter().map(|&at| axis(at, shape.len())).collect::<Result<Dims, _>>()?,
+        None => (0..shape.len()).rev().collect(),
+    };
+    let mut seen = order.clone();
+    seen.sort_unstable();
+    if !seen.iter().copied().eq(0..shape.len()) {
+        return Err(format!("{order:?} is no order of the dimensions of {shape:?}"));
+    }
+    Ok(order)
+}
+
+pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let order = spec.ints("perm")?.map(<[i64]>::to_vec);
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let old = view.shape();
-        let order = match &order {
-            Some(order) => order.iter().map(|&at| axis(at, old.len())).collect::<Result<Dims, _>>()?,
-            None => (0..old.len()).rev().collect(),
-        };
-        let mut seen = order.clone();
-        seen.sort_unstable();
-        if !seen.iter().copied().eq(0..old.len()) {
-            return Err(format!("{order:?} is no order of the dimensions of {old:?}"));
-        }
+        let order = permutation(order.as_deref(), old)?;
         let steps = row_major(old);
         let shape: Vec<usize> = order.iter().map(|&at| old[at]).collect();
         let steps: Dims = order.iter().map(|&at| steps[at]).collect();
@@ -255,7 +274,7 @@ pub(super) fn sizes(values: &[i64], rank: usize) -> Result<Dims, Reason> {
     values.iter().map(size).collect()
 }
 
-fn expand<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn expand(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -265,17 +284,22 @@ fn expand<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn tile<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (limit, rank) = (spec.limits().elements, spec.limits().rank);
+/// The repeats of a Tile along each axis. Charges the budget for the result.
+pub(super) fn repeats(args: &Args<'_, '_>, limits: &Limits) -> Result<Dims, Reason> {
+    let (shape, times) = (args.shape(0)?, sizes(args.i64(1)?, limits.rank)?);
+    if times.len() != shape.len() {
+        return Err(format!("{times:?} repeats do not fit shape {shape:?}"));
+    }
+    let whole: Dims = shape.iter().zip(&times).map(|(size, times)| size.saturating_mul(*times)).collect();
+    elements(&whole, limits.elements)?;
+    Ok(times)
+}
+
+pub(super) fn tile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
         let mut tensor = args.view(0)?.to_tensor();
-        let times = sizes(args.i64(1)?, rank)?;
-        if times.len() != tensor.shape.len() {
-            return Err(format!("{times:?} repeats do not fit shape {:?}", tensor.shape));
-        }
-        let whole: Dims =
-            tensor.shape.iter().zip(&times).map(|(size, times)| size.saturating_mul(*times)).collect();
-        elements(&whole, limit)?;
+        let times = repeats(args, &limits)?;
         for (at, &times) in times.iter().enumerate() {
             let places: Vec<usize> = (0..times).flat_map(|_| 0..tensor.shape[at]).collect();
             let data = each_view!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &places)));
@@ -300,7 +324,7 @@ fn chosen<T: Clone>(condition: &[bool], yes: &[T], no: &[T], wide: &[usize], ste
     out
 }
 
-fn choose<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let TensorView::Bool { shape, data: condition } = args.view(0)? else {

@@ -112,7 +112,7 @@ impl Sliding {
     }
 
     /// The window that these dimensions have.
-    #[cfg(test)]
+    #[cfg(all(test, feature = "media"))]
     pub(super) fn of(axes: &[Axis]) -> Sliding {
         let listed = |of: fn(&Axis) -> usize| Some(axes.iter().map(of).collect());
         let pads = axes.iter().map(|axis| axis.before).chain(axes.iter().map(|axis| axis.after));
@@ -173,6 +173,7 @@ impl Sliding {
 
     /// The padding in front of and behind a dimension along which a transposed window covers `natural` elements, of
     /// which `asked` are wanted.
+    #[cfg(feature = "media")]
     pub(super) fn cropped(
         &self,
         at: usize,
@@ -191,6 +192,7 @@ impl Sliding {
     }
 
     /// Whether the output is to have an element for each step.
+    #[cfg(feature = "media")]
     pub(super) fn is_same(&self) -> bool {
         matches!(self.padding, Padding::Same { .. })
     }
@@ -272,6 +274,7 @@ pub(super) fn gather<T: Copy, U>(
 }
 
 /// The inverse: combines each element of the input with the place of the window at which it is under one element of it.
+#[cfg(any(test, feature = "media"))]
 pub(super) fn scatter<T: Copy, U>(
     axes: &[Axis],
     element: &[usize],

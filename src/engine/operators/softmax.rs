@@ -1,35 +1,24 @@
 //! Softmax and its kin, and clipping.
 
-use burn_backend::{Backend, Shape};
-
 use super::{
     super::{
         DType, Data, TensorView,
-        plan::{Given, Kernel, Reason},
+        plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     elementary::Elementary,
     float::Float,
     number::Number,
-    on_backend,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Softmax" | "LogSoftmax" => Operator { types: float_types, kernel: softmax },
-        "Clip" => Operator { types: clip_types, kernel: clip },
-        _ => return None,
-    })
-}
-
-fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compare {dtype}")))
@@ -38,27 +27,37 @@ fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn softmax<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let log = spec.op().name == "LogSoftmax";
-    // Before version 13 all dimensions from the axis on were taken together.
-    let together = spec.version() < 13;
-    let at = spec.int("axis", if together { 1 } else { -1 })?;
-    let small = if spec.dtype(0)? == DType::F32 { spec.packed_elements() } else { spec.loop_elements() };
-    Ok(Kernel::anywhere(move |args| {
-        let shape = args.shape(0)?;
+/// The axis of a softmax.
+#[derive(Clone, Copy)]
+pub(super) struct SoftmaxAxis {
+    at: i64,
+    /// Before version 13 all dimensions from the axis on were taken together.
+    together: bool,
+}
+
+impl SoftmaxAxis {
+    pub(super) fn new(spec: &Spec<'_>) -> Result<SoftmaxAxis, Refusal> {
+        let together = spec.version() < 13;
+        Ok(SoftmaxAxis { at: spec.int("axis", if together { 1 } else { -1 })?, together })
+    }
+
+    /// The numbers of elements along the axis and after it.
+    pub(super) fn split(self, shape: &[usize]) -> Result<(usize, usize), Reason> {
+        let SoftmaxAxis { at, together } = self;
         let at =
             if together && at == shape.len() as i64 { shape.len() } else { axis(at, shape.len().max(1))? };
-        let before: usize = shape[..at.min(shape.len())].iter().product();
-        let (along, after) = match (together, shape.is_empty()) {
+        Ok(match (together, shape.is_empty()) {
             (_, true) => (1, 1),
             (true, _) => (shape[at..].iter().product(), 1),
             (false, _) => (shape[at], shape[at + 1..].iter().product()),
-        };
-        if args.at_home(0).is_none() || on_backend(&shape, small) {
-            let flat = B::float_reshape(args.float(0)?, Shape::new([before, along, after]));
-            let done = if log { B::log_softmax(flat, 1) } else { B::softmax(flat, 1) };
-            return Ok(Given::Float(B::float_reshape(done, Shape::from(shape.to_vec()))));
-        }
+        })
+    }
+}
+
+pub(super) fn softmax(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let (log, at) = (spec.op().name == "LogSoftmax", SoftmaxAxis::new(spec)?);
+    Ok(Kernel::host(move |args| {
+        let (along, after) = at.split(args.view(0)?.shape())?;
         let mut tensor = args.take(0)?;
         match &mut tensor.data {
             Data::F32(data) if log => each(data, along, after, log_softmax_f32),
@@ -69,7 +68,7 @@ fn softmax<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             Data::F64(data) => each(data, along, after, |group| softmax_f64(group, along)),
             other => return Err(format!("it does not compute with {}", other.dtype())),
         }
-        Ok(tensor.into())
+        Ok(tensor)
     }))
 }
 
@@ -148,7 +147,7 @@ fn folded<T: Float>(values: &[T], start: T, fold: impl Fn(T, T) -> T) -> T {
     lanes.into_iter().fold(start, fold)
 }
 
-fn clip<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Before version 11 the bounds are attributes.
     let fixed = spec.version() < 11;
     let (low, high) = (spec.float("min", f32::MIN)?, spec.float("max", f32::MAX)?);

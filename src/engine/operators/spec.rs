@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::{
     super::{
-        Backend, DType, Data, Error, Limits, Options, Tensor,
+        DType, Data, Error, Limits, Options, Tensor,
+        device::{self, Device},
         forest::Ensemble,
         graph::{Attribute, Body, Graph, Node, OpName, Type, ValueId},
         plan::{self, Routine},
@@ -62,29 +63,24 @@ impl<'g> Spec<'g> {
         &self.node.op
     }
 
-    /// Who is to compute it.
-    pub(crate) fn backend(&self) -> Backend {
-        self.options.backend
+    /// Whether native kernels are preferred to burn's.
+    pub(super) fn is_native(&self) -> bool {
+        self.options.is_native()
+    }
+
+    /// The backend's burn device.
+    pub(super) fn device(&self) -> Result<&'static dyn Device, Refusal> {
+        self.options.backend.unwrap_or_default().device().map_err(|error| Refusal::invalid(error.to_string()))
+    }
+
+    /// The device for an operator that has no native kernel: burn-ndarray if the backend's lacks the type of input 0.
+    pub(super) fn device_or_ndarray(&self) -> Result<&'static dyn Device, Refusal> {
+        let device = self.device()?;
+        Ok(if device.supports(self.dtype(0)?) { device } else { device::ndarray() })
     }
 
     pub(crate) fn limits(&self) -> &'g Limits {
         &self.options.limits
-    }
-
-    /// Tensors of at most this many elements are computed by a loop instead of the backend.
-    pub(crate) fn loop_elements(&self) -> usize {
-        self.options.loop_elements
-    }
-
-    /// Tensors of at most this many elements are computed by loops that fill the registers: products with weights packed at
-    /// load, and elementary functions. On the processor these are faster at any size: the backend packs its own weights in
-    /// every call, and computes functions number by number.
-    pub(crate) fn packed_elements(&self) -> usize {
-        match self.options.loop_elements {
-            0 => 0,
-            small if self.backend().narrow() => small,
-            _ => usize::MAX,
-        }
     }
 
     /// Version of the operator's set.
@@ -318,7 +314,7 @@ impl<'g> Spec<'g> {
     }
 
     /// One of them as it is executed.
-    pub(crate) fn routine<B: burn_backend::Backend>(&self, body: &Body) -> Result<Routine<B>, Error> {
+    pub(crate) fn routine(&self, body: &Body) -> Result<Routine, Error> {
         plan::routine(&body.graph, self.options, self.cache.unwrap_or(&WeightCache::default()))
     }
 }

@@ -2,22 +2,16 @@
 
 use std::cmp::Ordering;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, TensorView, budget,
         plan::{Args, Kernel, Reason},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::limited,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "NonMaxSuppression").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for (input, dtype) in [DType::F32, DType::F32, DType::I64, DType::F32, DType::F32].into_iter().enumerate()
     {
         if (input < 2 || spec.has(input)) && spec.dtype(input)? != dtype {
@@ -27,7 +21,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![DType::I64])
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let centred = spec.flag("center_point_box", false)?;
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -74,7 +68,7 @@ fn one<T: Copy>(data: &[T]) -> Result<T, Reason> {
     }
 }
 
-fn number<B: Backend>(args: &Args<'_, '_, B>, input: usize) -> Result<Option<f32>, Reason> {
+fn number(args: &Args<'_, '_>, input: usize) -> Result<Option<f32>, Reason> {
     match args.has(input).then(|| args.view(input)).transpose()? {
         None => Ok(None),
         Some(TensorView::F32 { data, .. }) => one(data).map(Some),

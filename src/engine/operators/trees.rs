@@ -2,23 +2,17 @@
 
 use std::sync::Arc;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Data, Limits, Tensor, TensorView, budget,
         forest::{self, Ensemble, Forest, Scalar},
         plan::{Kernel, Reason},
     },
-    OWN, Operator, Refusal, Spec,
+    OWN, Refusal, Spec,
     broadcast::elements,
 };
 
 pub(crate) const TREES: (&str, &str) = (OWN, "Trees");
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == TREES.1).then_some(Operator { types: float_types, kernel: trees })
-}
 
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
@@ -27,11 +21,11 @@ pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn trees<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn trees(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let ensemble = spec.ensemble("ensemble")?;
     match spec.dtype(0)? {
-        DType::F64 => margins::<B, f64>(spec, ensemble),
-        _ => margins::<B, f32>(spec, ensemble),
+        DType::F64 => margins::<f64>(spec, ensemble),
+        _ => margins::<f32>(spec, ensemble),
     }
 }
 
@@ -84,7 +78,7 @@ pub(super) fn ask<X: Scalar>(forest: &Forest<X>, rows: usize, limit: usize) -> R
     elements(&[rows, forest.targets()], limit)
 }
 
-fn margins<B: Backend, X: Element>(spec: &Spec<'_>, ensemble: &Arc<Ensemble>) -> Result<Kernel<B>, Refusal> {
+fn margins<X: Element>(spec: &Spec<'_>, ensemble: &Arc<Ensemble>) -> Result<Kernel, Refusal> {
     let most = spec.limits().elements;
     let forest = compile::<X>(ensemble, spec.limits())?;
     Ok(Kernel::host(move |args| {

@@ -1,21 +1,19 @@
 //! Operators on each element of one tensor of floats.
 
-use burn_backend::Backend;
 use pulp::bytemuck::Pod;
 
 use super::{
     super::{
         DType, Data, Tensor,
-        plan::{Given, Kernel, Reason},
+        plan::{Kernel, Reason},
         scratch,
         simd::vectorized,
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     elementary::{
         Elementary,
         double::{self, Double},
     },
-    on_backend,
 };
 
 /// Writes a function of each element to a second slice. In place, a compiler would use masked stores, which are slow.
@@ -58,22 +56,7 @@ macro_rules! function {
     };
 }
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Exp" | "Log" | "Sqrt" | "Reciprocal" | "Floor" | "Ceil" | "Round" | "Sin" | "Cos" | "Tan"
-        | "Asin" | "Acos" | "Atan" | "Sinh" | "Cosh" | "Tanh" | "Asinh" | "Acosh" | "Atanh" | "Erf"
-        | "Sigmoid" | "Softplus" | "Softsign" | "Elu" | "LeakyRelu" | "Selu" | "Celu" | "HardSigmoid"
-        | "HardSwish" | "ThresholdedRelu" | "Mish" | "Gelu" | "Swish" | "Shrink" => {
-            Operator { types: float_types, kernel: float }
-        }
-        "Abs" | "Neg" | "Sign" | "Relu" => Operator { types: number_types, kernel: number },
-        "Not" => Operator { types: bool_types, kernel: not },
-        "IsNaN" | "IsInf" => Operator { types: test_types, kernel: test },
-        _ => return None,
-    })
-}
-
-fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype if dtype.is_integer() && spec.op().name == "Shrink" => {
@@ -83,7 +66,7 @@ fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compute with {dtype}")))
@@ -92,23 +75,18 @@ fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn bool_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn bool_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::Bool => Ok(vec![DType::Bool]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-fn test_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn test_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     float_types(spec).map(|_| vec![DType::Bool])
 }
 
 impl Loops {
-    /// Whether the operator is a function of each element.
-    pub(crate) fn exist_for(name: &str) -> bool {
-        find::<burn_flex::Flex>(name).is_some()
-    }
-
     pub(crate) fn of(spec: &Spec<'_>) -> Result<Loops, Refusal> {
         Loops::named(&spec.op().name).map_or_else(|| shaped(spec), Ok)
     }
@@ -156,31 +134,6 @@ impl Loops {
 
 fn softplus(x: f64) -> f64 {
     if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() }
-}
-
-/// The backend's form of a function; none where that differs at infinities, NaN or ties.
-fn on_device<B: Backend>(name: &str) -> Option<fn(B::FloatTensorPrimitive) -> B::FloatTensorPrimitive> {
-    Some(match name {
-        "Abs" => B::float_abs,
-        "Neg" => B::float_neg,
-        "Exp" => B::float_exp,
-        "Log" => B::float_log,
-        "Sqrt" => B::float_sqrt,
-        "Floor" => B::float_floor,
-        "Ceil" => B::float_ceil,
-        "Sin" => B::float_sin,
-        "Cos" => B::float_cos,
-        "Tan" => B::float_tan,
-        "Asin" => B::float_asin,
-        "Acos" => B::float_acos,
-        "Atan" => B::float_atan,
-        "Sinh" => B::float_sinh,
-        "Cosh" => B::float_cosh,
-        "Tanh" => B::float_tanh,
-        "Reciprocal" => B::float_recip,
-        "Sigmoid" => B::sigmoid,
-        _ => return None,
-    })
 }
 
 /// The functions whose parameters are attributes.
@@ -256,27 +209,21 @@ fn shaped(spec: &Spec<'_>) -> Result<Loops, Refusal> {
     })
 }
 
-fn float<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (function, backend) = (Loops::of(spec)?, on_device::<B>(&spec.op().name));
-    let small = spec.packed_elements();
-    Ok(Kernel::anywhere(move |args| {
-        if let Some(backend) = backend
-            && (args.at_home(0).is_none() || on_backend(&args.shape(0)?, small))
-        {
-            return Ok(Given::Float(backend(args.float(0)?)));
-        }
+pub(super) fn float(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let function = Loops::of(spec)?;
+    Ok(Kernel::host(move |args| {
         let mut tensor = args.take(0)?;
         match &mut tensor.data {
             Data::F32(data) => in_place(&function.f32, data),
             Data::F64(data) => in_place(&function.f64, data),
             other => return Err(format!("it does not compute with {}", other.dtype())),
         }
-        Ok(tensor.into())
+        Ok(tensor)
     }))
 }
 
 /// Goes through a buffer that stays in the cache.
-fn in_place<T: Pod>(function: &Loop<T>, data: &mut [T]) {
+pub(super) fn in_place<T: Pod>(function: &Loop<T>, data: &mut [T]) {
     const CHUNK: usize = 2048;
     scratch::with(data.len().min(CHUNK), |buffer| {
         for chunk in data.chunks_mut(CHUNK) {
@@ -295,7 +242,7 @@ enum Simple {
     Relu,
 }
 
-fn number<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn number(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.dtype(0)?.is_float() {
         return float(spec);
     }
@@ -340,7 +287,7 @@ fn simple(tensor: &mut Tensor, op: Simple) -> Result<(), Reason> {
     Ok(())
 }
 
-fn not<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn not(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(|args| {
         let mut tensor = args.take(0)?;
         match &mut tensor.data {
@@ -351,7 +298,7 @@ fn not<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn test<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn test(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let nan = spec.op().name == "IsNaN";
     let positive = spec.flag("detect_positive", true)?;
     let negative = spec.flag("detect_negative", true)?;

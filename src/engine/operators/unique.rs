@@ -2,27 +2,21 @@
 
 use std::cmp::Ordering;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, budget,
         plan::Kernel,
         tensor::{Element, each_view},
     },
-    Operator, Refusal, Spec, axis,
+    Refusal, Spec, axis,
     pick::{around, pick},
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "Unique").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::I64, DType::I64, DType::I64])
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = if spec.has_attribute("axis") { Some(spec.int("axis", 0)?) } else { None };
     let sorted = spec.flag("sorted", true)?;
     Ok(Kernel::host_many(move |args| {

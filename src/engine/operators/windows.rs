@@ -2,29 +2,19 @@
 
 use std::f64::consts::PI;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Tensor, TensorView, onnx,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::elements,
     cast::{of_f64, to_f64},
     pick::ints,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "HannWindow" | "HammingWindow" | "BlackmanWindow" => Operator { types, kernel: window },
-        "MelWeightMatrix" => Operator { types, kernel: mel },
-        _ => return None,
-    })
-}
-
 /// The type that it is asked to give.
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let element = i32::try_from(spec.int("output_datatype", 1)?).unwrap_or(0);
     match onnx::dtype(element) {
         Some(DType::Str | DType::Bool) | None => {
@@ -46,7 +36,7 @@ fn size(view: TensorView<'_>) -> Result<usize, Reason> {
     usize::try_from(size).map_err(|_| format!("a size of {size} is negative"))
 }
 
-fn window<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let dtype = types(spec)?[0];
     // The weights of the constant, the wave, and the one of twice its frequency.
     let weights: [f64; 3] = match spec.op().name.as_str() {
@@ -70,7 +60,7 @@ fn window<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn mel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let dtype = types(spec)?[0];
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {

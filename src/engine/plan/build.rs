@@ -2,20 +2,18 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use burn_backend::Backend;
-
 use super::{
     super::{
-        DType, Error, Options, Tensor,
+        Error, Options, Tensor,
         graph::{Graph, ValueId},
         operators::{Refusal, Spec, WeightCache, compile},
     },
-    Constant, Kernel, Plan, Routine, Source, Step,
+    Constant, Plan, Routine, Source, Step,
 };
 
-struct Builder<'g, B: Backend> {
+struct Builder<'g> {
     graph: &'g Graph,
-    constants: Vec<Constant<B>>,
+    constants: Vec<Arc<Tensor>>,
     numbers: HashMap<ValueId, u32>,
     /// The slot of each value that has one now.
     places: HashMap<ValueId, u32>,
@@ -25,22 +23,13 @@ struct Builder<'g, B: Backend> {
     reads: Vec<usize>,
 }
 
-/// Makes the plan for a device of the backend. The graph's types are inferred, so every operator is known to be supported.
-pub(crate) fn build<B: Backend>(
-    graph: &Graph,
-    options: &Options,
-    device: B::Device,
-    cache: &WeightCache,
-) -> Result<Plan<B>, Error> {
-    Ok(Plan { device, routine: routine(graph, options, cache)?, limits: options.limits })
+/// Makes the plan. The graph's types are inferred, so every operator is known to be supported.
+pub(crate) fn build(graph: &Graph, options: &Options, cache: &WeightCache) -> Result<Plan, Error> {
+    Ok(Plan { routine: routine(graph, options, cache)?, limits: options.limits })
 }
 
 /// Makes what a plan executes.
-pub(crate) fn routine<B: Backend>(
-    graph: &Graph,
-    options: &Options,
-    cache: &WeightCache,
-) -> Result<Routine<B>, Error> {
+pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> Result<Routine, Error> {
     let mut builder = Builder {
         graph,
         constants: Vec::new(),
@@ -57,7 +46,7 @@ pub(crate) fn routine<B: Backend>(
     let mut steps = Vec::with_capacity(graph.nodes.len());
     for node in &graph.nodes {
         let spec = Spec::new(graph, node, options).sharing(cache);
-        let kernel = kernel::<B>(&spec).map_err(|refusal| match refusal {
+        let kernel = compile(&spec).map_err(|refusal| match refusal {
             Refusal::Unsupported(reason) => {
                 let operator = node.op.to_string();
                 Error::Unsupported {
@@ -75,19 +64,30 @@ pub(crate) fn routine<B: Backend>(
         steps.push(Step { place, operator: node.op.name.clone(), kernel, sources, targets });
     }
     let outputs = builder.outputs();
-    Ok(Routine { constants: builder.constants, steps, slots: builder.slots as usize, outputs })
+    Ok(Routine {
+        constants: constants(builder.constants, &steps),
+        steps,
+        slots: builder.slots as usize,
+        outputs,
+    })
 }
 
-/// The node's kernel; that of a backend for the CPU, if it reads a type that is not for this one.
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let wide = (0..spec.inputs()).any(|input| spec.dtype(input) == Ok(DType::F64));
-    if wide && spec.backend().narrow() {
-        return compile::<burn_flex::Flex>(spec).map(Kernel::by);
+/// Reserves memory on the device for the constants that burn kernels read.
+fn constants(tensors: Vec<Arc<Tensor>>, steps: &[Step]) -> Vec<Constant> {
+    let mut is_for_burn = vec![false; tensors.len()];
+    for source in steps.iter().filter(|step| step.kernel.is_on_burn()).flat_map(|step| &step.sources) {
+        if let Source::Constant(index) = source {
+            is_for_burn[*index as usize] = true;
+        }
     }
-    compile::<B>(spec)
+    tensors
+        .into_iter()
+        .zip(is_for_burn)
+        .map(|(tensor, is_for_burn)| Constant::new(tensor, is_for_burn))
+        .collect()
 }
 
-impl<B: Backend> Builder<'_, B> {
+impl Builder<'_> {
     fn take_slot(&mut self) -> u32 {
         self.free.pop().unwrap_or_else(|| {
             self.slots += 1;
@@ -98,7 +98,7 @@ impl<B: Backend> Builder<'_, B> {
     fn constant(&mut self, id: ValueId, tensor: &Arc<Tensor>) -> Source {
         let constants = &mut self.constants;
         Source::Constant(*self.numbers.entry(id).or_insert_with(|| {
-            constants.push(Constant::new(Arc::clone(tensor)));
+            constants.push(Arc::clone(tensor));
             constants.len() as u32 - 1
         }))
     }

@@ -6,78 +6,95 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use burn_backend::{Backend, Shape, TensorMetadata};
 use smallvec::{SmallVec, smallvec};
 
-use super::{
-    super::{DType, Error, Tensor, TensorView, budget, tensor::Element},
-    run::evaluate_in,
-    slot::{Given, Reason, Slot, download, upload},
+use super::{Operands, Output, Reason, Slot};
+use crate::{
+    DType, Error, Tensor, TensorView, budget,
+    device::{Device, DeviceTensor, Fault},
+    tensor::Element,
 };
 
 /// What an operator gives, in the order of its outputs.
-pub(crate) type Outputs<B> = SmallVec<[Given<B>; 1]>;
+pub(crate) type Outputs = SmallVec<[Output; 1]>;
 
-type Call<B> = dyn Fn(&mut Args<'_, '_, B>) -> Result<Outputs<B>, Reason> + Send + Sync;
+type Call = dyn Fn(&mut Args<'_, '_>) -> Result<Outputs, Reason> + Send + Sync;
+
+/// The implementation of an operator on burn.
+pub(crate) type BurnCall = Box<dyn Fn(&mut Operands<'_, '_, '_>) -> Result<Outputs, Fault> + Send + Sync>;
 
 /// Arguments in host memory, to be kept beyond a call; none where one is absent.
 pub(crate) type Inputs = Vec<Option<Arc<Tensor>>>;
 
 /// An operator compiled for one node.
-pub(crate) struct Kernel<B: Backend> {
+pub(crate) struct Kernel {
     /// Whether all its arguments are to be in host memory before it is called.
-    home: bool,
+    needs_host: bool,
+    is_on_burn: bool,
     /// Of one that gives strings: the longest that it has itself, in bytes.
     texts: Option<usize>,
-    call: Box<Call<B>>,
+    call: Box<Call>,
 }
 
-impl<B: Backend> Kernel<B> {
+impl Kernel {
     /// A kernel that reads its arguments in host memory and gives one tensor.
     pub(crate) fn host(
-        call: impl Fn(&mut Args<'_, '_, B>) -> Result<Tensor, Reason> + Send + Sync + 'static,
+        call: impl Fn(&mut Args<'_, '_>) -> Result<Tensor, Reason> + Send + Sync + 'static,
     ) -> Self {
-        Kernel::new(true, move |args| Ok(smallvec![Given::Host(call(args)?)]))
+        Kernel::new(true, move |args| Ok(smallvec![Output::Host(call(args)?)]))
     }
 
     /// A kernel that reads its arguments in host memory and gives several tensors.
     pub(crate) fn host_many(
-        call: impl Fn(&mut Args<'_, '_, B>) -> Result<SmallVec<[Tensor; 2]>, Reason> + Send + Sync + 'static,
+        call: impl Fn(&mut Args<'_, '_>) -> Result<SmallVec<[Tensor; 2]>, Reason> + Send + Sync + 'static,
     ) -> Self {
-        Kernel::new(true, move |args| Ok(call(args)?.into_iter().map(Given::Host).collect()))
+        Kernel::new(true, move |args| Ok(call(args)?.into_iter().map(Output::Host).collect()))
     }
 
     /// A kernel that takes its arguments wherever they are.
     pub(crate) fn anywhere(
-        call: impl Fn(&mut Args<'_, '_, B>) -> Result<Given<B>, Reason> + Send + Sync + 'static,
+        call: impl Fn(&mut Args<'_, '_>) -> Result<Output, Reason> + Send + Sync + 'static,
     ) -> Self {
         Kernel::new(false, move |args| Ok(smallvec![call(args)?]))
     }
 
-    /// A kernel that takes all its arguments in host memory, to be kept, and the device that it is called for.
+    /// A kernel that takes all its arguments in host memory, to be kept.
     pub(crate) fn whole(
-        call: impl Fn(Inputs, &B::Device) -> Result<Vec<Tensor>, Reason> + Send + Sync + 'static,
+        call: impl Fn(Inputs) -> Result<Vec<Tensor>, Reason> + Send + Sync + 'static,
     ) -> Self {
         Kernel::new(true, move |args| {
             let inputs = args.all()?;
-            Ok(call(inputs, args.run.device)?.into_iter().map(Given::Host).collect())
+            Ok(call(inputs)?.into_iter().map(Output::Host).collect())
         })
     }
 
-    /// A kernel that another backend computes: for what this one cannot do.
-    pub(crate) fn by<O: Backend>(kernel: Kernel<O>) -> Self {
-        Kernel::new(true, move |args| {
-            let inputs = args.all()?;
-            let run = Run { device: &O::Device::default(), rounds: args.run.rounds, before: budget::alive() };
-            Ok(evaluate_in(&kernel, &inputs, run)?.into_iter().map(Given::Host).collect())
-        })
+    /// A kernel that runs on a burn device. `fallback` takes the arguments that burn does not support.
+    pub(crate) fn burn(device: &'static dyn Device, call: BurnCall, fallback: Option<Kernel>) -> Self {
+        let kernel = Kernel::new(false, move |args| {
+            let alive = budget::alive();
+            let outputs = call(&mut Operands { args, device });
+            // The temporaries are gone, and the interpreter adds the results.
+            budget::settle(alive);
+            match (outputs, &fallback) {
+                (Err(Fault::Unsupported(what)), Some(native)) => {
+                    tracing::debug!("running a native kernel: burn does not support {what}");
+                    native.call(args)
+                }
+                (outputs, _) => Ok(outputs?),
+            }
+        });
+        Kernel { is_on_burn: true, ..kernel }
+    }
+
+    pub(super) fn is_on_burn(&self) -> bool {
+        self.is_on_burn
     }
 
     fn new(
-        home: bool,
-        call: impl Fn(&mut Args<'_, '_, B>) -> Result<Outputs<B>, Reason> + Send + Sync + 'static,
+        needs_host: bool,
+        call: impl Fn(&mut Args<'_, '_>) -> Result<Outputs, Reason> + Send + Sync + 'static,
     ) -> Self {
-        Kernel { home, texts: None, call: Box::new(call) }
+        Kernel { needs_host, is_on_burn: false, texts: None, call: Box::new(call) }
     }
 
     /// The same; it gives strings, and the longest that it has itself is so long.
@@ -85,9 +102,9 @@ impl<B: Backend> Kernel<B> {
         Kernel { texts: Some(longest), ..self }
     }
 
-    pub(crate) fn call(&self, args: &mut Args<'_, '_, B>) -> Result<Outputs<B>, Reason> {
-        if self.home {
-            args.bring_home()?;
+    pub(crate) fn call(&self, args: &mut Args<'_, '_>) -> Result<Outputs, Reason> {
+        if self.needs_host {
+            args.to_host()?;
         }
         if !budget::call(args.reading())? && self.texts.is_none() {
             return (self.call)(args);
@@ -103,40 +120,35 @@ impl<B: Backend> Kernel<B> {
     }
 }
 
-/// A value that is the same in every run; the backend's copy is made when first asked for.
-pub(crate) struct Constant<B: Backend> {
+/// A value that is the same in every run. Its copy on the device is made on first use.
+pub(crate) struct Constant {
     tensor: Arc<Tensor>,
-    /// Whether there is memory for it as the backend holds it, beside the tensor.
-    is_kept: bool,
-    float: OnceLock<B::FloatTensorPrimitive>,
+    /// `None` unless memory is reserved for the copy.
+    uploaded: Option<OnceLock<DeviceTensor>>,
 }
 
-impl<B: Backend> Constant<B> {
-    /// One of a loaded model.
-    pub(super) fn new(tensor: Arc<Tensor>) -> Self {
-        let is_kept = !tensor.dtype().is_float() || budget::hold(tensor.view().bytes()).is_ok();
-        Constant { tensor, is_kept, float: OnceLock::new() }
-    }
-
-    /// One for a single call.
-    pub(super) fn passing(tensor: Arc<Tensor>) -> Self {
-        Constant { tensor, is_kept: true, float: OnceLock::new() }
+impl Constant {
+    /// A constant of a loaded model, which a burn kernel reads if `is_for_burn`.
+    pub(super) fn new(tensor: Arc<Tensor>, is_for_burn: bool) -> Self {
+        let is_kept = is_for_burn && budget::hold(tensor.view().bytes()).is_ok();
+        Constant { tensor, uploaded: is_kept.then(OnceLock::new) }
     }
 
     pub(super) fn tensor(&self) -> &Tensor {
         &self.tensor
     }
 
-    fn float(&self, device: &B::Device) -> Result<B::FloatTensorPrimitive, Reason> {
-        if let Some(float) = self.float.get() {
-            return Ok(float.clone());
+    pub(super) fn on(&self, device: &'static dyn Device) -> Result<DeviceTensor, Fault> {
+        let upload = || DeviceTensor::upload(device, (*self.tensor).clone());
+        let Some(uploaded) = &self.uploaded else {
+            budget::hold(self.tensor.view().bytes())?;
+            return upload();
+        };
+        if let Some(tensor) = uploaded.get() {
+            return Ok(tensor.clone());
         }
-        if !self.is_kept {
-            budget::ask(self.tensor.data.len())?;
-            return upload::<B>((*self.tensor).clone(), device);
-        }
-        let float = upload::<B>((*self.tensor).clone(), device)?;
-        Ok(self.float.get_or_init(|| float).clone())
+        let tensor = upload()?;
+        Ok(uploaded.get_or_init(|| tensor).clone())
     }
 }
 
@@ -151,33 +163,25 @@ pub(crate) enum Source {
 }
 
 /// What all calls of one run share.
-pub(crate) struct Run<'r, B: Backend> {
-    pub(super) device: &'r B::Device,
+#[derive(Clone, Copy)]
+pub(crate) struct Run<'r> {
     /// Rounds that loops have taken.
     pub(super) rounds: &'r Cell<usize>,
     /// Bytes that were alive before the slots were filled: those of the graph around this one.
     pub(super) before: usize,
 }
 
-impl<B: Backend> Clone for Run<'_, B> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<B: Backend> Copy for Run<'_, B> {}
-
 /// The arguments of one call.
-pub(crate) struct Args<'r, 'a, B: Backend> {
-    pub(super) slots: &'r mut [Slot<'a, B>],
-    pub(super) constants: &'r [Constant<B>],
+pub(crate) struct Args<'r, 'a> {
+    pub(super) slots: &'r mut [Slot<'a>],
+    pub(super) constants: &'r [Constant],
     pub(super) sources: &'r [Source],
-    pub(super) run: Run<'r, B>,
+    pub(super) run: Run<'r>,
 }
 
-impl<'r, B: Backend> Args<'r, '_, B> {
+impl<'r> Args<'r, '_> {
     /// What this call shares with others.
-    pub(crate) fn run(&self) -> Run<'r, B> {
+    pub(crate) fn run(&self) -> Run<'r> {
         self.run
     }
 
@@ -190,7 +194,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// The work of reading all arguments in host memory. Who computes with others asks for it by their shapes.
     fn reading(&self) -> usize {
-        (0..self.len()).filter_map(|index| self.at_home(index)).map(budget::reading).sum()
+        (0..self.len()).filter_map(|index| self.host_view(index)).map(budget::reading).sum()
     }
 
     /// Tells the budget what is alive; gives the elements of the largest argument.
@@ -203,7 +207,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// Bytes of the longest string among the arguments.
     fn longest_text(&self) -> usize {
-        (0..self.len()).filter_map(|index| self.at_home(index)?.longest_text()).max().unwrap_or(0)
+        (0..self.len()).filter_map(|index| self.host_view(index)?.longest_text()).max().unwrap_or(0)
     }
 
     /// The argument as one of a run's results, of which each is a tensor of its own.
@@ -223,7 +227,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
         if matches!(self.sources.get(index), Some(Source::Slot(_, true))) {
             return Ok(0);
         }
-        self.bring_home()?;
+        self.to_host()?;
         Ok(self.view(index)?.bytes())
     }
 
@@ -238,22 +242,23 @@ impl<'r, B: Backend> Args<'r, '_, B> {
     }
 
     /// Brings all arguments into host memory.
-    pub(crate) fn bring_home(&mut self) -> Result<(), Reason> {
+    #[allow(clippy::wrong_self_convention, reason = "the usual name for this transfer")]
+    pub(crate) fn to_host(&mut self) -> Result<(), Reason> {
         for source in self.sources {
             if let Source::Slot(slot, _) = source {
-                self.slots[*slot as usize].bring_home()?;
+                self.slots[*slot as usize].to_host()?;
             }
         }
         Ok(())
     }
 
     /// The argument, if it is in host memory.
-    pub(crate) fn at_home(&self, index: usize) -> Option<TensorView<'_>> {
+    pub(crate) fn host_view(&self, index: usize) -> Option<TensorView<'_>> {
         match *self.sources.get(index)? {
             Source::Slot(slot, _) => match &self.slots[slot as usize] {
                 Slot::Borrowed(view) => Some(*view),
                 Slot::Host(tensor) => Some(tensor.view()),
-                Slot::Float(_) | Slot::Empty => None,
+                Slot::Device(_) | Slot::Empty => None,
             },
             Source::Constant(index) => Some(self.constants[index as usize].tensor().view()),
             Source::Absent => None,
@@ -262,7 +267,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// The argument in host memory. For kernels made by [`Kernel::host`] only a missing argument is an error.
     pub(crate) fn view(&self, index: usize) -> Result<TensorView<'_>, Reason> {
-        self.at_home(index).ok_or_else(|| format!("argument {index} is missing"))
+        self.host_view(index).ok_or_else(|| format!("argument {index} is missing"))
     }
 
     /// The argument's elements, which are to be of one type, in host memory.
@@ -287,12 +292,12 @@ impl<'r, B: Backend> Args<'r, '_, B> {
 
     /// The shape of the argument, wherever it is.
     pub(crate) fn shape(&self, index: usize) -> Result<SmallVec<[usize; 8]>, Reason> {
-        if let Some(view) = self.at_home(index) {
+        if let Some(view) = self.host_view(index) {
             return Ok(SmallVec::from_slice(view.shape()));
         }
         match self.sources.get(index) {
             Some(Source::Slot(slot, _)) => match &self.slots[*slot as usize] {
-                Slot::Float(tensor) => Ok(SmallVec::from_slice(&tensor.shape())),
+                Slot::Device(tensor) => Ok(SmallVec::from_slice(tensor.shape())),
                 _ => Err(format!("argument {index} is not computed")),
             },
             _ => Err(format!("argument {index} is missing")),
@@ -313,7 +318,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
     pub(crate) fn take(&mut self, index: usize) -> Result<Tensor, Reason> {
         if let Some(Source::Slot(slot, true)) = self.sources.get(index) {
             let slot = &mut self.slots[*slot as usize];
-            slot.bring_home()?;
+            slot.to_host()?;
             if let Slot::Host(_) = slot
                 && let Slot::Host(tensor) = std::mem::replace(slot, Slot::Empty)
             {
@@ -321,7 +326,7 @@ impl<'r, B: Backend> Args<'r, '_, B> {
             }
         }
         if let Some(Source::Slot(slot, _)) = self.sources.get(index) {
-            self.slots[*slot as usize].bring_home()?;
+            self.slots[*slot as usize].to_host()?;
         }
         Ok(self.view(index)?.to_tensor())
     }
@@ -341,68 +346,4 @@ impl<'r, B: Backend> Args<'r, '_, B> {
             Some(Source::Slot(..)) => self.take(index).map(|tensor| Some(Arc::new(tensor))),
         }
     }
-
-    /// Hands floats to the backend, where its other tensors are.
-    pub(crate) fn upload(&self, tensor: Tensor) -> Result<B::FloatTensorPrimitive, Reason> {
-        upload::<B>(tensor, self.run.device)
-    }
-
-    /// The argument as the backend holds floats.
-    pub(crate) fn float(&mut self, index: usize) -> Result<B::FloatTensorPrimitive, Reason> {
-        match *self.sources.get(index).unwrap_or(&Source::Absent) {
-            Source::Absent => Err(format!("argument {index} is missing")),
-            Source::Constant(constant) => self.constants[constant as usize].float(self.run.device),
-            Source::Slot(slot, last) => {
-                let slot = &mut self.slots[slot as usize];
-                match std::mem::replace(slot, Slot::Empty) {
-                    Slot::Empty => Err(format!("argument {index} is not computed")),
-                    Slot::Borrowed(view) => {
-                        *slot = Slot::Borrowed(view);
-                        upload::<B>(view.to_tensor(), self.run.device)
-                    }
-                    // Whoever reads a scalar later is not to find what it becomes there.
-                    Slot::Host(tensor) if !last && tensor.shape.is_empty() => {
-                        *slot = Slot::Host(tensor.clone());
-                        upload::<B>(tensor, self.run.device)
-                    }
-                    Slot::Host(tensor) => {
-                        let float = upload::<B>(tensor, self.run.device)?;
-                        if !last {
-                            *slot = Slot::Float(float.clone());
-                        }
-                        Ok(float)
-                    }
-                    Slot::Float(float) => {
-                        if !last {
-                            *slot = Slot::Float(float.clone());
-                        }
-                        Ok(float)
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Gives a tensor another shape. Scalars live in host memory: see [`upload`].
-pub(crate) fn reshaped<B: Backend>(
-    tensor: B::FloatTensorPrimitive,
-    shape: Vec<usize>,
-) -> Result<Given<B>, Reason> {
-    if shape.is_empty() {
-        let tensor = download::<B>(tensor)?;
-        return Ok(Given::Host(Tensor { shape, data: tensor.data }));
-    }
-    Ok(Given::Float(B::float_reshape(tensor, Shape::from(shape))))
-}
-
-/// Adds leading dimensions of one until the tensor has `rank` dimensions.
-pub(crate) fn widen<B: Backend>(tensor: B::FloatTensorPrimitive, rank: usize) -> B::FloatTensorPrimitive {
-    let shape = tensor.shape();
-    if shape.num_dims() >= rank {
-        return tensor;
-    }
-    let mut wide = vec![1; rank - shape.num_dims()];
-    wide.extend_from_slice(&shape);
-    B::float_reshape(tensor, Shape::from(wide))
 }

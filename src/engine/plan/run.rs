@@ -6,7 +6,6 @@ use std::{
     sync::Arc,
 };
 
-use burn_backend::Backend;
 use smallvec::SmallVec;
 
 use super::{
@@ -14,28 +13,16 @@ use super::{
         Error, Tensor, TensorView,
         budget::{self, Budget},
     },
-    Constant, Given, Kernel, Plan, Reason, Routine, Source,
+    Constant, Kernel, Output, Plan, RanOn, Reason, Routine, Source,
     kernel::{Args, Run},
-    slot::{Slot, download},
+    slot::Slot,
 };
 
 /// Calls a kernel by itself, with constants as its arguments.
-pub(crate) fn evaluate<B: Backend>(
-    kernel: &Kernel<B>,
-    inputs: &[Option<Arc<Tensor>>],
-    device: &B::Device,
-) -> Result<Vec<Tensor>, Reason> {
-    evaluate_in(kernel, inputs, Run { device, rounds: &Cell::new(0), before: budget::alive() })
-}
-
-/// Calls a kernel by itself, as a part of a run.
-pub(super) fn evaluate_in<B: Backend>(
-    kernel: &Kernel<B>,
-    inputs: &[Option<Arc<Tensor>>],
-    run: Run<'_, B>,
-) -> Result<Vec<Tensor>, Reason> {
+pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Result<Vec<Tensor>, Reason> {
+    let run = Run { rounds: &Cell::new(0), before: budget::alive() };
     let constants: Vec<_> =
-        inputs.iter().flatten().map(|tensor| Constant::passing(Arc::clone(tensor))).collect();
+        inputs.iter().flatten().map(|tensor| Constant::new(Arc::clone(tensor), false)).collect();
     let mut number = 0;
     let source = |input: &Option<Arc<Tensor>>| match input {
         None => Source::Absent,
@@ -45,32 +32,34 @@ pub(super) fn evaluate_in<B: Backend>(
         }
     };
     let sources: Vec<Source> = inputs.iter().map(source).collect();
-    let given = kernel.call(&mut Args { slots: &mut [], constants: &constants, sources: &sources, run })?;
-    let home = |given| match given {
-        Given::Host(tensor) => Ok(tensor),
-        Given::Float(tensor) => download::<B>(tensor),
-    };
-    given.into_iter().map(home).collect()
+    let outputs = kernel.call(&mut Args { slots: &mut [], constants: &constants, sources: &sources, run })?;
+    outputs.into_iter().map(Output::into_host).collect()
 }
 
-impl<B: Backend> Plan<B> {
+impl Plan {
     /// Computes the outputs. The inputs are those of the model, checked already.
     pub(crate) fn run(
         &self,
         inputs: &[TensorView<'_>],
-        finished: &mut dyn FnMut(&str),
+        finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
         let mut at = 0;
-        let mut count = |operator: &str| {
+        let mut count = |operator: &str, ran_on| {
             at += 1;
-            finished(operator);
+            finished(operator, ran_on);
         };
         let inputs = inputs.iter().map(|view| Slot::Borrowed(*view));
-        let run = Run { device: &self.device, rounds: &Cell::new(0), before: 0 };
+        let run = Run { rounds: &Cell::new(0), before: 0 };
         let _budget = Budget::new(&self.limits);
         // A panic leaves nothing behind: slots are local, and a constant is set whole or not at all.
         catch_unwind(AssertUnwindSafe(|| self.routine.execute(inputs, run, &mut count)))
             .map_err(|panic| Error::panic(self.routine.place(at), &*panic))?
+    }
+
+    /// The numbers of steps that run on burn and on native kernels.
+    pub(crate) fn count_steps(&self) -> (usize, usize) {
+        let on_burn = self.routine.steps.iter().filter(|step| step.kernel.is_on_burn()).count();
+        (on_burn, self.routine.steps.len() - on_burn)
     }
 
     /// Calls the kernel of the graph's node with this number by itself.
@@ -79,11 +68,11 @@ impl<B: Backend> Plan<B> {
         step: usize,
         inputs: &[Option<Arc<Tensor>>],
     ) -> Result<Vec<Tensor>, Reason> {
-        evaluate(&self.routine.steps[step].kernel, inputs, &self.device)
+        evaluate(&self.routine.steps[step].kernel, inputs)
     }
 }
 
-impl<B: Backend> Routine<B> {
+impl Routine {
     fn place(&self, step: usize) -> String {
         self.steps.get(step).map_or_else(|| "`outputs`".to_owned(), |step| step.place.clone())
     }
@@ -91,11 +80,11 @@ impl<B: Backend> Routine<B> {
     /// Computes the outputs as a part of a run. `finished` is told the operator of each step, after it.
     pub(crate) fn execute<'a>(
         &self,
-        inputs: impl Iterator<Item = Slot<'a, B>>,
-        run: Run<'_, B>,
-        finished: &mut dyn FnMut(&str),
+        inputs: impl Iterator<Item = Slot<'a>>,
+        run: Run<'_>,
+        finished: &mut dyn FnMut(&str, RanOn),
     ) -> Result<Vec<Tensor>, Error> {
-        let mut slots: SmallVec<[Slot<'_, B>; 8]> = SmallVec::with_capacity(self.slots);
+        let mut slots: SmallVec<[Slot<'_>; 8]> = SmallVec::with_capacity(self.slots);
         slots.extend(inputs);
         let run = Run { before: budget::alive(), ..run };
         // What a loop hands to its next round is counted here, not by the graph around it.
@@ -114,15 +103,17 @@ impl<B: Backend> Routine<B> {
             if given.len() < step.targets.len() {
                 return Err(fail(format!("it gave {} of {} results", given.len(), step.targets.len())));
             }
+            let ran_on =
+                if let Some(Output::Device(_)) = given.first() { RanOn::Burn } else { RanOn::Native };
             for (given, target) in given.into_iter().zip(&step.targets) {
                 if let Some(target) = target {
-                    let slot: Slot<'_, B> = given.into();
+                    let slot: Slot<'_> = given.into();
                     budget::add(slot.bytes());
                     budget::computed(slot.elements()).map_err(fail)?;
                     slots[*target as usize] = slot;
                 }
             }
-            finished(&step.operator);
+            finished(&step.operator, ran_on);
         }
         let fail = |reason| Error::Run { node: self.place(self.steps.len()), reason };
         let output = |source: &Source| {
@@ -145,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_fault_in_a_kernel_is_an_error_that_names_its_node() {
-        let kernel = Kernel::<burn_flex::Flex>::host(|_| panic!("a fault in a kernel"));
+        let kernel = Kernel::host(|_| panic!("a fault in a kernel"));
         let step = Step {
             place: "`scores`".to_owned(),
             operator: String::new(),
@@ -154,8 +145,10 @@ mod tests {
             targets: Vec::new(),
         };
         let routine = Routine { constants: Vec::new(), steps: vec![step], slots: 0, outputs: Vec::new() };
-        let plan = Plan { device: Default::default(), routine, limits: Limits::default() };
-        let Err(Error::Panic { node, reason }) = plan.run(&[], &mut |_| {}) else { panic!("it must fail") };
+        let plan = Plan { routine, limits: Limits::default() };
+        let Err(Error::Panic { node, reason }) = plan.run(&[], &mut |_, _| {}) else {
+            panic!("it must fail")
+        };
         assert_eq!((&*node, &*reason), ("`scores`", "a fault in a kernel"));
     }
 }

@@ -26,7 +26,7 @@ use cap::Cap;
 static MEMORY: Cap<System> = Cap::new(System, 1 << 30);
 
 /// In whose files a panic is no fault of Embergrid's: a load or a run gives it back as an error.
-const LIBRARIES: [&str; 4] = ["/burn-", "/gemm", "/ndarray-", "/matrixmultiply-"];
+const LIBRARIES: [&str; 3] = ["/burn-", "/ndarray-", "/matrixmultiply-"];
 
 /// Ends the process at a panic, but for those inside of a tensor library.
 ///

@@ -1,29 +1,16 @@
 //! Rules for element-wise operators.
 
-use super::{Call, Lowered, Rule, sizes};
+use super::{Call, Lowered, sizes};
 use crate::columnar::{Binary, Builder, Precision, Term};
 use crate::{DType, operators::Loops};
 
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "Add" | "Sum" | "Mean" | "Sub" | "Mul" | "Div" | "Mod" | "Pow" | "PRelu" | "Max" | "Min" | "And"
-        | "Or" | "Xor" | "Equal" | "Less" | "LessOrEqual" | "Greater" | "GreaterOrEqual" => variadic,
-        "Not" | "IsNaN" | "IsInf" => test,
-        "Where" => choose,
-        "Clip" => clip,
-        "Cast" | "CastLike" => cast,
-        name if Loops::exist_for(name) => unary,
-        _ => return None,
-    })
-}
-
-fn unary(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn unary(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let results = builder.math(call.precision()).map(Loops::of(call.spec).ok()?, &terms)?;
     call.gives([builder.cast(&results, call.dtype())?])
 }
 
-fn variadic(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn variadic(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (batch, operands) = call.broadcast(builder)?;
     (operands.len() == 2 || matches!(call.name(), "Sum" | "Mean" | "Max" | "Min")).then_some(())?;
     (call.name() != "PRelu" || batch == call.input(0)?.batch).then_some(())?;
@@ -88,7 +75,7 @@ fn arithmetic(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Te
     }
 }
 
-fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let mut math = builder.math(Precision::holding(&terms));
     let result = match call.name() {
@@ -110,7 +97,7 @@ fn test(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([result])
 }
 
-fn choose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn choose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (batch, operands) = call.broadcast(builder)?;
     let [condition, yes, no] = &operands[..] else { return None };
     let known =
@@ -121,7 +108,7 @@ fn choose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(batch, [result]))
 }
 
-fn clip(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn clip(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let mut terms = call.terms(builder, 0)?;
     for (input, name, default, op) in [(1, "min", f32::MIN, Binary::Max), (2, "max", f32::MAX, Binary::Min)] {
         let bound = match call.spec.version() {
@@ -136,7 +123,7 @@ fn clip(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([builder.cast(&terms, call.dtype())?])
 }
 
-fn cast(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn cast(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     match (call.input(0)?.dtype, call.dtype()) {
         (from, to) if from == to => call.gives([terms]),

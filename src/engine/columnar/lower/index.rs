@@ -2,7 +2,7 @@
 
 use super::call::transposed;
 use super::movement::moved;
-use super::{Call, Lowered, Rule};
+use super::{Call, Lowered};
 use crate::columnar::symbol::BatchAxis;
 use crate::columnar::{Binary, Builder, Lines, Precision, Term};
 use crate::operators::{axis, walked};
@@ -10,18 +10,7 @@ use crate::operators::{axis, walked};
 /// Indexing into a row takes two instructions for each candidate.
 const MAX_CANDIDATES: usize = 64;
 
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "Gather" => gather,
-        "ArrayFeatureExtractor" => extract,
-        "GatherElements" => gather_elements,
-        "ScatterElements" => scatter_elements,
-        "OneHot" => one_hot,
-        _ => return None,
-    })
-}
-
-fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
     let lines = call.lines(at..at + 1)?;
     if indices.constant().is_some() {
@@ -35,7 +24,7 @@ fn gather(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(indices.batch_at(|old| at + old), [look_up(builder, call, lines)?]))
 }
 
-fn extract(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn extract(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (data, indices) = (call.input(0)?, call.input(1)?);
     let lines = call.lines(data.shape.len() - 1..data.shape.len())?;
     if indices.constant().is_some() {
@@ -72,7 +61,7 @@ fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines
     Some((lines, picked, builder.truncate(&indices, 0..lines.along as i64)?))
 }
 
-fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let ((lines, picked, indices), data) = (indexed_lines(builder, call)?, call.terms(builder, 0)?);
     let mut math = builder.math(Precision::holding(&data));
     let candidate = |index| picked.spread(&lines.at(&data, index));
@@ -83,7 +72,7 @@ fn gather_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([result?])
 }
 
-fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (updates, indices) = (call.input(2)?, call.input(1)?);
     let is_aligned = updates.batch == indices.batch && updates.shape == indices.shape;
     (is_aligned && call.spec.text("reduction", "none") == Ok("none")).then_some(())?;
@@ -99,7 +88,7 @@ fn scatter_elements(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([result?])
 }
 
-fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn one_hot(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.input(1)?.constant()?;
     let values = builder.literals(&call.input(2)?.constant()?.data)?;
     let at = axis(call.spec.int("axis", -1).ok()?, call.shape().len()).ok()?;

@@ -5,19 +5,17 @@
 //! the [batch axis](BatchAxis), and to emit its instructions.
 
 mod call;
-mod elementwise;
-mod index;
-mod movement;
-mod product;
-mod reduce;
-mod reshape;
+pub(crate) mod elementwise;
+pub(crate) mod index;
+pub(crate) mod movement;
+pub(crate) mod product;
+pub(crate) mod reduce;
+pub(crate) mod reshape;
 mod scan;
 mod sizes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-
-use burn_backend::Backend;
 
 pub(crate) use call::{Call, Lowered};
 
@@ -26,7 +24,7 @@ use super::output::Output;
 use super::symbol::{BatchAxis, Content, Symbol};
 use super::{Builder, Program, Term};
 use crate::budget::{self, Budget};
-use crate::graph::{Graph, ValueId};
+use crate::graph::{self, Graph, ValueId};
 use crate::operators::{self, Spec, WeightCache};
 use crate::{DType, Dim, Error, Limits, Options, Port, Tensor, plan::Plan};
 
@@ -40,16 +38,26 @@ const WORK_PER_VALUE: usize = 400;
 /// A lowering rule.
 pub(crate) type Rule = fn(&mut Builder, &Call<'_>) -> Option<Lowered>;
 
-/// Compiles the graph of a plan; none if a node cannot be lowered.
-pub(crate) fn compile<B: Backend>(
+/// The columnar form of an operator.
+#[derive(Clone, Copy)]
+pub(crate) enum Form {
+    Rule(Rule),
+    /// The body of the node is lowered once for each iteration.
+    Unrolled,
+}
+
+/// The reason why a graph has no columnar program, worded to follow "because".
+type Obstacle = String;
+
+const TOO_LARGE: &str = "a columnar program would be too large";
+
+/// Compiles the graph of a plan, or names the obstacle.
+pub(crate) fn compile(
     graph: &Graph,
-    plan: &Plan<B>,
+    plan: &Plan,
     options: &Options,
     cache: &WeightCache,
-) -> Result<Option<Program>, Error> {
-    if !options.columnar || options.loop_elements == 0 || options.backend.narrow() {
-        return Ok(None);
-    }
+) -> Result<Result<Program, Obstacle>, Error> {
     let limits = options.limits;
     let _budget = Budget::new(&Limits {
         memory: budget::left().min(MAX_MEMORY),
@@ -70,44 +78,48 @@ struct Lowering<'a> {
 }
 
 impl Lowering<'_> {
-    /// None unless the first dimension of every input is the batch, and the others are fixed.
-    fn model<B: Backend>(mut self, graph: &Graph, plan: &Plan<B>) -> Option<Program> {
+    /// The first dimension of every input must be the batch, and the others must be fixed.
+    fn model(mut self, graph: &Graph, plan: &Plan) -> Result<Program, Obstacle> {
         let all = |test: fn(&Dim) -> bool| {
             graph.inputs.iter().all(|(_, port)| port.shape.first().is_some_and(test))
         };
         let batch = all(|dim| !matches!(dim, Dim::Fixed(_))).then_some(BatchAxis { axis: 0, stride: 1 });
-        (batch.is_some() || all(|dim| *dim == Dim::Fixed(1))).then_some(())?;
+        if batch.is_none() && !all(|dim| *dim == Dim::Fixed(1)) {
+            return Err("the first dimension of its inputs is not the batch".to_owned());
+        }
         self.builder.operator = "Input".to_owned();
         let mut inputs = Vec::new();
         for (number, (_, port)) in graph.inputs.iter().enumerate() {
-            let (shape, width) = row_shape(port)?;
-            reserve(width)?;
-            let content = Content::Terms(self.builder.load(number, port.dtype, width)?);
-            inputs.push(Symbol { dtype: port.dtype, shape, batch, content });
+            let (name, dtype) = (&port.name, port.dtype);
+            let (shape, width) =
+                row_shape(port).ok_or_else(|| format!("the rows of input `{name}` have no fixed shape"))?;
+            reserve(width).ok_or(TOO_LARGE)?;
+            let terms = self.builder.load(number, dtype, width);
+            let terms = terms.ok_or_else(|| format!("input `{name}` ({dtype}) has no columnar form"))?;
+            inputs.push(Symbol { dtype, shape, batch, content: Content::Terms(terms) });
         }
         let loading = self.builder.cost.work;
         let results = self.graph(graph, plan, inputs)?;
         // One operator that only moves elements is faster without two transpositions around it.
-        let is_worthwhile = graph.nodes.len() > 1 || self.builder.cost.work > loading;
-        (is_worthwhile && results.iter().all(|result| result.batch.is_some() == batch.is_some()))
-            .then_some(())?;
+        if graph.nodes.len() <= 1 && self.builder.cost.work <= loading {
+            return Err("it only moves elements".to_owned());
+        }
         self.builder.operator = "Output".to_owned();
-        let outputs =
-            results.iter().map(|result| Output::new(&mut self.builder, result)).collect::<Option<_>>()?;
-        self.builder.finish(outputs, self.options.limits)
+        let mut outputs = Vec::new();
+        for (result, graph::Output { name, .. }) in results.iter().zip(&graph.outputs) {
+            if result.batch.is_some() != batch.is_some() {
+                return Err(format!("output `{name}` has no batch dimension"));
+            }
+            let output = Output::new(&mut self.builder, result);
+            outputs.push(output.ok_or_else(|| format!("output `{name}` has no columnar form"))?);
+        }
+        Ok(self.builder.finish(outputs, self.options.limits).ok_or(TOO_LARGE)?)
     }
 
     /// The outputs of a graph for these inputs.
-    fn graph<B: Backend>(
-        &mut self,
-        graph: &Graph,
-        plan: &Plan<B>,
-        inputs: Vec<Symbol>,
-    ) -> Option<Vec<Symbol>> {
-        budget::work(
-            graph.values.len() * size_of::<Symbol>() + inputs.iter().map(Symbol::len).sum::<usize>(),
-        )
-        .ok()?;
+    fn graph(&mut self, graph: &Graph, plan: &Plan, inputs: Vec<Symbol>) -> Result<Vec<Symbol>, Obstacle> {
+        let work = graph.values.len() * size_of::<Symbol>() + inputs.iter().map(Symbol::len).sum::<usize>();
+        budget::work(work).map_err(|_| TOO_LARGE)?;
         let mut symbols: Vec<_> =
             graph.values.iter().map(|value| value.constant.clone().map(Symbol::of_constant)).collect();
         for ((value, _), input) in graph.inputs.iter().zip(inputs) {
@@ -117,12 +129,21 @@ impl Lowering<'_> {
             let symbol = |input: &Option<ValueId>| {
                 input.map_or(Some(None), |id| symbols[id.index()].as_ref().map(Some))
             };
-            let inputs = node.inputs.iter().map(symbol).collect::<Option<_>>()?;
+            let inputs = node.inputs.iter().map(symbol).collect::<Option<_>>();
             let spec = Spec::new(graph, node, self.options).sharing(self.cache);
-            let Some(results) = self.node(&spec, inputs, &|inputs| plan.evaluate_step(step, inputs).ok())
-            else {
-                tracing::debug!(node = node.place(), "no columnar form: the model runs operator by operator");
-                return None;
+            let kernel = |inputs: &[Option<Arc<Tensor>>]| plan.evaluate_step(step, inputs).ok();
+            let results =
+                budget::attempt(|| inputs.and_then(|inputs| self.node(&spec, inputs, &kernel)).ok_or(()));
+            let results = match (results, operators::columnar_form(&spec)) {
+                (Ok(Some(results)), _) => results,
+                (_, None) => return Err(format!("node {} has no columnar rule", node.place())),
+                (Ok(None), _) => return Err(format!("{TOO_LARGE} at node {}", node.place())),
+                (Err(()), _) => {
+                    return Err(format!(
+                        "the columnar rule does not cover the operands of node {}",
+                        node.place()
+                    ));
+                }
             };
             for (output, result) in node.outputs.iter().zip(results) {
                 self.builder.cost.widest = self.builder.cost.widest.max(result.len());
@@ -131,7 +152,8 @@ impl Lowering<'_> {
                 }
             }
         }
-        graph.outputs.iter().map(|output| symbols[output.value.index()].as_ref()?.copy()).collect()
+        let outputs = graph.outputs.iter().map(|output| symbols[output.value.index()].as_ref()?.copy());
+        Ok(outputs.collect::<Option<_>>().ok_or(TOO_LARGE)?)
     }
 
     fn node(
@@ -152,10 +174,8 @@ impl Lowering<'_> {
                     .collect(),
             );
         }
-        if spec.op().name == "Scan" {
-            return self.scan(spec, &inputs);
-        }
-        let (rule, call) = (rule(spec)?, Call::probe(spec, inputs, kernel)?);
+        let Form::Rule(rule) = operators::columnar_form(spec)? else { return self.scan(spec, &inputs) };
+        let call = Call::probe(spec, inputs, kernel)?;
         self.builder.operator.clone_from(&spec.op().name);
         let Lowered { batch, outputs, shape } = rule(&mut self.builder, &call)?;
         let result = |(terms, sample): (Vec<Term>, Tensor)| {
@@ -172,20 +192,6 @@ fn row_shape(port: &Port) -> Option<(Vec<usize>, usize)> {
         [Some(1)].into_iter().chain(port.shape[1..].iter().map(fixed)).collect::<Option<_>>()?;
     let width = shape.iter().try_fold(1_usize, |width, size| width.checked_mul(*size))?;
     Some((shape, width))
-}
-
-fn rule(spec: &Spec<'_>) -> Option<Rule> {
-    let name = spec.op().name.as_str();
-    let families = [
-        elementwise::rule,
-        reshape::rule,
-        movement::rule,
-        index::rule,
-        reduce::rule,
-        product::rule,
-        operators::lowering_rule,
-    ];
-    families.into_iter().find_map(|rule| rule(name))
 }
 
 /// The symbol for the result of a rule. Parts of a shape that do not depend on the batch size become constants.

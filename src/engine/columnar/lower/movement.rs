@@ -3,21 +3,10 @@
 use std::sync::Arc;
 
 use super::reshape::given_sizes;
-use super::{Call, Lowered, Rule};
+use super::{Call, Lowered};
 use crate::columnar::symbol::BatchAxis;
 use crate::columnar::{Builder, Term};
 use crate::{Tensor, operators::axis, tensor::Element};
-
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "Concat" => concat,
-        "Split" => split,
-        "Slice" => slice,
-        "Transpose" => transpose,
-        "Tile" => tile,
-        _ => return None,
-    })
-}
 
 /// Finds out where the elements of the first `count` inputs go, by running the plan's kernel on their numbers.
 pub(super) fn moved(
@@ -39,19 +28,19 @@ pub(super) fn moved(
     Some(Lowered::new(batch, (call.kernel)(&inputs)?.iter().map(placed).collect::<Option<Vec<_>>>()?))
 }
 
-fn concat(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn concat(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let batch = call.input(0)?.batch;
     call.inputs.iter().flatten().all(|input| input.batch == batch).then_some(())?;
     moved(builder, call, call.inputs.len(), batch)
 }
 
-fn split(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn split(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     (call.ints("split", 1).is_some() && !input.is_batch_axis(call.axis(0)?)).then_some(())?;
     moved(builder, call, 1, input.batch)
 }
 
-fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     // The kernel reads either the attributes or the inputs.
     (call.inputs.len() == 1 || !call.spec.has_attribute("axes") && !call.spec.has_attribute("starts"))
@@ -66,14 +55,14 @@ fn slice(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     moved(builder, call, 1, input.batch)
 }
 
-fn transpose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn transpose(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (input, order) = (call.input(0)?, call.spec.ints("perm").ok()?);
     let rank = input.shape.len();
     let listed = |old| order?.iter().position(|&at| axis(at, rank) == Ok(old));
     moved(builder, call, 1, input.batch_at(|old| listed(old).unwrap_or(rank - 1 - old)))
 }
 
-fn tile(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn tile(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (input, (repeats, stated)) = (call.input(0)?, given_sizes(builder, call, 1)?);
     let batch = match (input.batch, stated) {
         (batch, None) => batch,

@@ -1,24 +1,13 @@
 //! Rules for matrix products and distances.
 
 use super::call::{broadcast_batch, stretch, transposed};
-use super::{Call, Lowered, Rule};
+use super::{Call, Lowered};
 use crate::columnar::builder::reserve;
 use crate::columnar::symbol::{BatchAxis, Symbol};
 use crate::columnar::{Binary, Builder, Math, Metric, Precision, Term};
 use crate::operators::{dense_panels, einsum_labels, row_major, walked};
 
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "Dense" => dense,
-        "MatMul" => matmul,
-        "Gemm" => gemm,
-        "Einsum" => einsum,
-        "CDist" => distances,
-        _ => return None,
-    })
-}
-
-fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let rank = call.input(0)?.shape.len();
     call.lines(rank - 1..rank)?;
     let (terms, activation) = (call.terms(builder, 0)?, call.spec.text("activation", "").ok()?);
@@ -40,7 +29,7 @@ fn dense(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     }
 }
 
-fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (terms, inner) = (call.terms(builder, 0)?, call.lines(1..2)?.along);
     let mut math = builder.math(Precision::Double);
     let mut result = math.project(Metric::SquaredDistance, &terms, inner, &call.floats(1)?, &[])?;
@@ -50,7 +39,7 @@ fn distances(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([builder.cast(&result, call.dtype())?])
 }
 
-fn matmul(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn matmul(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let equation = match (call.input(0)?.shape.len(), call.input(1)?.shape.len()) {
         (_, 1) => "...k,k->...",
         (1, _) => "k,...kj->...j",
@@ -59,11 +48,11 @@ fn matmul(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     contract(builder, call, equation)
 }
 
-fn einsum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn einsum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     contract(builder, call, call.spec.text("equation", "").ok().filter(|_| call.dtype().is_float())?)
 }
 
-fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let labels = |flag, plain, turned| Some(if call.spec.flag(flag, false).ok()? { turned } else { plain });
     let equation = format!("{},{}->ij", labels("transA", "ik", "ki")?, labels("transB", "kj", "jk")?);
     let Lowered { batch, mut outputs, .. } = contract(builder, call, &equation)?;

@@ -2,27 +2,12 @@
 
 use std::ops::Range;
 
-use super::{Call, Lowered, Rule};
+use super::{Call, Lowered};
 use crate::columnar::symbol::BatchAxis;
 use crate::columnar::{
     Binary, Builder, Lines, Math, Order, Precision, Reduction, Term, constants, repeat_each,
 };
 use crate::operators::{axis, walked};
-
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "ArgMax" | "ArgMin" => best_index,
-        "TopK" => top,
-        "CumSum" => cumulative_sum,
-        "Softmax" | "LogSoftmax" => softmax,
-        "BatchNormalization" => batch_norm,
-        "LayerNormalization" | "RMSNormalization" => layer_norm,
-        "InstanceNormalization" => instance_norm,
-        "LpNormalization" => lp_norm,
-        name if name.starts_with("Reduce") => reduce,
-        _ => return None,
-    })
-}
 
 /// The batch axis after these dimensions were reduced, and removed or kept.
 fn remaining_batch(call: &Call<'_>, axes: Range<usize>) -> Option<BatchAxis> {
@@ -30,7 +15,7 @@ fn remaining_batch(call: &Call<'_>, axes: Range<usize>) -> Option<BatchAxis> {
     input.batch_at(|old| if old < axes.start { old } else { old + call.shape().len() - input.shape.len() })
 }
 
-fn reduce(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn reduce(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let listed = call.axes(call.input(0)?.shape.len())?;
     let axes = *listed.first()?..listed.last()? + 1;
     let lines = call.lines(axes.clone()).filter(|_| axes.len() == listed.len())?;
@@ -66,7 +51,7 @@ fn reduce_floats(mut math: Math<'_>, name: &str, terms: &[Term], lines: Lines) -
     math.reduce(op, terms, lines)
 }
 
-fn best_index(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn best_index(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let at = call.axis(0).filter(|_| call.spec.flag("select_last_index", false) == Ok(false))?;
     let order = if call.name() == "ArgMax" { Order::Largest } else { Order::Smallest };
     let terms = call.terms(builder, 0)?;
@@ -74,14 +59,14 @@ fn best_index(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(remaining_batch(call, at..at + 1), [indices]))
 }
 
-fn top(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn top(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let at = call.axis(-1).filter(|_| call.input(1).is_none_or(|k| k.constant().is_some()))?;
     let order = if call.spec.flag("largest", true).ok()? { Order::Largest } else { Order::Smallest };
     let terms = call.terms(builder, 0)?;
     call.gives(builder.top(order, call.shape()[at], &terms, call.lines(at..at + 1)?)?)
 }
 
-fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     ["exclusive", "reverse"].iter().all(|flag| call.spec.flag(flag, false) == Ok(false)).then_some(())?;
     let at = axis(*call.floats(1)?.first()? as i64, call.shape().len()).ok()?;
     let (lines, terms) = (call.lines(at..at + 1)?, call.terms(builder, 0)?);
@@ -95,7 +80,7 @@ fn cumulative_sum(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([walked(&sums.concat(), &[outer, along, inner], &[inner, outer * inner, 1])])
 }
 
-fn softmax(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn softmax(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let lines = match call.spec.version() {
         ..13 => call.lines(call.axis(1)?..call.shape().len())?,
         _ => call.axis(-1).and_then(|at| call.lines(at..at + 1))?,
@@ -127,7 +112,7 @@ fn per_channel(
     call.gives([steps.iter().try_fold(terms, step)?])
 }
 
-fn batch_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn batch_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let is_one_type = call.inputs.iter().flatten().all(|input| input.dtype == call.dtype());
     (is_one_type && !call.spec.flag("training_mode", false).ok()?).then_some(())?;
     let (terms, epsilon) = (call.terms(builder, 0)?, epsilon(call)?);
@@ -141,14 +126,14 @@ fn batch_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     per_channel(builder.math(call.precision()), call, terms, &steps)
 }
 
-fn instance_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn instance_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let mut math = builder.math(call.precision());
     let terms = math.standardize(&terms, call.lines(2..call.shape().len())?, epsilon(call)?)?;
     per_channel(math, call, terms, &[(Binary::Mul, call.floats(1)?), (Binary::Add, call.floats(2)?)])
 }
 
-fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (input, lines) = (call.input(0)?, call.lines(call.axis(-1)?..call.shape().len())?);
     let (_, operands) =
         call.broadcast(builder).filter(|(batch, _)| *batch == input.batch && input.dtype == call.dtype())?;
@@ -168,7 +153,7 @@ fn layer_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     call.gives([if call.spec.has(2) { math.binary(Binary::Add, &scaled, &operands[2])? } else { scaled }])
 }
 
-fn lp_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn lp_norm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (lines, terms) = (call.axis(-1).and_then(|at| call.lines(at..at + 1))?, call.terms(builder, 0)?);
     let op = if call.spec.int("p", 2).ok()? == 1 { Reduction::L1 } else { Reduction::L2 };
     let mut math = builder.math(Precision::Double);

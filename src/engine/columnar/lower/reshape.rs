@@ -1,24 +1,11 @@
 //! Rules for operators that read or change shapes. None of them emits an instruction.
 
 use super::call::{broadcast_batch, stretch};
-use super::{Call, Lowered, Rule};
+use super::{Call, Lowered};
 use crate::columnar::symbol::BatchAxis;
 use crate::columnar::{Builder, Term};
 
-pub(super) fn rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "Shape" => shape,
-        "Reshape" => reshape,
-        "Flatten" => flatten,
-        "Squeeze" => squeeze,
-        "Unsqueeze" => unsqueeze,
-        "Expand" => expand,
-        "ConstantOfShape" => fill,
-        _ => return None,
-    })
-}
-
-fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     let start = call.spec.int("start", 0).ok()?;
     let start = if start < 0 { start.saturating_add(input.shape.len() as i64).max(0) } else { start };
@@ -58,7 +45,7 @@ fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Optio
     Some(Lowered::new(batch, [builder.terms(input)?]))
 }
 
-fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (sizes, stated) = given_sizes(builder, call, 1).filter(|_| !call.spec.has_attribute("shape"))?;
     let old = call.input(0)?.batch.map(|batch| batch.axis);
     let copied = old.filter(|&axis| sizes.get(axis) == Some(&Term::Constant(0.0)));
@@ -67,13 +54,13 @@ fn reshape(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     regroup(builder, call, stated.or(copied).or(inferred))
 }
 
-fn flatten(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn flatten(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (input, at) = (call.input(0)?, call.spec.int("axis", 1).ok()?);
     let at = if at < 0 { at + input.shape.len() as i64 } else { at };
     regroup(builder, call, input.batch.map(|batch| usize::from(batch.axis as i64 >= at)))
 }
 
-fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let input = call.input(0)?;
     let all = 0..input.shape.len();
     let mut axes = call.axes(all.len())?;
@@ -90,7 +77,7 @@ fn squeeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered { shape: Some(shape), ..Lowered::new(batch, [builder.terms(input)?]) })
 }
 
-fn unsqueeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn unsqueeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let axes = call.axes(call.shape().len())?;
     let batch = call.input(0)?.batch_at(|old| axes.iter().fold(old, |at, &new| at + usize::from(new <= at)));
     Some(Lowered::new(batch, [call.terms(builder, 0)?]))
@@ -101,7 +88,7 @@ fn made_batch(axis: Option<usize>, shape: &[usize]) -> Option<BatchAxis> {
     axis.map(|axis| BatchAxis { axis, stride: shape[axis] })
 }
 
-fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (input, (sizes, axis)) = (call.input(0)?, given_sizes(builder, call, 1)?);
     let size = |term: &Term| {
         if let Term::Rows(factor) = *term { Some(factor as usize) } else { Some(term.constant()? as usize) }
@@ -112,7 +99,7 @@ fn expand(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(batch, [stretch(&builder.terms(input)?, &input.shape, call.shape())?]))
 }
 
-fn fill(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(crate) fn fill(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (_, axis) = given_sizes(builder, call, 0)?;
     Some(Lowered::new(made_batch(axis, call.shape()), [builder.literals(&call.results[0].data)?]))
 }

@@ -29,15 +29,14 @@ impl Lowering<'_> {
             .all(|input| input.shape.first() == Some(&rounds) && !input.is_batch_axis(0))
             .then_some(())?;
         self.rounds_left = self.rounds_left.checked_sub(rounds)?;
-        let plan =
-            plan::build::<burn_flex::Flex>(&body.graph, self.options, Default::default(), self.cache).ok()?;
+        let plan = plan::build(&body.graph, self.options, self.cache).ok()?;
         let mut states: Vec<Symbol> = initial.iter().map(|state| state.copy()).collect::<Option<_>>()?;
         let mut collected = vec![Vec::new(); body.graph.outputs.len() - initial.len()];
         for round in 0..rounds {
             let slices = scanned.iter().map(|input| slice(input, round).copy());
             let captured = body.captures.iter().map(|&capture| inputs[capture].copy());
             states.extend(slices.chain(captured).collect::<Option<Vec<_>>>()?);
-            states = self.graph(&body.graph, &plan, states)?;
+            states = self.graph(&body.graph, &plan, states).ok()?;
             collected
                 .iter_mut()
                 .zip(states.drain(initial.len()..))

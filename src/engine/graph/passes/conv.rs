@@ -4,7 +4,7 @@
 use super::{
     super::{
         super::{
-            Data, Options, Tensor, budget,
+            Data, Tensor, budget,
             operators::{CONV, packs, takes_blocks, tiles},
         },
         Attribute, Graph, Node, OpName, ValueId,
@@ -15,11 +15,7 @@ use super::{
 /// Attributes that the engine alone writes.
 const MADE: [&str; 5] = ["relu", "pool", "tiled", "takes_blocks", "gives_blocks"];
 
-pub(super) fn fuse(graph: &mut Graph, options: &Options) {
-    // Without loops of our own, and on a GPU, the backend convolves.
-    if options.loop_elements == 0 || options.backend.narrow() {
-        return;
-    }
+pub(super) fn fuse(graph: &mut Graph) {
     for index in 0..graph.nodes.len() {
         if is_packed(graph, &graph.nodes[index]) {
             let node = &mut graph.nodes[index];
@@ -228,7 +224,7 @@ mod tests {
         let pooled = pool(&mut sample, normal, vec![2, 2]);
         let y = sample.node("Relu", &[pooled]);
         sample.output(y);
-        fuse(&mut sample.graph, &Options::default());
+        fuse(&mut sample.graph);
         assert_eq!(sample.operators(), ["Conv"]);
         let node = &sample.graph.nodes[0];
         assert_eq!((node.op.parts(), &node.outputs[..]), (CONV, &[Some(y)][..]));
@@ -250,7 +246,7 @@ mod tests {
         let twice = sample.node("Conv", &[sums, second]);
         let y = sample.node("Conv", &[twice, wide]);
         sample.output(y);
-        fuse(&mut sample.graph, &Options::default());
+        fuse(&mut sample.graph);
         let marks = |node: &Node| MADE.map(|name| node.attributes.contains_key(name));
         let marks: Vec<_> = sample.graph.nodes.iter().map(marks).collect();
         let [is_first, is_second] = [[false, true, true, false, true], [false, false, true, true, false]];
@@ -267,13 +263,8 @@ mod tests {
         let y = sample.node("Relu", &[sums]);
         sample.output(y);
         sample.output(sums);
-        fuse(&mut sample.graph, &Options::default());
+        fuse(&mut sample.graph);
         assert_eq!(sample.operators(), ["Conv", "MaxPool", "Conv", "Relu"]);
-        let without_loops = Options { loop_elements: 0, ..Options::default() };
-        let sums = convolution(&mut sample);
-        sample.output(sums);
-        fuse(&mut sample.graph, &without_loops);
-        assert_eq!(sample.graph.nodes[4].op.parts(), ("ai.onnx", "Conv"));
     }
 
     #[test]
@@ -282,7 +273,7 @@ mod tests {
         let (x, one) = (sample.input("x"), sample.constant(Tensor::f32([], vec![1.0])));
         let y = sample.node("Conv", &[x, one, one]);
         sample.output(y);
-        fuse(&mut sample.graph, &Options::default());
+        fuse(&mut sample.graph);
         assert_eq!(sample.graph.nodes[0].op.parts(), ("ai.onnx", "Conv"));
     }
 }

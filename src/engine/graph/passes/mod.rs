@@ -34,8 +34,11 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     fold::fold(graph, options)?;
     distance::restore(graph);
     tokens::encode(graph);
-    dense::fuse(graph);
-    conv::fuse(graph, options);
+    // Only native kernels implement the fused layers.
+    if options.is_native() {
+        dense::fuse(graph);
+        conv::fuse(graph);
+    }
     dead::remove(graph);
     Ok(())
 }

@@ -1,17 +1,18 @@
 //! Attention by scaled products of queries and keys.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
     super::{
         super::{
             DType, Tensor, budget,
-            plan::{Args, Kernel, Reason, download},
+            device::{Device, DeviceTensor},
+            plan::{Args, Kernel, Reason},
         },
         Refusal, Spec,
         broadcast::elements,
         float::Float,
+        linear::multiply,
         softmax::{softmax_f32, softmax_f64},
     },
     heads::Heads,
@@ -40,11 +41,13 @@ struct Attention {
     gives_present: bool,
     /// Whether weights are computed in 64 bits also for narrower floats.
     is_wide: bool,
+    /// The device for the two matrix products.
+    device: &'static dyn Device,
     limit: usize,
 }
 
 /// Input 6 holds numbers of keys, and input 3 may be a mask of bools.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
@@ -92,7 +95,7 @@ fn window(spec: &Spec<'_>, name: &str) -> Result<Option<usize>, Refusal> {
     }
 }
 
-pub(super) fn attention<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let mode = match spec.int("qk_matmul_output_mode", 0)? {
         0 => Mode::Product,
         1 => Mode::Capped,
@@ -118,7 +121,7 @@ pub(super) fn attention<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusa
 }
 
 /// Attention without masks, whose scores and weights graphs may change.
-pub(super) fn flex<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn flex(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if let Some(graph) = ["score_mod", "prob_mod"].into_iter().find(|name| spec.has_attribute(name)) {
         return Err(Refusal::unsupported(format!("its `{graph}`")));
     }
@@ -139,21 +142,22 @@ impl Attention {
             gives: None,
             gives_present: false,
             is_wide: spec.int("softmax_precision", 1)? == 11,
+            device: spec.device_or_ndarray()?,
             limit: spec.limits().elements,
         })
     }
 
-    fn kernel<B: Backend>(self, spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+    fn kernel(self, spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let wide = spec.dtype(0)? == DType::F64;
         Ok(Kernel::host_many(move |args| match wide {
-            true => self.run::<f64, B>(args, softmax_f64),
-            false => self.run::<f32, B>(args, softmax_f32),
+            true => self.run::<f64>(args, softmax_f64),
+            false => self.run::<f32>(args, softmax_f32),
         }))
     }
 
-    fn run<T: Float, B: Backend>(
+    fn run<T: Float>(
         &self,
-        args: &Args<'_, '_, B>,
+        args: &Args<'_, '_>,
         softmax: Softmax<T>,
     ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
         let of = |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
@@ -170,7 +174,7 @@ impl Attention {
         elements(&keys.shape(), self.limit)?;
         elements(&values.shape(), self.limit)?;
         let (weights, given) = self.weights(args, queries, &keys, past, softmax)?;
-        let output = weighted(args, weights, &values, self.limit)?;
+        let output = weighted(self.device, weights, &values, self.limit)?;
         let mut outputs = smallvec![output.tensor(packed)];
         if self.gives_present {
             outputs.push(keys.tensor(false));
@@ -181,16 +185,16 @@ impl Attention {
     }
 
     /// The weights of all keys for each query, and what is given of the scores.
-    fn weights<T: Float, B: Backend>(
+    fn weights<T: Float>(
         &self,
-        args: &Args<'_, '_, B>,
+        args: &Args<'_, '_>,
         queries: Heads<T>,
         keys: &Heads<T>,
         past: usize,
         softmax: Softmax<T>,
     ) -> Result<(Heads<T>, Option<Heads<T>>), Reason> {
         let scale = T::nearest(self.scale.unwrap_or_else(|| (queries.size as f64).sqrt().recip()));
-        let mut scores = products(args, queries, keys, self.limit)?;
+        let mut scores = products(self.device, queries, keys, self.limit)?;
         let mut given = None;
         let mut give = |mode: Mode, scores: &Heads<T>| {
             if self.gives == Some(mode) {
@@ -219,9 +223,9 @@ impl Attention {
     }
 
     /// Keeps each query from the keys that it does not see; the queries that see none.
-    fn mask<T: Float, B: Backend>(
+    fn mask<T: Float>(
         &self,
-        args: &Args<'_, '_, B>,
+        args: &Args<'_, '_>,
         scores: &mut Heads<T>,
         past: usize,
     ) -> Result<Vec<usize>, Reason> {
@@ -256,8 +260,8 @@ fn in_64_bits<T: Float>(row: &mut [T]) {
 }
 
 /// The product of each query with each key. Queries of several heads may share those of one.
-fn products<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn products<T: Float>(
+    device: &'static dyn Device,
     queries: Heads<T>,
     keys: &Heads<T>,
     limit: usize,
@@ -272,18 +276,20 @@ fn products<T: Float, B: Backend>(
     let mut scores = Heads { batch, heads, length, size: keys.length, data: vec![T::zero(); count] };
     if count > 0 && size > 0 {
         let (groups, rows) = (batch * keys.heads, heads / keys.heads * length);
-        let queries = args.upload(Tensor { shape: vec![groups, rows, size], data: T::data(queries.data) })?;
+        let queries = DeviceTensor::upload(
+            device,
+            Tensor { shape: vec![groups, rows, size], data: T::data(queries.data) },
+        )?;
         let shape = vec![groups, keys.length, size];
-        let keys = args.upload(Tensor { shape, data: T::data(keys.data.clone()) })?;
-        let product = B::float_matmul(queries, B::float_swap_dims(keys, 1, 2));
-        scores.data = T::owned(download::<B>(product)?.data)?;
+        let keys = DeviceTensor::upload(device, Tensor { shape, data: T::data(keys.data.clone()) })?;
+        scores.data = T::owned(multiply(&queries, &keys.permute(&[0, 2, 1])?)?.download()?.data)?;
     }
     Ok(scores)
 }
 
 /// The values, weighted for each query.
-fn weighted<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn weighted<T: Float>(
+    device: &'static dyn Device,
     weights: Heads<T>,
     values: &Heads<T>,
     limit: usize,
@@ -298,10 +304,13 @@ fn weighted<T: Float, B: Backend>(
     let mut output = Heads { batch, heads, length, size: values.size, data: vec![T::zero(); count] };
     if count > 0 && keys > 0 {
         let (groups, rows) = (batch * values.heads, heads / values.heads * length);
-        let weights = args.upload(Tensor { shape: vec![groups, rows, keys], data: T::data(weights.data) })?;
+        let weights = DeviceTensor::upload(
+            device,
+            Tensor { shape: vec![groups, rows, keys], data: T::data(weights.data) },
+        )?;
         let shape = vec![groups, keys, values.size];
-        let values = args.upload(Tensor { shape, data: T::data(values.data.clone()) })?;
-        output.data = T::owned(download::<B>(B::float_matmul(weights, values))?.data)?;
+        let values = DeviceTensor::upload(device, Tensor { shape, data: T::data(values.data.clone()) })?;
+        output.data = T::owned(multiply(&weights, &values)?.download()?.data)?;
     }
     Ok(output)
 }

@@ -1,6 +1,5 @@
 //! Linear attention: a matrix from keys to values that each step changes, and each query reads.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -28,7 +27,7 @@ struct Linear {
     limit: usize,
 }
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if spec.mixes_halves() {
         return Err(Refusal::unsupported("a state of another type than the queries"));
     }
@@ -38,7 +37,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-pub(super) fn linear<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn linear(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (gated, delta) = match spec.text("update_rule", "gated_delta")? {
         "linear" => (false, false),
         "gated" => (true, false),
@@ -56,12 +55,12 @@ pub(super) fn linear<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     }
     let scale = Some(f64::from(spec.float("scale", 0.0)?)).filter(|&scale| scale != 0.0);
     let linear = Linear { heads, of_keys, gated, delta, scale, limit: spec.limits().elements };
-    Ok(Kernel::host_many(move |args| linear.run::<f32, B>(args)))
+    Ok(Kernel::host_many(move |args| linear.run::<f32>(args)))
 }
 
 impl Linear {
-    fn run<T: Float, B: Backend>(&self, args: &Args<'_, '_, B>) -> Result<SmallVec<[Tensor; 2]>, Reason> {
-        let steps = self.steps::<T, B>(args)?;
+    fn run<T: Float>(&self, args: &Args<'_, '_>) -> Result<SmallVec<[Tensor; 2]>, Reason> {
+        let steps = self.steps::<T>(args)?;
         let [batch, heads, length, size] = steps.queries.shape();
         let width = steps.values.size;
         let shape = vec![batch, self.of_keys, size, width];
@@ -95,7 +94,7 @@ impl Linear {
         Ok(smallvec![output.tensor(true), Tensor { shape, data: T::data(state) }])
     }
 
-    fn steps<T: Float, B: Backend>(&self, args: &Args<'_, '_, B>) -> Result<Steps<T>, Reason> {
+    fn steps<T: Float>(&self, args: &Args<'_, '_>) -> Result<Steps<T>, Reason> {
         let of =
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, Some(heads));
         let (queries, keys, values) = (of(0, self.heads)?, of(1, self.of_keys)?, of(2, self.of_keys)?);

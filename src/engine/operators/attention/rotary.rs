@@ -1,7 +1,5 @@
 //! Rotary embedding: pairs of numbers, turned by an angle that depends on their place.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{
@@ -24,7 +22,7 @@ struct Rotary {
 }
 
 /// Input 3 holds places.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
@@ -36,7 +34,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![dtype])
 }
 
-pub(super) fn rotary<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn rotary(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let turned = spec.int("rotary_embedding_dim", 0)?;
     let rotary = Rotary {
         heads: heads(spec, "num_heads")?,
@@ -45,13 +43,13 @@ pub(super) fn rotary<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
         interleaved: spec.flag("interleaved", false)?,
     };
     Ok(Kernel::host(move |args| match args.dtype(0)? {
-        DType::F64 => rotary.turn::<f64, B>(args),
-        _ => rotary.turn::<f32, B>(args),
+        DType::F64 => rotary.turn::<f64>(args),
+        _ => rotary.turn::<f32>(args),
     }))
 }
 
 impl Rotary {
-    fn turn<T: Float, B: Backend>(&self, args: &Args<'_, '_, B>) -> Result<Tensor, Reason> {
+    fn turn<T: Float>(&self, args: &Args<'_, '_>) -> Result<Tensor, Reason> {
         let shape = args.shape(0)?;
         let mut rows = Heads::<T>::new(&shape, args.elements(0)?, self.heads)?;
         let turned = if self.turned == 0 { rows.size } else { self.turned };
@@ -88,7 +86,7 @@ struct Angles<'a, T> {
 }
 
 impl<'a, T: Float> Angles<'a, T> {
-    fn new<B: Backend>(args: &'a Args<'_, '_, B>, rows: &Heads<T>, half: usize) -> Result<Self, Reason> {
+    fn new(args: &'a Args<'_, '_>, rows: &Heads<T>, half: usize) -> Result<Self, Reason> {
         let (cos, sin) = (args.shape(1)?, args.shape(2)?);
         let steps = [rows.batch, rows.length];
         let fits = match args.has(3) {

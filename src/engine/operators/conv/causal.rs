@@ -1,6 +1,5 @@
 //! Convolution of each channel with what came before, of which the last is kept for the next call.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::super::{
@@ -13,22 +12,22 @@ use super::super::{
     float::{Float, each_float, shared_float},
 };
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![shared_float(spec)?; 2])
 }
 
-pub(super) fn causal<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn causal(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let swish = match spec.text("activation", "none")? {
         "none" => false,
         "silu" | "swish" => true,
         other => return Err(Refusal::invalid(format!("attribute `activation` is `{other}`"))),
     };
     let limit = spec.limits().elements;
-    Ok(Kernel::host_many(move |args| each_float!(args.dtype(0)?, F => convolved::<F, B>(args, swish, limit))))
+    Ok(Kernel::host_many(move |args| each_float!(args.dtype(0)?, F => convolved::<F>(args, swish, limit))))
 }
 
-fn convolved<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn convolved<T: Float>(
+    args: &Args<'_, '_>,
     swish: bool,
     limit: usize,
 ) -> Result<SmallVec<[Tensor; 2]>, Reason> {

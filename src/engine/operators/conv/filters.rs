@@ -8,7 +8,7 @@ use pulp::{Arch, Simd, WithSimd};
 use super::{
     super::{
         super::{Data, Tensor},
-        panel::{MOST_LANES, aligned},
+        panel::{MAX_LANES, aligned},
     },
     Shapes,
     frame::RANK,
@@ -34,7 +34,7 @@ pub(crate) fn packs(filters: &Tensor, groups: usize) -> bool {
 pub(in crate::operators) fn packed_bytes(filters: &Tensor, groups: usize) -> usize {
     let of_group = (filters.shape[0] / groups).max(1);
     let size = filters.data.len() / of_group;
-    size.saturating_mul(of_group.next_multiple_of(MOST_LANES) * size_of::<f32>())
+    size.saturating_mul(of_group.next_multiple_of(MAX_LANES) * size_of::<f32>())
 }
 
 /// Filters and what becomes of their sums.

@@ -1,7 +1,5 @@
 //! Columns of blocks, added up to the image that they were cut from.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         DType, Tensor,
@@ -16,7 +14,7 @@ use super::super::{
 };
 
 /// Input 0 holds numbers, the others shapes.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::unsupported(format!("blocks of {dtype}")))
@@ -25,7 +23,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-pub(super) fn fold<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {

@@ -2,21 +2,18 @@
 
 use std::sync::Arc;
 
-use burn_backend::{
-    Backend,
-    ops::{ConvOptions, conv::pad_asymmetric_conv_input},
-};
-
 use super::{
     super::{
         super::{
             Data, Tensor, budget,
-            plan::{Args, Given, Kernel, Reason},
+            device::{Fault, Layer},
+            plan::{Kernel, Operands, Output, Reason},
+            tensor::Element,
         },
         Refusal, Spec,
-        float::{Float, each_float},
-        number::Number,
-        sliding::{Axis, Sliding, counts},
+        float::each_float,
+        on_burn,
+        sliding::{Sliding, counts},
     },
     Shapes, convolve,
     filters::{Filters, packed_bytes, packs},
@@ -24,26 +21,30 @@ use super::{
     tiled::{Tiled, tiles},
 };
 
-pub(super) fn conv<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (sliding, groups) = (Sliding::new(spec)?, groups(spec)?);
     let limit = spec.limits().elements;
-    Ok(Kernel::anywhere(move |args| {
-        let (input, filters) = (args.shape(0)?, args.shape(1)?);
-        let shapes = Shapes::new(&input, &filters, groups, &sliding)?;
+    on_burn::always(spec, move |operands| {
+        let args = &*operands.args;
+        let shapes = Shapes::new(&args.shape(0)?, &args.shape(1)?, groups, &sliding)?;
         let shape = shapes.output(limit)?;
         if args.has(2) && args.shape(2)?[..] != shape[1..2] {
-            return Err(format!("a bias of shape {:?} does not fit {} filters", args.shape(2)?, shape[1]));
+            let bias = args.shape(2)?;
+            return Err(format!("a bias of shape {bias:?} does not fit {} filters", shape[1]).into());
         }
         if shapes.axes.len() <= 3 && !shape.contains(&0) && shapes.channels > 0 {
-            return by_backend(args, &shapes);
+            return on_device(operands, &shapes, &shape);
         }
-        args.bring_home()?;
-        each_float!(args.dtype(0)?, F => in_loop::<F, B>(args, &shapes, shape))
-    }))
+        let args = operands.on_host(..)?;
+        let data = each_float!(args.dtype(0)?, F => {
+            Ok(F::data(convolve(&shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?)))
+        })?;
+        Ok(Tensor { shape, data }.into())
+    })
 }
 
 /// Convolution with filters that never change, and with what a pass found behind it.
-pub(super) fn packed<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (Some(weights), bias) = (spec.constant(1), spec.constant(2)) else {
         return Err(Refusal::invalid("its filters may change"));
     };
@@ -72,7 +73,7 @@ pub(super) fn packed<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     }))
 }
 
-fn by_tiles<B: Backend>(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kernel<B>, Refusal> {
+fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kernel, Refusal> {
     let pool = counts(spec, "pool", 1)?.unwrap_or_default();
     let (sliding, of_filters, limit) = (Sliding::new(spec)?, weights.shape.clone(), spec.limits().elements);
     // They may be kept as they are and transformed, which makes 16 weights of nine.
@@ -100,40 +101,13 @@ fn pooled(mut shape: Vec<usize>, pool: &[usize]) -> Result<Vec<usize>, Reason> {
     Ok(shape)
 }
 
-pub(super) fn by_backend<B: Backend>(
-    args: &mut Args<'_, '_, B>,
+pub(super) fn on_device(
+    operands: &mut Operands<'_, '_, '_>,
     shapes: &Shapes,
-) -> Result<Given<B>, Reason> {
-    let (input, filters) = (args.float(0)?, args.float(1)?);
-    let bias = if args.has(2) { Some(args.float(2)?) } else { None };
-    let groups = shapes.groups;
-    Ok(Given::Float(match *shapes.axes.as_slice() {
-        [a] => B::conv1d(input, filters, bias, options([a], groups)),
-        [a, b] => B::conv2d(input, filters, bias, options([a, b], groups)),
-        [a, b, c] => {
-            // burn-ndarray would leave out the padding behind.
-            let (input, options) = pad_asymmetric_conv_input::<B, 3>(input, options([a, b, c], groups));
-            B::conv3d(input, filters, bias, options)
-        }
-        _ => return Err(format!("it has {} spatial dimensions", shapes.axes.len())),
-    }))
-}
-
-fn options<const N: usize>(axes: [Axis; N], groups: usize) -> ConvOptions<N> {
-    let padding = axes.map(|axis| (axis.before, axis.after));
-    ConvOptions::new_with_padding(
-        axes.map(|axis| axis.stride),
-        padding,
-        axes.map(|axis| axis.dilation),
-        groups,
-    )
-}
-
-fn in_loop<T: Float + Number, B: Backend>(
-    args: &Args<'_, '_, B>,
-    shapes: &Shapes,
-    shape: Vec<usize>,
-) -> Result<Given<B>, Reason> {
-    let output = convolve::<T>(shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?);
-    Ok(Tensor { shape, data: T::data(output) }.into())
+    output: &[usize],
+) -> Result<Output, Fault> {
+    let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
+    let layer = Layer::Conv { windows: &shapes.windows(), groups: shapes.groups };
+    // burn pads a copy of the input, twice if the padding is asymmetric.
+    Ok(input.layer(layer, &others, output, shapes.padded_len().saturating_mul(2))?.into())
 }

@@ -1,10 +1,10 @@
 //! A convolution's shapes, checked against each other before anything is computed.
 
 use super::super::{
-    super::{budget, plan::Reason},
+    super::{budget, device::Window, plan::Reason},
     Refusal, Spec,
     broadcast::elements,
-    sliding::{Axes, Sliding, volume},
+    sliding::{Axes, Axis, Sliding, volume},
 };
 
 /// Places of the window for which a backend lays out the input at once.
@@ -42,9 +42,27 @@ impl Shapes {
         Ok(Shapes { batch, groups, channels, filters: count / groups, axes })
     }
 
+    /// The spatial dimensions as burn takes them.
+    pub(super) fn windows(&self) -> Vec<Window> {
+        let window = |&Axis { stride, dilation, before, after, .. }: &Axis| Window {
+            stride,
+            dilation,
+            padding: (before, after),
+        };
+        self.axes.iter().map(window).collect()
+    }
+
+    /// Elements of the padded input. [`Shapes::output`] has checked them.
+    pub(super) fn padded_len(&self) -> usize {
+        self.batch
+            * self.groups
+            * self.channels
+            * volume(&self.axes, |axis| axis.size + axis.before + axis.after)
+    }
+
     /// The shape of the output, if it and what is needed on the way is within the limit.
     pub(in crate::operators) fn output(&self, limit: usize) -> Result<Vec<usize>, Reason> {
-        let padded = |axis: &super::super::sliding::Axis| axis.size + axis.before + axis.after;
+        let padded = |axis: &Axis| axis.size + axis.before + axis.after;
         let mut shape = vec![self.batch, self.groups * self.channels];
         shape.extend(self.axes.iter().map(padded));
         elements(&shape, limit)?;

@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
-use burn_backend::Backend;
-use burn_flex::Flex;
 use proptest::{collection::vec, prelude::*};
 
 use super::{
     super::{
         super::{
             Tensor,
-            plan::{Args, Given, Kernel, Reason, evaluate},
+            device::{self, Fault},
+            plan::{Kernel, Operands, Output, evaluate},
         },
-        sliding::{Axes, Axis, Sliding},
+        sliding::{Axes, Axis},
     },
     Shapes, convolve,
     filters::Filters,
-    forward, transpose,
+    forward,
 };
 
 /// A window that fits, with one place at least.
@@ -66,33 +65,36 @@ pub(super) fn numbers(tensor: &Tensor) -> &[f32] {
     }
 }
 
-fn run<B: Backend>(
-    call: impl Fn(&mut Args<'_, '_, B>) -> Result<Given<B>, Reason> + Send + Sync + 'static,
+fn run(
+    call: impl Fn(&mut Operands<'_, '_, '_>) -> Result<Output, Fault> + Send + Sync + 'static,
     inputs: &[Tensor],
 ) -> Tensor {
     let inputs: Vec<_> = inputs.iter().cloned().map(Arc::new).map(Some).collect();
-    evaluate(&Kernel::anywhere(call), &inputs, &B::Device::default()).unwrap().remove(0)
+    let kernel = Kernel::burn(device::ndarray(), super::super::on_burn::boxed(call), None);
+    evaluate(&kernel, &inputs).unwrap().remove(0)
 }
 
-fn convolved<B: Backend>(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
+fn convolved(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
     let shapes = shapes.clone();
-    run::<B>(move |args| forward::by_backend(args, &shapes), inputs)
+    run(move |operands| forward::on_device(operands, &shapes, &shapes.output(1 << 20)?), inputs)
 }
 
 /// The convolution turned around: from its output back to its input.
-fn transposed<B: Backend>(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
+#[cfg(feature = "media")]
+fn transposed(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
     let rest = |axis: &Axis| {
         (axis.size + axis.before + axis.after - Axis::span(axis.kernel, axis.dilation).unwrap()) % axis.stride
     };
-    let transposed = transpose::Transposed {
-        sliding: Sliding::of(&shapes.axes),
+    let transposed = super::transpose::Transposed {
+        sliding: super::super::sliding::Sliding::of(&shapes.axes),
         groups: shapes.groups,
         extra: Some(shapes.axes.iter().map(rest).collect()),
         asked: None,
     };
-    run::<B>(move |args| transposed.call(args, 1 << 20), inputs)
+    run(move |operands| transposed.call(operands, 1 << 20), inputs)
 }
 
+#[cfg(feature = "media")]
 fn dot(left: &Tensor, right: &Tensor) -> f32 {
     numbers(left).iter().zip(numbers(right)).map(|(left, right)| left * right).sum()
 }
@@ -157,11 +159,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn backends_and_the_loop_agree(shapes in shapes(), seed in 0..1000_usize) {
+    fn burn_and_the_loop_agree(shapes in shapes(), seed in 0..1000_usize) {
         let inputs = given(&shapes, seed);
         let [x, w, b] = &inputs;
         let expected = Tensor::f32(shapes.output(1 << 20).unwrap(), convolve(&shapes, numbers(x), numbers(w), Some(numbers(b))));
-        prop_assert_eq!(&convolved::<Flex>(&shapes, &inputs), &expected);
+        prop_assert_eq!(&convolved(&shapes, &inputs), &expected);
     }
 
     #[test]
@@ -171,13 +173,14 @@ proptest! {
         prop_assert_eq!(packed(&shapes, &inputs, &pool), by_the_loop(&shapes, &inputs, &pool));
     }
 
+    #[cfg(feature = "media")]
     #[test]
     fn a_transposed_convolution_is_the_adjoint(shapes in shapes(), seed in 0..1000_usize) {
         let [x, w] = [tensor(shapes.input(), seed), tensor(shapes.weights(), seed + 1)];
         let y = tensor(shapes.output(1 << 20).unwrap(), seed + 2);
         let forward = Tensor::f32(y.shape.clone(), convolve(&shapes, numbers(&x), numbers(&w), None));
         let inputs = [y.clone(), w];
-        let back = transposed::<Flex>(&shapes, &inputs);
+        let back = transposed(&shapes, &inputs);
         prop_assert_eq!(&back.shape, &x.shape);
         prop_assert_eq!(dot(&forward, &y), dot(&x, &back));
     }

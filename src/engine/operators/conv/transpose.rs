@@ -1,17 +1,18 @@
 //! Transposed convolution: each element of the input is spread over the output by the filter.
 
-use burn_backend::{Backend, Slice, TensorMetadata, ops::ConvTransposeOptions};
 use smallvec::SmallVec;
 
 use super::{
     super::{
         super::{
             Tensor, budget,
-            plan::{Args, Given, Kernel, Reason},
+            device::{Fault, Layer, Window},
+            plan::{Kernel, Operands, Output, Reason},
         },
         Refusal, Spec,
         broadcast::elements,
         float::zeros,
+        on_burn,
         sliding::{Axis, Sliding, counts},
     },
     shapes::groups,
@@ -39,7 +40,7 @@ pub(super) struct Transposed {
     pub(super) asked: Option<Vec<usize>>,
 }
 
-pub(super) fn conv_transpose<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn conv_transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let transposed = Transposed {
         sliding: Sliding::new(spec)?,
         groups: groups(spec)?,
@@ -53,7 +54,7 @@ pub(super) fn conv_transpose<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, R
     }
     transposed.check_same(spec)?;
     let limit = spec.limits().elements;
-    Ok(Kernel::anywhere(move |args| transposed.call(args, limit)))
+    on_burn::always(spec, move |operands| transposed.call(operands, limit))
 }
 
 /// Why padding is refused that would have to be negative.
@@ -78,11 +79,8 @@ impl Transposed {
         Ok(())
     }
 
-    pub(super) fn call<B: Backend>(
-        &self,
-        args: &mut Args<'_, '_, B>,
-        limit: usize,
-    ) -> Result<Given<B>, Reason> {
+    pub(super) fn call(&self, operands: &mut Operands<'_, '_, '_>, limit: usize) -> Result<Output, Fault> {
+        let args = &*operands.args;
         let (input, filters) = (args.shape(0)?, args.shape(1)?);
         let misfit = || {
             let groups = self.groups;
@@ -91,18 +89,18 @@ impl Transposed {
         let (&[batch, channels, ref sizes @ ..], &[depth, count, ref kernel @ ..]) =
             (&input[..], &filters[..])
         else {
-            return Err(misfit());
+            return Err(misfit().into());
         };
         if channels == 0
             || channels != depth
             || !channels.is_multiple_of(self.groups)
             || kernel.len() != sizes.len()
         {
-            return Err(misfit());
+            return Err(misfit().into());
         }
         let count = count.checked_mul(self.groups).ok_or_else(misfit)?;
         if args.has(2) && args.shape(2)?[..] != [count] {
-            return Err(format!("a bias of shape {:?} does not fit {count} filters", args.shape(2)?));
+            return Err(format!("a bias of shape {:?} does not fit {count} filters", args.shape(2)?).into());
         }
         let spreads = (0..sizes.len()).map(|at| self.spread(at, sizes, kernel));
         let spreads = spreads.collect::<Result<SmallVec<[Spread; 3]>, _>>()?;
@@ -111,14 +109,14 @@ impl Transposed {
             shape.extend(spreads.iter().map(of));
             elements(&shape, limit).map(|count| (shape, count))
         };
-        shaped(|spread| spread.natural + spread.extra)?;
+        let (whole, _) = shaped(|spread| spread.natural + spread.extra)?;
         // Each element of the input is spread by all filters of its group.
         budget::products(input.iter().product(), filters[1..].iter().product())?;
         let (shape, count) = shaped(|spread| spread.to - spread.from)?;
         if count == 0 {
             return Ok(Tensor { shape, data: zeros(count, args.dtype(0)?) }.into());
         }
-        by_backend(args, &spreads, self.groups)
+        on_device(operands, &spreads, self.groups, &whole)
     }
 
     fn spread(&self, at: usize, sizes: &[usize], kernel: &[usize]) -> Result<Spread, Reason> {
@@ -158,35 +156,20 @@ impl Transposed {
     }
 }
 
-fn by_backend<B: Backend>(
-    args: &mut Args<'_, '_, B>,
+/// burn pads both sides alike, so it computes the `whole` result, which is then cropped.
+fn on_device(
+    operands: &mut Operands<'_, '_, '_>,
     spreads: &[Spread],
     groups: usize,
-) -> Result<Given<B>, Reason> {
-    let (input, filters) = (args.float(0)?, args.float(1)?);
-    let bias = if args.has(2) { Some(args.float(2)?) } else { None };
-    let whole = match *spreads {
-        [a] => B::conv_transpose1d(input, filters, bias, options([a], groups)),
-        [a, b] => B::conv_transpose2d(input, filters, bias, options([a, b], groups)),
-        [a, b, c] => B::conv_transpose3d(input, filters, bias, options([a, b, c], groups)),
-        _ => return Err(format!("it has {} spatial dimensions", spreads.len())),
-    };
-    let shape = whole.shape();
-    if spreads.iter().zip(&shape[2..]).all(|(spread, &size)| spread.from == 0 && spread.to == size) {
-        return Ok(Given::Float(whole));
+    whole: &[usize],
+) -> Result<Output, Fault> {
+    let window =
+        |&Spread { stride, dilation, extra, .. }: &Spread| Window { stride, dilation, padding: (0, extra) };
+    let windows: Vec<Window> = spreads.iter().map(window).collect();
+    let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
+    let mut output = input.layer(Layer::ConvTranspose { windows: &windows, groups }, &others, whole, 0)?;
+    for (at, spread) in spreads.iter().enumerate() {
+        output = output.narrow(2 + at, spread.from..spread.to)?;
     }
-    let mut wanted: Vec<Slice> = shape[..2].iter().map(|&size| Slice::from(0..size)).collect();
-    wanted.extend(spreads.iter().map(|spread| Slice::from(spread.from..spread.to)));
-    Ok(Given::Float(B::float_slice(whole, &wanted)))
-}
-
-/// Without padding, which would be the same on both sides: what is not wanted is cut off.
-fn options<const N: usize>(spreads: [Spread; N], groups: usize) -> ConvTransposeOptions<N> {
-    ConvTransposeOptions::new(
-        spreads.map(|spread| spread.stride),
-        [0; N],
-        spreads.map(|spread| spread.extra),
-        spreads.map(|spread| spread.dilation),
-        groups,
-    )
+    Ok(output.into())
 }

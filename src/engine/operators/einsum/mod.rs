@@ -3,29 +3,23 @@
 mod contract;
 mod equation;
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         DType, Limits, Tensor,
         plan::{Kernel, Reason},
         tensor::{Element, each_number},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     number::Number,
 };
 use contract::{Labelled, Remaining};
 use equation::Equation;
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "Einsum").then_some(Operator { types, kernel })
-}
-
 fn equation(spec: &Spec<'_>) -> Result<Equation, Refusal> {
     Equation::parse(spec.text("equation", "")?, spec.inputs()).map_err(Refusal::invalid)
 }
 
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     equation(spec)?;
     let dtype = spec.dtype(0)?;
     for input in 1..spec.inputs() {
@@ -41,7 +35,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let equation = equation(spec)?;
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {

@@ -1,6 +1,5 @@
 //! If: one of two graphs, by a condition.
 
-use burn_backend::Backend;
 use smallvec::SmallVec;
 
 use super::{
@@ -11,7 +10,7 @@ use super::{
     Inner, given,
 };
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if spec.dtype(0)? != DType::Bool {
         return Err(Refusal::invalid("its condition is not bool"));
     }
@@ -25,8 +24,8 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(yes)
 }
 
-pub(super) fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
-    let (yes, no) = (Inner::<B>::new(spec, "then_branch")?, Inner::<B>::new(spec, "else_branch")?);
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
+    let (yes, no) = (Inner::new(spec, "then_branch")?, Inner::new(spec, "else_branch")?);
     Ok(Kernel::host_many(move |args| {
         let TensorView::Bool { data: &[condition], .. } = args.view(0)? else {
             return Err("its condition is not one bool".to_owned());

@@ -1,14 +1,12 @@
 //! Operators that hold graphs: branches and loops. A graph inside of a node is a routine of its own, which the node's
 //! kernel executes with slots of its own.
 
-mod branch;
-mod repeat;
-mod scan;
+pub(super) mod branch;
+pub(super) mod repeat;
+pub(super) mod scan;
 mod stack;
 #[cfg(test)]
 mod tests;
-
-use burn_backend::Backend;
 
 use super::{
     super::{
@@ -16,17 +14,8 @@ use super::{
         graph::{Body, Output, Type},
         plan::{Args, Reason, Routine, Slot},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "If" => Operator { types: branch::types, kernel: branch::kernel },
-        "Loop" => Operator { types: repeat::types, kernel: repeat::kernel },
-        "Scan" => Operator { types: scan::types, kernel: scan::kernel },
-        _ => return None,
-    })
-}
 
 /// The types of what an operator gives the graphs inside of its node, before what those capture.
 pub(crate) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
@@ -75,16 +64,16 @@ fn declared(shape: &[Dim]) -> Vec<usize> {
 }
 
 /// A graph inside of a node, ready to run.
-struct Inner<B: Backend> {
-    routine: Routine<B>,
+struct Inner {
+    routine: Routine,
     /// Which of the node's inputs it captures.
     captures: Vec<usize>,
 }
 
-impl<B: Backend> Inner<B> {
+impl Inner {
     fn new(spec: &Spec<'_>, name: &str) -> Result<Self, Refusal> {
         let body = spec.body(name)?;
-        let routine = spec.routine::<B>(body).map_err(|error| match error {
+        let routine = spec.routine(body).map_err(|error| match error {
             Error::Unsupported { reasons, .. } => Refusal::unsupported(reasons.join("; ")),
             error => Refusal::invalid(error.to_string()),
         })?;
@@ -94,14 +83,14 @@ impl<B: Backend> Inner<B> {
     /// Executes it with what the operator gives; what it captures are arguments of the node.
     fn run<'v>(
         &self,
-        args: &'v Args<'_, '_, B>,
-        given: impl IntoIterator<Item = Slot<'v, B>>,
+        args: &'v Args<'_, '_>,
+        given: impl IntoIterator<Item = Slot<'v>>,
     ) -> Result<Vec<Tensor>, Reason> {
-        let mut inputs: Vec<Slot<'v, B>> = given.into_iter().collect();
+        let mut inputs: Vec<Slot<'v>> = given.into_iter().collect();
         for &capture in &self.captures {
             inputs.push(Slot::Borrowed(args.view(capture)?));
         }
-        let outputs = self.routine.execute(inputs.into_iter(), args.run(), &mut |_| {});
+        let outputs = self.routine.execute(inputs.into_iter(), args.run(), &mut |_, _| {});
         outputs.map_err(|error| error.to_string())
     }
 }

@@ -1,6 +1,5 @@
 //! Loop: a graph executed again and again, as often as it is asked to or as long as its condition holds.
 
-use burn_backend::Backend;
 use smallvec::SmallVec;
 
 use super::{
@@ -25,7 +24,7 @@ pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     counters.into_iter().chain(carried).collect()
 }
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let body = spec.body("body")?;
     for (input, dtype) in [(0, DType::I64), (1, DType::Bool)] {
         if has_own(spec, body, input) && spec.dtype(input)? != dtype {
@@ -57,7 +56,7 @@ fn goes_on(body: &Body) -> bool {
     next.value == *condition || matches!(constant, Some(Data::Bool(next)) if next[..] == [true])
 }
 
-pub(super) fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let body = spec.body("body")?;
     let has_condition = has_own(spec, body, 1);
     // The specification ignores what the rounds say then; the runtimes that there are do not.
@@ -78,8 +77,8 @@ pub(super) fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     Ok(Kernel::host_many(move |args| repeat.run(args).map(SmallVec::from_vec)))
 }
 
-struct Repeat<B: Backend> {
-    inner: Inner<B>,
+struct Repeat {
+    inner: Inner,
     has_count: bool,
     has_condition: bool,
     carried: usize,
@@ -88,8 +87,8 @@ struct Repeat<B: Backend> {
     limits: Limits,
 }
 
-impl<B: Backend> Repeat<B> {
-    fn run(&self, args: &mut Args<'_, '_, B>) -> Result<Vec<Tensor>, Reason> {
+impl Repeat {
+    fn run(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
         let most = if self.has_count { *one(args.i64(0)?, "number of rounds")? } else { i64::MAX };
         let mut condition = !self.has_condition || condition(args.view(1)?)?;
         let mut carried = args.take_all(FIRST..FIRST + self.carried)?;

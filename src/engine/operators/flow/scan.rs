@@ -1,6 +1,5 @@
 //! Scan: a graph executed for each slice of its inputs along a dimension, which hands on a state.
 
-use burn_backend::Backend;
 use smallvec::SmallVec;
 
 use super::{
@@ -40,7 +39,7 @@ fn parts(spec: &Spec<'_>) -> Result<(usize, usize), Refusal> {
     }
 }
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if first(spec) == 1 && spec.has(0) {
         return Err(Refusal::unsupported("sequences of different lengths"));
     }
@@ -68,7 +67,7 @@ fn directions(spec: &Spec<'_>, name: &str, count: usize) -> Result<Vec<bool>, Re
     Ok(listed(spec, name, count)?.into_iter().map(|direction| direction != 0).collect())
 }
 
-pub(super) fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (states, inputs) = parts(spec)?;
     let types = types(spec)?;
     let outputs = types.len() - states;
@@ -96,8 +95,8 @@ pub(super) fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     }))
 }
 
-struct Scan<B: Backend> {
-    inner: Inner<B>,
+struct Scan {
+    inner: Inner,
     first: usize,
     states: usize,
     /// For each input and output the dimension, and whether it is gone through from its end.
@@ -108,8 +107,8 @@ struct Scan<B: Backend> {
     limits: Limits,
 }
 
-impl<B: Backend> Scan<B> {
-    fn single(&self, args: &mut Args<'_, '_, B>) -> Result<Vec<Tensor>, Reason> {
+impl Scan {
+    fn single(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
         let states = args.take_all(0..self.states)?;
         let input = |input: usize| args.view(self.states + input);
         let inputs = (0..self.inputs.len()).map(input).collect::<Result<Vec<_>, _>>()?;
@@ -117,7 +116,7 @@ impl<B: Backend> Scan<B> {
     }
 
     /// Each entry of the batch by itself; the batch is the first dimension of everything.
-    fn batch(&self, args: &mut Args<'_, '_, B>) -> Result<Vec<Tensor>, Reason> {
+    fn batch(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
         let view = |input: usize| args.view(self.first + input);
         let views = (0..self.states + self.inputs.len()).map(view).collect::<Result<Vec<_>, _>>()?;
         let sizes = views.iter().map(|view| view.shape().first().copied()).collect::<Option<Vec<_>>>();
@@ -142,7 +141,7 @@ impl<B: Backend> Scan<B> {
     /// Goes through one sequence.
     fn sequence(
         &self,
-        args: &Args<'_, '_, B>,
+        args: &Args<'_, '_>,
         mut states: Vec<Tensor>,
         inputs: &[TensorView<'_>],
     ) -> Result<Vec<Tensor>, Reason> {

@@ -1,7 +1,5 @@
 //! Operators that choose and join columns.
 
-use burn_backend::Backend;
-
 use super::{
     super::super::{
         DType, Tensor,
@@ -9,19 +7,11 @@ use super::{
         tensor::{Element, each_view},
     },
     super::broadcast::elements,
-    Operator, Refusal, Spec, axis, cast, matrix, pick,
+    Refusal, Spec, axis, cast, matrix, pick,
 };
 use crate::columnar::{Builder, Call, Lowered, Precision};
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "ArrayFeatureExtractor" => Operator { types: extractor_types, kernel: extractor },
-        "FeatureVectorizer" => Operator { types: vectorizer_types, kernel: vectorizer },
-        _ => return None,
-    })
-}
-
-fn extractor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn extractor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(1)? {
         DType::I64 => Ok(vec![spec.dtype(0)?]),
         dtype => Err(Refusal::invalid(format!("its indices are {dtype}"))),
@@ -29,7 +19,7 @@ fn extractor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// Picks along the last axis. A vector gives one row.
-fn extractor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (view, indices) = (args.view(0)?, args.i64(1)?);
@@ -52,7 +42,7 @@ fn extractor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn vectorizer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn vectorizer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..spec.inputs() {
         if let dtype @ (DType::F16 | DType::Bool | DType::Str) = spec.dtype(input)? {
             return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
@@ -62,7 +52,7 @@ fn vectorizer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// Joins columns; each input is cut or filled up with zeros to its declared width.
-fn vectorizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Some(widths) = spec.ints("inputdimensions")? else {
         return Err(Refusal::invalid("attribute `inputdimensions` is missing"));
     };
@@ -94,7 +84,7 @@ fn vectorizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn lower_vectorizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_vectorizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let mut joined = Vec::new();
     for (index, &width) in call.spec.ints("inputdimensions").ok()??.iter().enumerate() {
         joined.extend(call.features(builder, index).filter(|terms| terms.len() as i64 == width)?);

@@ -2,7 +2,6 @@
 
 use std::hash::Hash;
 
-use burn_backend::Backend;
 use foldhash::HashMap;
 
 use super::{
@@ -11,13 +10,9 @@ use super::{
         plan::Kernel,
         tensor::{Element, each_data},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
 };
 use crate::columnar::{Builder, Call, Lowered};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "LabelEncoder" | "CategoryMapper").then_some(Operator { types, kernel })
-}
 
 /// Keys and values, in whichever attributes a version has them.
 struct Table {
@@ -86,7 +81,7 @@ fn default(spec: &Spec<'_>, dtype: DType) -> Result<Tensor, Refusal> {
     Ok(Tensor::new([1], data))
 }
 
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::Str | DType::I64 | DType::I32 | DType::I16 | DType::F32 | DType::F64 => {
             Ok(vec![table(spec)?.values.dtype()])
@@ -139,7 +134,7 @@ fn chosen<T: Element>(values: &[T], found: &[Option<usize>], default: TensorView
     Some(T::data(found.iter().map(value).collect()))
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Table { keys, values, default } = table(spec)?;
     let find = finder(keys)?;
     Ok(Kernel::host(move |args| {
@@ -151,7 +146,7 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let Table { keys, values, default } = table(call.spec).ok()?;
     let terms = call.terms(builder, 0)?;
     let indices = builder.find(&keys, &terms)?;

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use burn_backend::Backend;
 use smallvec::smallvec;
 
 use super::{
@@ -11,7 +10,7 @@ use super::{
         plan::{Kernel, Reason},
     },
     super::broadcast::elements,
-    Operator, Refusal, Spec, cast,
+    Refusal, Spec, cast,
     classes::classes,
     coupling::{self, Numbers, Platt, couple},
     matrix, numbers,
@@ -23,20 +22,12 @@ use crate::columnar::{
     Binary, Builder, Call, Lines, Lowered, Math, Metric, Precision, Reduction, Term, constants,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "SVMRegressor" => Operator { types: regressor_types, kernel: regressor },
-        "SVMClassifier" => Operator { types: classifier_types, kernel: classifier },
-        _ => return None,
-    })
-}
-
-fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![DType::F32])
 }
 
-fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![classes(spec, "classlabels_ints")?.dtype(), DType::F32])
 }
@@ -84,7 +75,7 @@ fn regression(spec: &Spec<'_>) -> Result<(Similarity, Vec<f64>, f32), Refusal> {
     Ok((similarity, coefficients, intercept))
 }
 
-fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (similarity, coefficients, intercept) = regression(spec)?;
     let one_class = spec.flag("one_class", false)?;
     Ok(Kernel::host(move |args| {
@@ -212,7 +203,7 @@ impl Beside {
     }
 }
 
-fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let labels = classes(spec, "classlabels_ints")?;
     let classes = labels.len();
     let machines = Pairs::new(spec, classes)?;
@@ -240,7 +231,7 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let ((similarity, coefficients, intercept), row) =
         (regression(call.spec).ok()?, call.features(builder, 0)?);
     let mut math = builder.math(Precision::Double);
@@ -253,7 +244,7 @@ pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<
     call.gives([builder.convert(&score, Precision::Single)?])
 }
 
-pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (labels, row) = (classes(call.spec, "classlabels_ints").ok()?, call.features(builder, 0)?);
     let classes = labels.len();
     let mut math = builder.math(Precision::Double);

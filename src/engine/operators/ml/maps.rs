@@ -1,21 +1,15 @@
 //! The operators on maps, known so that their refusal says what to do instead.
 
-use burn_backend::Backend;
-
 use super::{
     super::super::{DType, plan::Kernel},
-    Operator, Refusal, Spec,
+    Refusal, Spec,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "ZipMap" | "DictVectorizer" | "CastMap").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Err(refusal(spec))
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Err(refusal(spec))
 }
 

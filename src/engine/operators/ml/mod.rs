@@ -2,59 +2,24 @@
 
 mod arrays;
 mod classes;
-mod columns;
+pub(super) mod columns;
 mod coupling;
 mod ensemble;
-mod lookup;
-mod machines;
-mod maps;
-mod one_hot;
+pub(super) mod lookup;
+pub(super) mod machines;
+pub(super) mod maps;
+pub(super) mod one_hot;
 mod post;
-mod regression;
-mod scale;
+pub(super) mod regression;
+pub(super) mod scale;
 mod similarity;
-mod trees;
-
-use burn_backend::Backend;
+pub(super) mod trees;
 
 use super::{
-    super::DType, Operator, Refusal, Spec, axis, cast, elementary::probabilities, pick::pick,
-    softmax::softmax_f32,
+    super::DType, Refusal, Spec, axis, cast, elementary::probabilities, pick::pick, softmax::softmax_f32,
 };
-use crate::columnar::Rule;
 
 pub(crate) use lookup::float_key;
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    regression::find(name)
-        .or_else(|| trees::find(name))
-        .or_else(|| scale::find(name))
-        .or_else(|| columns::find(name))
-        .or_else(|| lookup::find(name))
-        .or_else(|| machines::find(name))
-        .or_else(|| one_hot::find(name))
-        .or_else(|| maps::find(name))
-}
-
-/// The rule that gives an operator its columnar form.
-pub(crate) fn lowering_rule(name: &str) -> Option<Rule> {
-    Some(match name {
-        "LinearRegressor" => regression::lower_regressor,
-        "LinearClassifier" => regression::lower_classifier,
-        "TreeEnsembleRegressor" | "TreeEnsemble" => trees::lower_regressor,
-        "TreeEnsembleClassifier" => trees::lower_classifier,
-        "SVMRegressor" => machines::lower_regressor,
-        "SVMClassifier" => machines::lower_classifier,
-        "Scaler" => scale::lower_scaler,
-        "Normalizer" => scale::lower_normalizer,
-        "Imputer" => scale::lower_imputer,
-        "Binarizer" => scale::lower_binarizer,
-        "FeatureVectorizer" => columns::lower_vectorizer,
-        "LabelEncoder" | "CategoryMapper" => lookup::lower,
-        "OneHotEncoder" => one_hot::lower,
-        _ => return None,
-    })
-}
 
 /// Rows and columns of a matrix; a vector is one row.
 fn matrix(shape: &[usize]) -> Result<(usize, usize), super::super::plan::Reason> {

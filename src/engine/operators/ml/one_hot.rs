@@ -1,6 +1,5 @@
 //! OneHotEncoder: for each element a row of zeros with a one in the column of its category.
 
-use burn_backend::Backend;
 use foldhash::HashMap;
 
 use super::{
@@ -11,14 +10,10 @@ use super::{
         },
         broadcast::elements,
     },
-    Operator, Refusal, Spec, cast,
+    Refusal, Spec, cast,
     lookup::places,
 };
 use crate::columnar::{Builder, Call, Lowered};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "OneHotEncoder").then_some(Operator { types, kernel })
-}
 
 /// The column of each category.
 enum Categories {
@@ -61,7 +56,7 @@ impl Categories {
     }
 }
 
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let strings = spec.texts("cats_strings")?.is_some_and(|categories| !categories.is_empty());
     match spec.dtype(0)? {
         DType::Str if strings => Ok(vec![DType::F32]),
@@ -70,7 +65,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (categories, count) = Categories::new(spec)?;
     let zeros = spec.flag("zeros", true)?;
     let limit = spec.limits().elements;
@@ -91,7 +86,7 @@ fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.terms(builder, 0)?;
     let (keys, terms) = match call.spec.dtype(0).ok()? {
         DType::Str => (Data::Str(call.spec.texts("cats_strings").ok()??.to_vec()), terms),

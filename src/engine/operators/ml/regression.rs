@@ -1,6 +1,5 @@
 //! Linear models, summed in 64 bits: a score near zero decides between classes.
 
-use burn_backend::Backend;
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 use smallvec::smallvec;
 
@@ -10,7 +9,7 @@ use super::{
         plan::{Kernel, Reason},
     },
     super::broadcast::elements,
-    Operator, Refusal, Spec, cast,
+    Refusal, Spec, cast,
     classes::{classes, greatest},
     matrix, numbers,
     post::Post,
@@ -18,20 +17,12 @@ use super::{
 };
 use crate::columnar::{Binary, Builder, Call, Lowered, Metric, Precision, Term};
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "LinearRegressor" => Operator { types: regressor_types, kernel: regressor },
-        "LinearClassifier" => Operator { types: classifier_types, kernel: classifier },
-        _ => return None,
-    })
-}
-
-fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![DType::F32])
 }
 
-fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![classes(spec, "classlabels_ints")?.dtype(), DType::F32])
 }
@@ -169,7 +160,7 @@ fn widened<S: Simd, T: Copy + Into<f64>>(simd: S, values: &[T]) -> S::f64s {
     register[0]
 }
 
-fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let targets = usize::try_from(spec.int("targets", 1)?).unwrap_or(0);
     let (linear, post) = (Linear::new(spec, targets)?, Post::new(spec)?);
     Ok(Kernel::host(move |args| {
@@ -181,7 +172,7 @@ fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let labels = classes(spec, "classlabels_ints")?;
     let targets = spec.floats("intercepts")?.map_or(labels.len(), <[f32]>::len);
     let (linear, post) = (Linear::new(spec, targets)?, Post::new(spec)?);
@@ -200,7 +191,7 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// One score for two classes: the second if it is positive.
-fn one_score<B: Backend>(labels: Labels, linear: Linear, post: Post) -> Result<Kernel<B>, Refusal> {
+fn one_score(labels: Labels, linear: Linear, post: Post) -> Result<Kernel, Refusal> {
     if labels.len() != 2 {
         return Err(Refusal::unsupported(format!("one score for {} classes", labels.len())));
     }
@@ -224,12 +215,12 @@ fn lower_scores(builder: &mut Builder, call: &Call<'_>) -> Option<Vec<Term>> {
     builder.convert(&scores, Precision::Single)
 }
 
-pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let scores = lower_scores(builder, call)?;
     call.gives([if scores.len() > 1 { Post::new(call.spec).ok()?.lower(builder, &scores)? } else { scores }])
 }
 
-pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (labels, post) = (classes(call.spec, "classlabels_ints").ok()?, Post::new(call.spec).ok()?);
     let scores = lower_scores(builder, call)?;
     if scores.len() > 1 {

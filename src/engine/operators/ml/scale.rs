@@ -1,28 +1,16 @@
 //! Operators on single features: scaling, thresholds, missing values, norms of rows.
 
-use burn_backend::Backend;
-
 use super::{
     super::super::{
         DType, Data, Tensor,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, cast, matrix,
+    Refusal, Spec, cast, matrix,
 };
 use crate::columnar::{Binary, Builder, Call, Lines, Lowered, Precision, Reduction, Term, constants};
 use crate::operators::norm::sum;
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "Scaler" => Operator { types: float_types, kernel: scaler },
-        "Normalizer" => Operator { types: float_types, kernel: normalizer },
-        "Imputer" => Operator { types: imputer_types, kernel: imputer },
-        "Binarizer" => Operator { types: same_types, kernel: binarizer },
-        _ => return None,
-    })
-}
-
-fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("it does not compute with {dtype}")))
@@ -31,11 +19,11 @@ fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     same_types(spec).map(|_| vec![DType::F32])
 }
 
-fn imputer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn imputer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let listed = if spec.dtype(0)?.is_float() { "imputed_value_floats" } else { "imputed_value_int64s" };
     if !spec.has_attribute(listed) {
         return Err(Refusal::invalid(format!("attribute `{listed}` is missing")));
@@ -57,7 +45,7 @@ fn fits(parameter: usize, features: usize) -> Result<(), Reason> {
 }
 
 /// `(x - offset) * scale`.
-fn scaler<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn scaler(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let offset = spec.floats("offset")?.map_or_else(|| vec![0.0], <[f32]>::to_vec);
     let scale = spec.floats("scale")?.map_or_else(|| vec![1.0], <[f32]>::to_vec);
     if offset.is_empty() || scale.is_empty() {
@@ -94,7 +82,7 @@ enum Norm {
     L2,
 }
 
-fn normalizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn normalizer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let norm = match spec.text("norm", "MAX")? {
         "MAX" => Norm::Max,
         "L1" => Norm::L1,
@@ -121,7 +109,7 @@ fn normalize(row: &mut [f32], norm: Norm) {
     }
 }
 
-fn imputer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.dtype(0)?.is_float() {
         let values = spec.floats("imputed_value_floats")?.unwrap_or_default().to_vec();
         let replaced = spec.float("replaced_value_float", 0.0)?;
@@ -179,7 +167,7 @@ fn replace<T: Copy>(
     Ok(())
 }
 
-fn binarizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn binarizer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let threshold = f64::from(spec.float("threshold", 0.0)?);
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
@@ -189,7 +177,7 @@ fn binarizer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn lower_scaler(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_scaler(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let parameter = |name, default| Some(constants(call.spec.floats(name).ok()?.unwrap_or(&[default])));
     let terms = call.features(builder, 0)?;
     let mut math = builder.math(Precision::Single);
@@ -197,7 +185,7 @@ pub(super) fn lower_scaler(builder: &mut Builder, call: &Call<'_>) -> Option<Low
     call.gives([math.binary(Binary::Mul, &centred, &parameter("scale", 1.0)?)?])
 }
 
-pub(super) fn lower_normalizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_normalizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let terms = call.features(builder, 0)?;
     let (mut math, lines) = (builder.math(Precision::Single), Lines::one(&terms));
     let norm = match call.spec.text("norm", "MAX").ok()? {
@@ -212,7 +200,7 @@ pub(super) fn lower_normalizer(builder: &mut Builder, call: &Call<'_>) -> Option
     call.gives([math.divide_lines(&terms, &norm, lines)?])
 }
 
-pub(super) fn lower_imputer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_imputer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (spec, terms) = (call.spec, call.features(builder, 0)?);
     let (values, replaced) = match call.dtype() {
         DType::F32 | DType::F64 => (
@@ -233,7 +221,7 @@ pub(super) fn lower_imputer(builder: &mut Builder, call: &Call<'_>) -> Option<Lo
     call.gives([math.select(&is_missing, &values, &terms)?])
 }
 
-pub(super) fn lower_binarizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_binarizer(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let (terms, threshold) = (call.terms(builder, 0)?, call.spec.float("threshold", 0.0).ok()?);
     call.gives([builder.math(call.precision()).binary(
         Binary::Less,

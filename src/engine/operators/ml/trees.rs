@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use burn_backend::Backend;
 use smallvec::smallvec;
 
 use super::{
@@ -12,22 +11,13 @@ use super::{
         plan::{Kernel, Reason},
     },
     super::trees::{ask, compile},
-    Operator, Refusal, Spec, arrays, cast,
+    Refusal, Spec, arrays, cast,
     classes::{classes, greatest},
     ensemble::stated,
     matrix,
     post::Post,
 };
 use crate::columnar::{Binary, Builder, Call, Lowered, Precision, Term};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "TreeEnsembleRegressor" => Operator { types: regressor_types, kernel: regressor },
-        "TreeEnsembleClassifier" => Operator { types: classifier_types, kernel: classifier },
-        "TreeEnsemble" => Operator { types: ensemble_types, kernel: ensemble },
-        _ => return None,
-    })
-}
 
 fn numbers(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.dtype(0)? {
@@ -38,17 +28,17 @@ fn numbers(spec: &Spec<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn regressor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![DType::F32])
 }
 
-fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     numbers(spec)?;
     Ok(vec![classes(spec, "classlabels_int64s")?.dtype(), DType::F32])
 }
 
-fn ensemble_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn ensemble_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F32 | DType::F64) => Ok(vec![dtype]),
         dtype => Err(Refusal::invalid(format!("it does not compare {dtype}"))),
@@ -156,7 +146,7 @@ fn regressor_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
     Trees::compile(spec, &stated.ensemble, stated.wide)
 }
 
-fn regressor<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let trees = spec.shared(regressor_trees)?;
     let targets = trees.targets();
     let (post, limit) = (Post::new(spec)?, spec.limits().elements);
@@ -175,7 +165,7 @@ fn ensemble_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
 }
 
 /// Regression as version 5 has it: what comes in gives the width.
-fn ensemble<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn ensemble(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.int("post_transform", 0)? != 0 {
         // Runtimes leave a single target as it is, or read the attribute not at all.
         return Err(Refusal::unsupported("a post_transform in version 5"));
@@ -237,7 +227,7 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     Ok(Classifier { labels, trees, post, scores: Scores::PerClass })
 }
 
-fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (classifier, limit) = (spec.shared(read_classifier)?, spec.limits().elements);
     if classifier.scores != Scores::PerClass {
         return Ok(one_score(classifier, limit));
@@ -253,7 +243,7 @@ fn classifier<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// One score for two classes.
-fn one_score<B: Backend>(classifier: Arc<Classifier>, limit: usize) -> Kernel<B> {
+fn one_score(classifier: Arc<Classifier>, limit: usize) -> Kernel {
     let probability = classifier.scores == Scores::Probability;
     Kernel::host_many(move |args| {
         let Classifier { ref labels, ref trees, post, .. } = *classifier;
@@ -271,7 +261,7 @@ fn one_score<B: Backend>(classifier: Arc<Classifier>, limit: usize) -> Kernel<B>
     })
 }
 
-pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     if call.name() == "TreeEnsemble" {
         return call.gives([call.spec.shared(ensemble_trees).ok()?.lower(builder, call)?]);
     }
@@ -280,7 +270,7 @@ pub(super) fn lower_regressor(builder: &mut Builder, call: &Call<'_>) -> Option<
     call.gives([post.lower(builder, &scores)?])
 }
 
-pub(super) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
+pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     let Classifier { labels, trees, post, scores: kind } = &*call.spec.shared(read_classifier).ok()?;
     let scores = trees.lower(builder, call).and_then(|scores| builder.convert(&scores, Precision::Single))?;
     // The two scores add up to this.

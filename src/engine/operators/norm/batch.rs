@@ -1,6 +1,5 @@
 //! Batch normalisation: of each channel over the whole batch, by statistics that are given or, in training, its own.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -17,7 +16,7 @@ use super::{
 };
 
 /// Before version 7 it trained unless it was told not to, before 14 where its statistics were read.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (trains, old) = (spec.flag("training_mode", false)?, spec.version() < 14);
     let read = (1..spec.outputs()).any(|output| spec.gives(output));
     if (old && read) || (spec.version() < 7 && !spec.flag("is_test", false)?) {
@@ -38,7 +37,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![dtype, spec.dtype(3)?, spec.dtype(4)?])
 }
 
-pub(super) fn batch<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
     let momentum = f64::from(spec.float("momentum", 0.9)?);
     let trains = spec.flag("training_mode", false)?.then_some(momentum);
@@ -48,8 +47,7 @@ pub(super) fn batch<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         if dtype == DType::F16 {
             tensor = convert(tensor, DType::F32)?;
         }
-        let mut outputs =
-            each_float!(tensor.dtype(), F => normalized::<F, B>(args, tensor, epsilon, trains))?;
+        let mut outputs = each_float!(tensor.dtype(), F => normalized::<F>(args, tensor, epsilon, trains))?;
         if dtype == DType::F16 {
             outputs[0] = convert(outputs[0].clone(), dtype)?;
         }
@@ -58,8 +56,8 @@ pub(super) fn batch<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// The tensor, normalised; in training with a momentum also the running statistics.
-fn normalized<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn normalized<T: Float>(
+    args: &Args<'_, '_>,
     tensor: Tensor,
     epsilon: f64,
     trains: Option<f64>,

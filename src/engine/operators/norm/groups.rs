@@ -1,7 +1,5 @@
 //! Normalisation of each instance's channels, one by one or in groups.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{
@@ -23,7 +21,7 @@ enum Groups {
     Of { count: usize, scaled: bool },
 }
 
-pub(super) fn groups<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     check_stash(spec)?;
     let groups = if spec.op().name == "InstanceNormalization" {
         Groups::Channels
@@ -35,12 +33,12 @@ pub(super) fn groups<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;
-        each_float!(tensor.dtype(), F => normalized::<F, B>(args, tensor, groups, epsilon))
+        each_float!(tensor.dtype(), F => normalized::<F>(args, tensor, groups, epsilon))
     }))
 }
 
-fn normalized<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn normalized<T: Float>(
+    args: &Args<'_, '_>,
     tensor: Tensor,
     groups: Groups,
     epsilon: f64,

@@ -1,6 +1,5 @@
 //! Layer normalisation: over all dimensions from an axis on.
 
-use burn_backend::Backend;
 use pulp::{Arch, Simd, WithSimd};
 use smallvec::smallvec;
 
@@ -19,14 +18,14 @@ use super::{
 };
 
 /// The moments are 32-bit floats, also those of 16-bit ones.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     check_stash(spec)?;
     let moments = spec.gives(1) || spec.gives(2);
     let dtype = if moments && is_half(spec) { DType::F16 } else { shared_float(spec)? };
     Ok(vec![dtype, DType::F32, DType::F32])
 }
 
-pub(super) fn layer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
     Ok(Kernel::host_many(move |args| {
@@ -42,14 +41,14 @@ pub(super) fn layer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             return Err(format!("a tensor of shape {:?} has no moments", tensor.shape));
         }
         let (means, inverses) =
-            each_float!(tensor.dtype(), F => normalize::<F, B>(args, &mut tensor, at, epsilon))?;
+            each_float!(tensor.dtype(), F => normalize::<F>(args, &mut tensor, at, epsilon))?;
         Ok(smallvec![convert(tensor, dtype)?, Tensor::f32(kept.clone(), means), Tensor::f32(kept, inverses)])
     }))
 }
 
 /// Normalises each row in place. Gives their means, and the reciprocals of their deviations.
-fn normalize<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn normalize<T: Float>(
+    args: &Args<'_, '_>,
     tensor: &mut Tensor,
     at: usize,
     epsilon: f64,

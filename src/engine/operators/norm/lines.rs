@@ -1,7 +1,5 @@
 //! Normalisation along one axis by a norm, and over several by mean and deviation.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         Tensor,
@@ -13,7 +11,7 @@ use super::super::{
     float::{Float, each_float},
 };
 
-pub(super) fn norm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let squares = match spec.int("p", 2)? {
         1 => false,
@@ -37,9 +35,9 @@ pub(super) fn norm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// Added to a deviation, which may be zero.
-const EPSILON: f64 = 1e-9;
+pub(in crate::operators) const EPSILON: f64 = 1e-9;
 
-pub(super) fn standard<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let axes = spec.ints("axes")?.unwrap_or(&[0, 2, 3]).to_vec();
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;

@@ -1,7 +1,5 @@
 //! Local response normalisation: of each element by those at its place in the channels around its own.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         Tensor, budget,
@@ -22,7 +20,7 @@ struct Response {
     power: f64,
 }
 
-pub(super) fn local<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn local(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let size = usize::try_from(spec.int("size", 0)?).ok().filter(|&size| size > 0);
     let size = size.ok_or_else(|| Refusal::invalid("it has no number of channels"))?;
     let response = Response {

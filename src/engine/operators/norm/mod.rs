@@ -1,35 +1,14 @@
 //! Normalisations: elements in proportion to the mean and the spread of those around them. Statistics are summed in 64
 //! bits, as those of a reduction.
 
-mod batch;
-mod groups;
-mod layer;
-mod lines;
-mod local;
-mod root;
+pub(super) mod batch;
+pub(super) mod groups;
+pub(super) mod layer;
+pub(super) mod lines;
+pub(super) mod local;
+pub(super) mod root;
 
-use burn_backend::Backend;
-
-use super::{
-    super::DType,
-    Operator, Refusal, Spec,
-    float::{Float, shared_types},
-};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "BatchNormalization" => Operator { types: batch::types, kernel: batch::batch },
-        "LayerNormalization" => Operator { types: layer::types, kernel: layer::layer },
-        "RMSNormalization" => Operator { types: root::types, kernel: root::root },
-        "InstanceNormalization" | "GroupNormalization" => {
-            Operator { types: shared_types, kernel: groups::groups }
-        }
-        "LpNormalization" => Operator { types: shared_types, kernel: lines::norm },
-        "MeanVarianceNormalization" => Operator { types: shared_types, kernel: lines::standard },
-        "LRN" => Operator { types: shared_types, kernel: local::local },
-        _ => return None,
-    })
-}
+use super::{super::DType, Refusal, Spec, float::Float};
 
 /// Refuses a precision of the first stage that the engine does not have. It computes with 32 bits at least.
 fn check_stash(spec: &Spec<'_>) -> Result<(), Refusal> {

@@ -1,7 +1,5 @@
 //! Normalisation by the root mean square of all dimensions from an axis on.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{
@@ -18,7 +16,7 @@ use super::{
 };
 
 /// The result is of the scale's type. Where all is of 16 bits that is left to wider floats.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     check_stash(spec)?;
     for dtype in [spec.dtype(0)?, spec.dtype(1)?] {
         if is_half(spec) || !(dtype.is_float() || dtype == DType::F16) {
@@ -28,7 +26,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(1)?])
 }
 
-pub(super) fn root<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn root(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -1)?;
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
     Ok(Kernel::host(move |args| {
@@ -37,13 +35,13 @@ pub(super) fn root<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
             tensor = convert(tensor, DType::F32)?;
         }
         let at = axis(at, tensor.shape.len())?;
-        each_float!(tensor.dtype(), F => normalize::<F, B>(args, &mut tensor, at, epsilon))?;
+        each_float!(tensor.dtype(), F => normalize::<F>(args, &mut tensor, at, epsilon))?;
         convert(tensor, args.dtype(1)?)
     }))
 }
 
-fn normalize<T: Float, B: Backend>(
-    args: &Args<'_, '_, B>,
+fn normalize<T: Float>(
+    args: &Args<'_, '_>,
     tensor: &mut Tensor,
     at: usize,
     epsilon: f64,

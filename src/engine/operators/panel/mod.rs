@@ -16,7 +16,7 @@ use crate::budget;
 pub(crate) use packed::Packed;
 
 /// The most numbers that a register holds.
-pub(super) const MOST_LANES: usize = 16;
+pub(super) const MAX_LANES: usize = 16;
 /// Registers that the sums of a row take in a panel.
 const REGISTERS: usize = 2;
 /// Rows that pass through a panel before the next, while it is in the nearest cache.

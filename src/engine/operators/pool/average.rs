@@ -1,7 +1,5 @@
 //! The mean of each window, and its norm.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{Tensor, plan::Kernel, tensor::Element},
@@ -13,7 +11,7 @@ use super::{
     fold::fold,
 };
 
-pub(super) fn average<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn average(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let counts_padding = spec.flag("count_include_pad", false)?;
     let limit = spec.limits().elements;
@@ -29,7 +27,7 @@ pub(super) fn average<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal>
     }))
 }
 
-pub(super) fn norm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (sliding, power) = (Sliding::new(spec)?, power(spec)?);
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -42,7 +40,7 @@ pub(super) fn norm<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// The power of a norm.
-pub(super) fn power(spec: &Spec<'_>) -> Result<i32, Refusal> {
+pub(in crate::operators) fn power(spec: &Spec<'_>) -> Result<i32, Refusal> {
     let power = spec.int("p", 2)?;
     let whole = i32::try_from(power).ok().filter(|&power| power > 0);
     whole.ok_or_else(|| Refusal::invalid(format!("attribute `p` is {power}, which is no power of a norm")))
@@ -83,7 +81,7 @@ fn norms<T: Float>(planes: &Planes, data: &[T], power: i32) -> Vec<T> {
 }
 
 /// For each place how many elements the window holds.
-fn counts(planes: &Planes, counts_padding: bool) -> Vec<f64> {
+pub(in crate::operators) fn counts(planes: &Planes, counts_padding: bool) -> Vec<f64> {
     let mut counts = vec![1.0];
     for axis in &planes.axes {
         let along = |place| if counts_padding { axis.inside_padded(place) } else { axis.inside(place) };

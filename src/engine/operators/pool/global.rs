@@ -1,7 +1,5 @@
 //! What a whole plane becomes.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{Tensor, plan::Kernel, tensor::Element},
@@ -20,7 +18,7 @@ enum Global {
     Norm(i32),
 }
 
-pub(super) fn global<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn global(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let of = match spec.op().name.as_str() {
         "GlobalAveragePool" => Global::Average,
         "GlobalMaxPool" => Global::Max,

@@ -1,6 +1,5 @@
 //! The largest element of each window, and where it is.
 
-use burn_backend::Backend;
 use smallvec::smallvec;
 
 use super::{
@@ -14,14 +13,14 @@ use super::{
     fold::fold,
 };
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F32 | DType::F64 | DType::I8 | DType::U8) => Ok(vec![dtype, DType::I64]),
         dtype => Err(Refusal::invalid(format!("it does not compare {dtype}"))),
     }
 }
 
-pub(super) fn max<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let columns_first = spec.flag("storage_order", false)?;
     let wants_places = spec.gives(1);

@@ -1,7 +1,5 @@
 //! The inverse of a pool of largest elements: each goes back to its place, among zeros.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         DType, Tensor,
@@ -15,14 +13,14 @@ use super::super::{
     sliding::{Axis, Sliding},
 };
 
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-pub(super) fn unpool<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn unpool(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {

@@ -1,7 +1,5 @@
 //! Bytes on their way into a product of whole numbers and back.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{
@@ -15,7 +13,7 @@ use super::{
 };
 
 /// Whole numbers of 32 bits, of two tensors of bytes and their zeros.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         let dtype = spec.dtype(input)?;
         let zero = if spec.has(input + 2) { spec.dtype(input + 2)? } else { dtype };
@@ -27,7 +25,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// Bytes, of two tensors of bytes: each with its scale and its zero, then those of the result, then a bias.
-pub(super) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in [0, 3] {
         let (dtype, scale, zero) = (spec.dtype(input)?, spec.dtype(input + 1)?, spec.dtype(input + 2)?);
         if !is_byte(dtype) || zero != dtype || scale != DType::F32 {
@@ -72,8 +70,8 @@ fn widened(view: TensorView<'_>) -> Result<Vec<i32>, Reason> {
 
 /// Sums as bytes, by the scale and the zero of the result. They are in proportion to `scales`, which are stretched over
 /// them.
-pub(super) fn requantized<B: Backend>(
-    args: &Args<'_, '_, B>,
+pub(super) fn requantized(
+    args: &Args<'_, '_>,
     shape: Vec<usize>,
     sums: &[i32],
     (scales_shape, scales): (&[usize], Vec<f32>),

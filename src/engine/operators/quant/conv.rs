@@ -1,7 +1,5 @@
 //! Convolutions of bytes. Filters that never change slide as floats, wherever no sum is so large that a float would round it.
 
-use burn_backend::Backend;
-
 use super::{
     super::{
         super::{
@@ -90,7 +88,7 @@ fn for_each_filter(shape: &[usize], rank: usize) -> Vec<usize> {
     }
 }
 
-pub(super) fn conv<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let conv = Conv::new(spec, 1, 3)?;
     Ok(Kernel::host(move |args| {
         let zero = |index| if args.has(index) { args.view(index).map(Some) } else { Ok(None) };
@@ -99,7 +97,7 @@ pub(super) fn conv<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
     }))
 }
 
-pub(super) fn quantized_conv<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn quantized_conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let conv = Conv::new(spec, 3, 5)?;
     Ok(Kernel::host(move |args| {
         let (input, filters) = ((args.view(0)?, Some(args.view(2)?)), (args.view(3)?, Some(args.view(5)?)));

@@ -1,6 +1,5 @@
 //! From floats to integers and back.
 
-use burn_backend::Backend;
 use half::f16;
 use smallvec::{SmallVec, smallvec};
 
@@ -33,7 +32,7 @@ fn named(spec: &Spec<'_>, attribute: &str) -> Result<Option<DType>, Refusal> {
     }
 }
 
-pub(super) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let asked = named(spec, "output_dtype")?;
     let dtype = if spec.has(2) { spec.dtype(2)? } else { asked.unwrap_or(DType::U8) };
     if asked.is_some_and(|asked| asked != dtype) {
@@ -60,7 +59,7 @@ fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
 }
 
 /// Reads how scales lie along the input.
-fn layout<B: Backend>(args: &Args<'_, '_, B>, at: i64, block: usize) -> Result<Layout, Reason> {
+fn layout(args: &Args<'_, '_>, at: i64, block: usize) -> Result<Layout, Reason> {
     let (shape, scales) = (args.shape(0)?, args.shape(1)?);
     let layout = Layout::new(&shape, &scales, at, block)?;
     if args.has(2) && args.view(2)?.len() != args.view(1)?.len() {
@@ -74,7 +73,7 @@ fn block(spec: &Spec<'_>) -> Result<usize, Refusal> {
     usize::try_from(size).map_err(|_| Refusal::invalid(format!("attribute `block_size` is {size}")))
 }
 
-pub(super) fn quantize<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, block, halves) = (spec.int("axis", 1)?, block(spec)?, precision(spec)?);
     let to = quantized_types(spec)?[0];
     Ok(Kernel::host(move |args| {
@@ -109,7 +108,7 @@ fn saturated<T: Quantized>(values: Vec<f32>, zeros: Option<&[T]>, layout: Layout
 }
 
 /// Floats of the scale's type. That of 16 bits is left to wider floats.
-pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, scale, asked) = (spec.dtype(0)?, spec.dtype(1)?, named(spec, "output_dtype")?);
     if spec.has(2) && spec.dtype(2)? != dtype {
         return Err(Refusal::invalid(format!("its zero is no {dtype}")));
@@ -124,7 +123,7 @@ pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-pub(super) fn dequantize<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn dequantize(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, block) = (spec.int("axis", 1)?, block(spec)?);
     Ok(Kernel::host(move |args| {
         let layout = layout(args, at, block)?;
@@ -146,7 +145,7 @@ fn dequantized<T: Number>(values: &[T], zeros: Option<&[T]>, scales: &[f32], lay
     values.iter().enumerate().map(value).collect()
 }
 
-pub(super) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::F32 => Ok(vec![DType::U8, DType::F32, DType::U8]),
         dtype => Err(Refusal::invalid(format!("it does not quantise {dtype}"))),
@@ -154,7 +153,7 @@ pub(super) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 /// Bytes by a scale and a zero that let them reach from the least value to the largest.
-pub(super) fn dynamic<B: Backend>(_: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
         let (shape, values) = (args.shape(0)?.to_vec(), args.elements::<f32>(0)?);
         let (low, high) =

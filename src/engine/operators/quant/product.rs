@@ -1,6 +1,5 @@
 //! Products of matrices of bytes.
 
-use burn_backend::Backend;
 use pulp::{Arch, Simd, WithSimd};
 
 use super::{
@@ -16,7 +15,7 @@ use super::{
     centred::{centred, requantized},
 };
 
-pub(super) fn matmul<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let zero = |index| if args.has(index) { args.view(index).map(Some) } else { Ok(None) };
@@ -25,7 +24,7 @@ pub(super) fn matmul<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
     }))
 }
 
-pub(super) fn quantized_matmul<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (left, right) = ((args.view(0)?, args.view(2)?), (args.view(3)?, args.view(5)?));

@@ -1,6 +1,5 @@
 //! A layer over whole sequences, in one direction or both.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
@@ -33,7 +32,7 @@ struct Layer {
     gives_all: bool,
 }
 
-pub(super) fn layer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let kind = match spec.op().name.as_str() {
         "RNN" => Kind::Rnn,
         "GRU" => Kind::Gru { linear_before_reset: spec.flag("linear_before_reset", false)? },
@@ -62,12 +61,12 @@ pub(super) fn layer<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         gives_all: spec.gives(0),
     };
     match spec.dtype(0)? {
-        DType::F64 => kernel::<f64, B>(spec, layer),
-        _ => kernel::<f32, B>(spec, layer),
+        DType::F64 => kernel::<f64>(spec, layer),
+        _ => kernel::<f32>(spec, layer),
     }
 }
 
-fn kernel<T: Packed, B: Backend>(spec: &Spec<'_>, layer: Layer) -> Result<Kernel<B>, Refusal> {
+fn kernel<T: Packed>(spec: &Spec<'_>, layer: Layer) -> Result<Kernel, Refusal> {
     let packed = Weights::<T>::constant(spec, layer.kind, layer.directions).map_err(Refusal::Invalid)?;
     Ok(Kernel::host_many(move |args| match &packed {
         Some(weights) => layer.run(args, weights),
@@ -76,9 +75,9 @@ fn kernel<T: Packed, B: Backend>(spec: &Spec<'_>, layer: Layer) -> Result<Kernel
 }
 
 impl Layer {
-    fn run<T: Packed, B: Backend>(
+    fn run<T: Packed>(
         &self,
-        args: &Args<'_, '_, B>,
+        args: &Args<'_, '_>,
         weights: &Weights<T>,
     ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
         let gates = self.kind.gates();
@@ -116,17 +115,13 @@ impl Layer {
 }
 
 /// The state that an argument gives, or zeros.
-fn initial<T: Packed, B: Backend>(
-    args: &Args<'_, '_, B>,
-    index: usize,
-    shapes: &Shapes,
-) -> Result<Vec<T>, Reason> {
+fn initial<T: Packed>(args: &Args<'_, '_>, index: usize, shapes: &Shapes) -> Result<Vec<T>, Reason> {
     let given = args.optional::<T>(index)?.map(<[T]>::to_vec);
     Ok(given.unwrap_or_else(|| vec![T::zero(); shapes.state().iter().product()]))
 }
 
 /// Steps of each sequence.
-fn lengths<B: Backend>(args: &Args<'_, '_, B>, shapes: &Shapes) -> Result<Vec<usize>, Reason> {
+fn lengths(args: &Args<'_, '_>, shapes: &Shapes) -> Result<Vec<usize>, Reason> {
     let length = |&length: &i32| {
         let steps = usize::try_from(length).ok().filter(|&steps| steps <= shapes.steps);
         steps.ok_or_else(|| format!("a sequence has {length} of {} steps", shapes.steps))

@@ -3,23 +3,17 @@
 mod activation;
 mod cell;
 mod gates;
-mod layer;
+pub(super) mod layer;
 mod shapes;
 #[cfg(test)]
 mod tests;
 mod walk;
 mod weights;
 
-use burn_backend::Backend;
-
-use super::{super::DType, Operator, Refusal, Spec};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "RNN" | "GRU" | "LSTM").then_some(Operator { types, kernel: layer::layer })
-}
+use super::{super::DType, Refusal, Spec};
 
 /// All are floats of one type but input 4, the lengths of the sequences.
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("it does not compute with {dtype}")));

@@ -1,7 +1,5 @@
 //! The sizes of one call of a recurrent layer, and where its rows are.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         budget,
@@ -22,8 +20,8 @@ pub(super) struct Shapes {
 
 impl Shapes {
     /// The sizes of an input of so many columns, for so many gates.
-    pub(super) fn new<B: Backend>(
-        args: &Args<'_, '_, B>,
+    pub(super) fn new(
+        args: &Args<'_, '_>,
         (columns, gates): (usize, usize),
         (directions, hidden): (usize, usize),
         batch_first: bool,

@@ -1,6 +1,5 @@
 //! A layer's weights, packed once for all steps: at load where they are constant.
 
-use burn_backend::Backend;
 use pulp::Arch;
 
 use super::{
@@ -10,7 +9,7 @@ use super::{
             plan::{Args, Reason},
         },
         Spec,
-        panel::{MOST_LANES, Packed},
+        panel::{MAX_LANES, Packed},
     },
     cell::Kind,
     gates::Gates,
@@ -45,11 +44,7 @@ impl<T: Packed> Weights<T> {
     }
 
     /// The weights of one call.
-    pub(super) fn given<B: Backend>(
-        args: &Args<'_, '_, B>,
-        kind: Kind,
-        directions: usize,
-    ) -> Result<Self, Reason> {
+    pub(super) fn given(args: &Args<'_, '_>, kind: Kind, directions: usize) -> Result<Self, Reason> {
         let bias = if args.has(3) { Some(args.view(3)?) } else { None };
         Weights::new(kind, directions, [args.view(1)?, args.view(2)?], bias)
     }
@@ -76,7 +71,7 @@ impl<T: Packed> Weights<T> {
             return Err(misfit());
         };
         // Cells are filled up to whole registers.
-        let cells = directions * gates * hidden.next_multiple_of(MOST_LANES);
+        let cells = directions * gates * hidden.next_multiple_of(MAX_LANES);
         budget::hold(cells.saturating_mul(columns + hidden).saturating_mul(size_of::<T>()))?;
         let zeros;
         let bias = match bias {

@@ -1,10 +1,9 @@
 //! Resize, and Upsample before it: a tensor sampled anew along its dimensions, one after the other.
 
+pub(super) mod burn;
 mod coordinates;
 mod size;
 mod taps;
-
-use burn_backend::Backend;
 
 use super::{
     super::{
@@ -12,7 +11,7 @@ use super::{
         plan::{Args, Kernel, Reason},
         tensor::{Element, each_view},
     },
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::bounded,
     cast::{of_f64, to_f64},
     pick::{around, pick_along, shrinking_first},
@@ -20,10 +19,6 @@ use super::{
 use coordinates::Coordinates;
 use size::{Length, Policy, Sizes};
 use taps::{Filter, Nearest, Resampled};
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    matches!(name, "Resize" | "Upsample").then_some(Operator { types, kernel })
-}
 
 /// How an element of the result is made.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -47,7 +42,7 @@ struct Resize {
 /// The specification and its implementations differ in how large the result would be.
 const SCALED_CROP: &str = "a crop of which scales are given instead of sizes";
 
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     let resize = resize(spec)?;
     match (resize.mode, dtype) {
@@ -93,7 +88,7 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
     Ok(Resize { mode, coordinates, policy, axes, outside, limits })
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let resize = resize(spec)?;
     let sizes = Source::new(spec)?;
     Ok(Kernel::host(move |args| {
@@ -134,7 +129,7 @@ impl Source {
         })
     }
 
-    fn read<B: Backend>(&self, args: &Args<'_, '_, B>) -> Result<Sizes, Reason> {
+    fn read(&self, args: &Args<'_, '_>) -> Result<Sizes, Reason> {
         let scales = |input: usize| match args.view(input)? {
             TensorView::F32 { data, .. } => Ok::<_, Reason>(data.to_vec()),
             other => Err(format!("its scales are {}", other.dtype())),

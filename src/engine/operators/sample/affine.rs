@@ -1,7 +1,5 @@
 //! The points of a regular grid, moved by an affine map.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         DType, Tensor,
@@ -15,14 +13,14 @@ use super::super::{
 };
 
 /// Input 1 is a shape.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?) {
         (dtype, DType::I64) if dtype.is_float() => Ok(vec![dtype]),
         (dtype, _) => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
     }
 }
 
-pub(super) fn grid<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let corners = spec.flag("align_corners", false)?;
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {

@@ -1,13 +1,18 @@
 //! Samples at the points of a grid.
 
-use burn_backend::Backend;
 use smallvec::{SmallVec, smallvec};
 
 use super::super::{
-    super::{Tensor, plan::Kernel, tensor::Element},
+    super::{
+        Tensor,
+        device::{Fault, GridSamplePaddingMode, Layer},
+        plan::Kernel,
+        tensor::Element,
+    },
     Refusal, Spec,
     broadcast::elements,
     float::{Float, each_float},
+    on_burn::{self, Built},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +38,7 @@ struct Sampling {
     corners: bool,
 }
 
-pub(super) fn sample<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn sample(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sampling = Sampling {
         mode: match spec.text("mode", "linear")? {
             "nearest" => Mode::Nearest,
@@ -72,6 +77,31 @@ pub(super) fn sample<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> 
             Ok(Tensor { shape, data: F::data(data) })
         })
     }))
+}
+
+/// The bilinear mode on burn, for images.
+pub(in crate::operators) fn on_burn(spec: &Spec<'_>) -> Built {
+    if !matches!(spec.text("mode", "linear")?, "linear" | "bilinear") {
+        return Ok(None);
+    }
+    let padding = match spec.text("padding_mode", "zeros")? {
+        "zeros" => GridSamplePaddingMode::Zeros,
+        "border" => GridSamplePaddingMode::Border,
+        _ => GridSamplePaddingMode::Reflection,
+    };
+    let layer = Layer::GridSample { padding, align_corners: spec.flag("align_corners", false)? };
+    let limit = spec.limits().elements;
+    on_burn::kernel(move |operands| {
+        let (x, grid) = (operands.get(0)?, operands.get(1)?);
+        let shape = match (x.shape(), grid.shape()) {
+            (&[batch, channels, _, _], &[grids, height, width, 2]) if grids == batch => {
+                [batch, channels, height, width]
+            }
+            _ => return Err(Fault::Unsupported("grids of other than two dimensions")),
+        };
+        elements(&shape, limit)?;
+        x.layer(layer, &[Some(grid)], &shape, 0)
+    })
 }
 
 /// The elements around a place along one dimension, none where they are outside, with their weights.

@@ -1,7 +1,5 @@
 //! Regions of interest, each pooled to the same size.
 
-use burn_backend::Backend;
-
 use super::super::{
     super::{
         DType, Tensor, budget,
@@ -13,7 +11,7 @@ use super::super::{
 };
 
 /// Input 2 holds numbers of images.
-pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?, spec.dtype(2)?) {
         (dtype, regions, DType::I64) if dtype.is_float() && regions == dtype => Ok(vec![dtype]),
         (dtype, regions, _) => Err(Refusal::invalid(format!("regions of {regions} in images of {dtype}"))),
@@ -33,7 +31,7 @@ struct Align {
     limit: usize,
 }
 
-pub(super) fn align<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn align(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     let count = |name: &str, default: i64| {
         let count = spec.int(name, default)?;
@@ -61,14 +59,14 @@ pub(super) fn align<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
         },
         limit,
     };
-    Ok(Kernel::host(move |args| each_float!(args.dtype(0)?, F => align.aligned::<F, B>(args))))
+    Ok(Kernel::host(move |args| each_float!(args.dtype(0)?, F => align.aligned::<F>(args))))
 }
 
 /// The four elements around a point, with their weights.
 type Corners<T> = [(usize, T); 4];
 
 impl Align {
-    fn aligned<T: Float, B: Backend>(&self, args: &Args<'_, '_, B>) -> Result<Tensor, Reason> {
+    fn aligned<T: Float>(&self, args: &Args<'_, '_>) -> Result<Tensor, Reason> {
         let (input, regions) = (args.shape(0)?, args.shape(1)?);
         let numbers = args.i64(2)?;
         let (&[batch, channels, height, width], true) = (&input[..], regions[..] == [numbers.len(), 4])

@@ -1,22 +1,16 @@
 //! MurmurHash3 of ONNX Runtime: a number of 32 bits for each element. scikit-learn's FeatureHasher becomes it.
 
-use burn_backend::Backend;
-
 use super::{
     super::super::{DType, Data, Tensor, plan::Kernel, tensor::each_number},
-    Operator, Refusal, Spec,
+    Refusal, Spec,
 };
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "MurmurHash3").then_some(Operator { types, kernel })
-}
 
 /// Whether the hashes are given as unsigned numbers.
 fn positive(spec: &Spec<'_>) -> Result<bool, Refusal> {
     spec.flag("positive", true)
 }
 
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::Str | DType::I32 | DType::U32 | DType::I64 | DType::U64 | DType::F32 | DType::F64 => {
             Ok(vec![if positive(spec)? { DType::U32 } else { DType::I32 }])
@@ -25,7 +19,7 @@ fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let positive = positive(spec)?;
     let seed = spec.int("seed", 0)?;
     let seed = u32::try_from(seed).map_err(|_| Refusal::invalid(format!("seed {seed} has not 32 bits")))?;

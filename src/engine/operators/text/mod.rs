@@ -1,31 +1,18 @@
 //! Operators on strings: joining, splitting, matching, and turning texts into vectors of numbers.
 
 mod class;
-mod hash;
-mod ngrams;
-mod normalize;
+pub(super) mod hash;
+pub(super) mod ngrams;
+pub(super) mod normalize;
 mod pattern;
-mod strings;
-mod tokenize;
-
-use burn_backend::Backend;
+pub(super) mod strings;
+pub(super) mod tokenize;
 
 use super::{
     super::{DType, budget, plan::Reason},
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     broadcast::{broadcast, elements, limited, zip_by},
 };
-
-pub(super) use tokenize::find_fused;
-
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    strings::find(name).or_else(|| normalize::find(name)).or_else(|| ngrams::find(name))
-}
-
-/// What converters use besides ONNX's own operators.
-pub(super) fn find_microsoft<B: Backend>(name: &str) -> Option<Operator<B>> {
-    tokenize::find(name).or_else(|| hash::find(name))
-}
 
 /// Refuses inputs that are no strings.
 fn texts(spec: &Spec<'_>) -> Result<(), Refusal> {

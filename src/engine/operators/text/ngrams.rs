@@ -2,7 +2,6 @@
 
 use std::{hash::Hash, ops::Range};
 
-use burn_backend::Backend;
 use foldhash::HashMap;
 
 use super::{
@@ -10,14 +9,10 @@ use super::{
         DType, Tensor, TensorView, budget,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, elements,
+    Refusal, Spec, elements,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "TfIdfVectorizer").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let strings = spec.has_attribute("pool_strings");
     match spec.dtype(0)? {
         DType::Str if strings => Ok(vec![DType::F32]),
@@ -234,7 +229,7 @@ impl Weighting {
     }
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let counter = Counter::new(spec)?;
     let weighting = Weighting::new(spec, counter.columns.len())?;
     let width = counter.width();

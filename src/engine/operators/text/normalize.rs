@@ -2,20 +2,14 @@
 
 use std::collections::HashSet;
 
-use burn_backend::Backend;
-
 use super::{
     super::super::{DType, Data, Tensor, plan::Kernel},
-    Operator, Refusal, Spec,
+    Refusal, Spec,
     strings::strings,
     texts,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "StringNormalizer").then_some(Operator { types, kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     texts(spec).map(|()| vec![DType::Str])
 }
 
@@ -43,7 +37,7 @@ fn changes_as_unicode(locale: &str) -> bool {
     !matches!(locale, "C" | "POSIX") && !matches!(language, "az" | "lt" | "tr")
 }
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let case = match spec.text("case_change_action", "NONE")? {
         "NONE" => Case::Kept,
         "LOWER" => Case::Lower,

@@ -1,6 +1,5 @@
 //! Strings joined, split, and held against a pattern.
 
-use burn_backend::Backend;
 use smallvec::smallvec;
 
 use super::{
@@ -8,29 +7,20 @@ use super::{
         DType, Data, Tensor, TensorView,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, broadcast, bytes, divided, limited,
+    Refusal, Spec, broadcast, bytes, divided, limited,
     pattern::Whole,
     texts, zip_by,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    Some(match name {
-        "StringConcat" => Operator { types: text_types, kernel: concat },
-        "StringSplit" => Operator { types: split_types, kernel: split },
-        "RegexFullMatch" => Operator { types: match_types, kernel: full_match },
-        _ => return None,
-    })
-}
-
-fn text_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn text_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     texts(spec).map(|()| vec![DType::Str])
 }
 
-fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     texts(spec).map(|()| vec![DType::Str, DType::I64])
 }
 
-fn match_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn match_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     texts(spec).map(|()| vec![DType::Bool])
 }
 
@@ -42,7 +32,7 @@ pub(super) fn strings(view: TensorView<'_>) -> Result<&[String], Reason> {
     }
 }
 
-fn concat<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (left, right) = (args.view(0)?, args.view(1)?);
@@ -56,7 +46,7 @@ fn concat<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
 }
 
 /// Splits as Python's `str.split`: without a delimiter at runs of white space.
-fn split<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let delimiter = spec.text("delimiter", "")?.to_owned();
     // A negative number sets no limit, in Python too.
     let most = usize::try_from(spec.int("maxsplit", -1)?).unwrap_or(usize::MAX);
@@ -99,7 +89,7 @@ fn words(text: &str, most: usize) -> Vec<&str> {
     words
 }
 
-fn full_match<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn full_match(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let pattern = Whole::new(spec.text("pattern", "")?).map_err(Refusal::Unsupported)?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;

@@ -2,7 +2,6 @@
 //!
 //! It belongs to ONNX Runtime and is what scikit-learn's vectorizers become.
 
-use burn_backend::Backend;
 use regex_automata::Span;
 
 use super::{
@@ -12,7 +11,7 @@ use super::{
         operators::TOKEN_NUMBERS,
         plan::{Kernel, Reason},
     },
-    Operator, Refusal, Spec, bytes,
+    Refusal, Spec, bytes,
     class::CharClass,
     divided, limited,
     pattern::Longest,
@@ -20,15 +19,11 @@ use super::{
     texts,
 };
 
-pub(super) fn find<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == "Tokenizer").then_some(Operator { types, kernel })
+pub(in crate::operators) fn number_types(_: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+    Ok(vec![DType::I64])
 }
 
-pub(in crate::operators) fn find_fused<B: Backend>(name: &str) -> Option<Operator<B>> {
-    (name == TOKEN_NUMBERS.1).then_some(Operator { types: |_| Ok(vec![DType::I64]), kernel })
-}
-
-fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     texts(spec).map(|()| vec![DType::Str])
 }
 
@@ -142,7 +137,7 @@ fn between<'t>(text: &'t str, separator: &Longest, least: usize) -> Result<Vec<&
 /// What stands before and after the tokens of a text, if they are marked.
 const MARKS: [&str; 2] = ["\u{2}", "\u{3}"];
 
-fn kernel<B: Backend>(spec: &Spec<'_>) -> Result<Kernel<B>, Refusal> {
+pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let tokens = tokens(spec)?;
     let marked = spec.flag("mark", false)?;
     let pad = spec.text("pad_value", "")?.to_owned();

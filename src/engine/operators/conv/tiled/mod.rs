@@ -23,7 +23,7 @@ use planes::Planes;
 /// Channels from which on the fewest products make up for the sums that they cost.
 const LEAST: usize = 4;
 /// Filters times channels up to which the caches give all weights fast enough: each few tiles need them again.
-const MOST: usize = 1 << 16;
+const MAX_CHANNEL_PAIRS: usize = 1 << 16;
 /// Larger weights, and larger numbers of an input, might leave the range of floats on the way to sums that are within.
 const LARGEST: [f32; 2] = [(1_u64 << 32) as f32, (1_u64 << 60) as f32];
 
@@ -35,7 +35,7 @@ pub(crate) fn tiles(filters: &Tensor) -> bool {
     let (&[count, channels, 3, 3], Data::F32(data)) = (filters.shape.as_slice(), &filters.data) else {
         return false;
     };
-    (channels < LEAST || count * channels <= MOST) && within(data, LARGEST[0])
+    (channels < LEAST || count * channels <= MAX_CHANNEL_PAIRS) && within(data, LARGEST[0])
 }
 
 /// Whether filters that [`tiles`] is true of take an input whose channels lie side by side.

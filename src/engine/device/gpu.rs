@@ -5,31 +5,35 @@ use std::{
     sync::OnceLock,
 };
 
-use burn_backend::{Backend, BackendTypes, DType};
+use burn_backend::BackendTypes;
 use burn_wgpu::{
     RuntimeOptions, Wgpu, WgpuBackend, WgpuDevice, WgpuInitError, graphics::Vulkan, try_init_setup,
 };
 
-use super::Error;
+use super::{Device, generic::Burn};
+use crate::{DType, Error};
 
 /// The backend's own name for a device.
-pub(super) type Device = <Wgpu as BackendTypes>::Device;
+type BurnDevice = <Wgpu as BackendTypes>::Device;
 
 /// The device that all models run on: a discrete GPU before an integrated one, and a driver that computes on the CPU
 /// where there is no GPU.
 ///
 /// It is named, and not left to the backend's default: that one passes over drivers for the CPU, and would try other
 /// interfaces than Vulkan.
-pub(super) fn device() -> Result<Device, Error> {
-    static DEVICE: OnceLock<Result<Device, String>> = OnceLock::new();
+pub(crate) fn device() -> Result<&'static dyn Device, Error> {
+    static DEVICE: OnceLock<Result<Burn<Wgpu>, String>> = OnceLock::new();
     let device = DEVICE.get_or_init(|| match catch_unwind(AssertUnwindSafe(open)) {
         Ok(opened) => opened,
         Err(_) => Err("the Vulkan driver cannot be used".to_owned()),
     });
-    device.clone().map_err(|reason| Error::Device { reason })
+    match device {
+        Ok(device) => Ok(device),
+        Err(reason) => Err(Error::Device { reason: reason.clone() }),
+    }
 }
 
-fn open() -> Result<Device, String> {
+fn open() -> Result<Burn<Wgpu>, String> {
     let named = WgpuDevice::default().on(WgpuBackend::Vulkan);
     let setup = RuntimeOptions::try_default()
         .and_then(|options| try_init_setup::<Vulkan>(&named, options))
@@ -38,8 +42,9 @@ fn open() -> Result<Device, String> {
         other => other.to_string(),
     })?;
     let info = setup.adapter.get_info();
-    let device = Device::Wgpu(named);
-    if !Wgpu::supports_dtype(&device, DType::F32) {
+    // GPUs have few functions of 64-bit floats.
+    let device = Burn::<Wgpu>::new(BurnDevice::Wgpu(named), &[DType::F64]);
+    if !device.supports(DType::F32) {
         return Err(format!("{} does not compute with 32-bit floats", info.name));
     }
     tracing::info!(device = %info.name, driver = %info.driver, "models run on this device");

@@ -1,0 +1,107 @@
+//! Operators that read or write at indices. The indices are validated and turned into offsets on the host.
+
+use super::{Built, kernel};
+use crate::{
+    Data, Tensor, budget,
+    device::{Fault, Update},
+    operators::{
+        Refusal, Spec, axis,
+        broadcast::bounded,
+        pick::{indices, ints, places_along},
+        scatter::slices,
+    },
+};
+
+pub(in crate::operators) fn gather(spec: &Spec<'_>) -> Built {
+    let (at, limits) = (spec.int("axis", 0)?, *spec.limits());
+    kernel(move |operands| {
+        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let at = axis(at, x.shape().len())?;
+        let shape = [&x.shape()[..at], chosen.shape(), &x.shape()[at + 1..]].concat();
+        bounded(&shape, &limits)?;
+        x.select(at, &indices(chosen, x.shape()[at])?)?.reshape(&shape)
+    })
+}
+
+pub(in crate::operators) fn gather_elements(spec: &Spec<'_>) -> Built {
+    let at = spec.int("axis", 0)?;
+    kernel(move |operands| {
+        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let offsets = places_along(x.shape(), chosen, axis(at, x.shape().len())?)?;
+        x.reshape(&[x.len()])?.select(0, &offsets)?.reshape(chosen.shape())
+    })
+}
+
+pub(in crate::operators) fn gather_nd(spec: &Spec<'_>) -> Built {
+    let Ok(batch) = usize::try_from(spec.int("batch_dims", 0)?) else { return Ok(None) };
+    let limits = *spec.limits();
+    kernel(move |operands| {
+        let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
+        let (starts, size) = slices(x.shape(), chosen, batch)?;
+        let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
+        let shape = [outer, &x.shape()[batch + depth[0]..]].concat();
+        bounded(&shape, &limits)?;
+        let rows: Vec<usize> = starts.into_iter().map(|start| start / size).collect();
+        x.reshape(&[x.len() / size, size])?.select(0, &rows)?.reshape(&shape)
+    })
+}
+
+/// `None` for the maximum and minimum of floats: burn ignores an update that is NaN.
+fn update(spec: &Spec<'_>) -> Result<Option<Update>, Refusal> {
+    Ok(match (spec.text("reduction", "none")?, spec.dtype(0)?.is_float()) {
+        ("none", _) => Some(Update::Assign),
+        ("add", _) => Some(Update::Add),
+        ("mul", _) => Some(Update::Mul),
+        ("max", false) => Some(Update::Max),
+        ("min", false) => Some(Update::Min),
+        _ => None,
+    })
+}
+
+const MISMATCH: Fault = Fault::Unsupported("updates that do not match their indices");
+
+pub(in crate::operators) fn scatter_elements(spec: &Spec<'_>) -> Built {
+    let (at, Some(op)) = (spec.int("axis", 0)?, update(spec)?) else { return Ok(None) };
+    kernel(move |operands| {
+        let (x, updates) = (operands.get(0)?, operands.get(2)?);
+        let chosen = operands.on_host(1..2)?.view(1)?;
+        if updates.shape() != chosen.shape() {
+            return Err(MISMATCH);
+        }
+        x.scatter(op, &places_along(x.shape(), chosen, axis(at, x.shape().len())?)?, &updates)
+    })
+}
+
+pub(in crate::operators) fn scatter_nd(spec: &Spec<'_>) -> Built {
+    let Some(op) = update(spec)? else { return Ok(None) };
+    kernel(move |operands| {
+        let (x, updates) = (operands.get(0)?, operands.get(2)?);
+        let chosen = operands.on_host(1..2)?.view(1)?;
+        let (starts, size) = slices(x.shape(), chosen, 0)?;
+        let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
+        if updates.shape() != [outer, &x.shape()[depth[0]..]].concat() {
+            return Err(MISMATCH);
+        }
+        budget::ask(updates.len())?;
+        let offsets: Vec<usize> = starts.into_iter().flat_map(|start| start..start + size).collect();
+        x.scatter(op, &offsets, &updates)
+    })
+}
+
+pub(in crate::operators) fn triangle(spec: &Spec<'_>) -> Built {
+    let upper = spec.flag("upper", true)?;
+    kernel(move |operands| {
+        let (x, args) = (operands.get(0)?, operands.on_host(1..)?);
+        let diagonal = if args.has(1) { ints(args.view(1)?)? } else { vec![0] };
+        let (&[.., rows, columns], &[diagonal]) = (x.shape(), &diagonal[..]) else {
+            return Err(Fault::Unsupported("operands other than matrices and one diagonal"));
+        };
+        budget::ask(rows * columns)?;
+        let is_kept = |index: usize| {
+            let offset = (index % columns) as i64 - (index / columns) as i64;
+            if upper { offset >= diagonal } else { offset <= diagonal }
+        };
+        let mask = Tensor::new([rows, columns], Data::Bool((0..rows * columns).map(is_kept).collect()));
+        operands.upload(mask)?.choose(&x, &x.scalar(0.0)?)
+    })
+}

@@ -1,0 +1,171 @@
+//! Operators that change the shape of a tensor or move its elements.
+
+use super::{Built, Computed, kernel, map};
+use crate::{
+    Limits, budget,
+    device::{DeviceTensor, Fault},
+    operators::{
+        Spec, arrange, axis,
+        broadcast::{bounded, broadcast, limited},
+        constants::filler,
+        pad::{self, Edges, Mode},
+        pick::{around, ints},
+        rearrange::{self, Shuffle},
+        select::{self, Ranges},
+    },
+};
+
+/// Reshape, Flatten, Squeeze and Unsqueeze.
+pub(in crate::operators) fn reshape(spec: &Spec<'_>) -> Built {
+    let new_shape = arrange::new_shape(spec)?;
+    kernel(move |operands| {
+        let shape = new_shape(operands.on_host(1..)?)?;
+        operands.get(0)?.reshape(&shape)
+    })
+}
+
+pub(in crate::operators) fn transpose(spec: &Spec<'_>) -> Built {
+    let perm = spec.ints("perm")?.map(<[i64]>::to_vec);
+    map(move |x| x.permute(&select::permutation(perm.as_deref(), x.shape())?))
+}
+
+pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Built {
+    let (at, limit) = (spec.int("axis", 1)?, spec.limits().elements);
+    kernel(move |operands| {
+        let (shape, at) = select::joined_shape(operands.args, at)?;
+        limited(&shape, limit)?;
+        let mut parts = Vec::new();
+        for index in 0..operands.args.len() {
+            if operands.args.shape(index)?[at] > 0 {
+                parts.push(operands.get(index)?);
+            }
+        }
+        DeviceTensor::concat(&parts, at)
+    })
+}
+
+pub(in crate::operators) fn split(spec: &Spec<'_>) -> Built {
+    let (at, parts) = (spec.int("axis", 0)?, spec.outputs());
+    let fixed = spec.ints("split")?.map(<[i64]>::to_vec);
+    Ok(Some(Box::new(move |operands| {
+        let x = operands.get(0)?;
+        let at = axis(at, x.shape().len())?;
+        let mut end = 0;
+        let part = |size: i64| {
+            let start = end;
+            end += size as usize;
+            Ok(x.narrow(at, start..end)?.into())
+        };
+        let sizes = select::part_sizes(operands.on_host(1..)?, fixed.as_deref(), x.shape()[at], parts)?;
+        sizes.into_iter().map(part).collect()
+    })))
+}
+
+pub(in crate::operators) fn slice(spec: &Spec<'_>) -> Built {
+    let ranges = Ranges::new(spec)?;
+    kernel(move |operands| {
+        let mut x = operands.get(0)?;
+        for [start, end, at, step] in ranges.read(operands.on_host(1..)?)? {
+            let at = axis(at, x.shape().len())?;
+            budget::ask(x.shape()[at])?;
+            x = x.select(at, &select::range(start, end, step, x.shape()[at])?)?;
+        }
+        Ok(x)
+    })
+}
+
+pub(in crate::operators) fn expand(spec: &Spec<'_>) -> Built {
+    let limits = *spec.limits();
+    kernel(move |operands| {
+        let x = operands.get(0)?;
+        let shape = broadcast(x.shape(), &select::sizes(operands.on_host(1..)?.i64(1)?, limits.rank)?)?;
+        limited(&shape, limits.elements)?;
+        x.expand(&shape)
+    })
+}
+
+pub(in crate::operators) fn constant_of_shape(spec: &Spec<'_>) -> Built {
+    let (value, limits) = (filler(spec)?, *spec.limits());
+    kernel(move |operands| {
+        let shape = select::sizes(operands.on_host(..)?.i64(0)?, limits.rank)?;
+        limited(&shape, limits.elements)?;
+        operands.upload(value.clone())?.reshape(&[])?.expand(&shape)
+    })
+}
+
+pub(in crate::operators) fn tile(spec: &Spec<'_>) -> Built {
+    let limits = *spec.limits();
+    kernel(move |operands| {
+        let mut x = operands.get(0)?;
+        for (at, times) in select::repeats(operands.on_host(1..)?, &limits)?.into_iter().enumerate() {
+            let (before, along, after) = around(x.shape(), at);
+            let mut shape = x.shape().to_vec();
+            shape[at] *= times;
+            x = x
+                .reshape(&[before, 1, along * after])?
+                .expand(&[before, times, along * after])?
+                .reshape(&shape)?;
+        }
+        Ok(x)
+    })
+}
+
+/// DepthToSpace and SpaceToDepth.
+pub(in crate::operators) fn move_blocks(spec: &Spec<'_>) -> Built {
+    let shuffle = rearrange::shuffle(spec)?;
+    map(move |x| {
+        let Shuffle { split, order, shape } = shuffle(x.shape())?;
+        x.reshape(&split)?.permute(&order)?.reshape(&shape)
+    })
+}
+
+/// Composed of other primitives, because burn's own padding takes its constant as `f32` and does not wrap or crop.
+pub(in crate::operators) fn pad(spec: &Spec<'_>) -> Built {
+    let (mode, limits) = (pad::mode(spec)?, *spec.limits());
+    // Before version 11 the pads and the value are attributes.
+    let name = if spec.version() < 2 { "paddings" } else { "pads" };
+    let fixed = spec.ints(name)?.filter(|_| spec.version() < 11).map(<[i64]>::to_vec);
+    let value = if fixed.is_some() { spec.float("value", 0.0)?.into() } else { 0.0 };
+    kernel(move |operands| {
+        let x = operands.get(0)?;
+        let rank = x.shape().len();
+        let (edges, fill) = match &fixed {
+            Some(pads) => (pad::edges(rank, pads, None)?, None),
+            None => {
+                let args = operands.on_host(1..)?;
+                let axes = args.has(3).then(|| args.view(3).and_then(ints)).transpose()?;
+                (pad::edges(rank, &ints(args.view(1)?)?, axes.as_deref())?, operands.optional(2)?)
+            }
+        };
+        let shape = pad::padded_shape(x.shape(), &edges, mode, &limits)?;
+        let fill = fill.map_or_else(|| x.scalar(value), |fill| fill.reshape(&[]))?;
+        edges.into_iter().enumerate().try_fold(x, |x, (at, edges)| {
+            if mode == Mode::Constant {
+                return pad_axis(&x, at, edges, &fill, &limits);
+            }
+            let source = |index: usize| mode.source(index as i64 - edges.0, x.shape()[at]);
+            x.select(at, &(0..shape[at]).filter_map(source).collect::<Vec<_>>())
+        })
+    })
+}
+
+/// Adds the scalar `fill` at both ends of an axis; a negative number of elements crops.
+pub(super) fn pad_axis(
+    x: &DeviceTensor,
+    at: usize,
+    edges: Edges,
+    fill: &DeviceTensor,
+    limits: &Limits,
+) -> Computed {
+    let [cut_before, cut_after] = [edges.0, edges.1].map(|edge| edge.min(0).unsigned_abs() as usize);
+    let kept = cut_before..x.shape()[at].saturating_sub(cut_after);
+    if kept.is_empty() {
+        return Err(Fault::Unsupported("empty tensors"));
+    }
+    let [before, after] = [edges.0, edges.1].map(|edge| edge.max(0) as usize);
+    let resized = |size| [&x.shape()[..at], &[size], &x.shape()[at + 1..]].concat();
+    bounded(&resized(kept.len().saturating_add(before).saturating_add(after)), limits)?;
+    let border = |size| (size > 0).then(|| fill.expand(&resized(size)));
+    let parts = [border(before), Some(x.narrow(at, kept)), border(after)];
+    DeviceTensor::concat(&parts.into_iter().flatten().collect::<Result<Vec<_>, _>>()?, at)
+}

@@ -1,0 +1,105 @@
+//! Pooling. The input is padded explicitly: burn's padding is symmetric, and its `ceil_mode` is not that of ONNX.
+
+use super::{Built, Computed, map, movement::pad_axis};
+use crate::{
+    Limits, budget,
+    device::{AlongAxis, Binary, DeviceTensor, Fault, Layer, Unary},
+    operators::{
+        Refusal, Spec,
+        pool::{
+            Planes,
+            average::{counts, power},
+        },
+        sliding::{Axis, Sliding, volume},
+    },
+};
+
+/// The window of a node, if it has one or two dimensions.
+fn window(spec: &Spec<'_>) -> Result<Option<Sliding>, Refusal> {
+    let sliding = Sliding::new(spec)?;
+    Ok(sliding.kernel.as_ref().is_some_and(|kernel| kernel.len() <= 2).then_some(sliding))
+}
+
+/// A property of the two dimensions of burn's pools. A window of one dimension is one row high.
+fn pair(planes: &Planes, of: fn(&Axis) -> usize) -> [usize; 2] {
+    let mut values = planes.axes.iter().rev().map(of);
+    let width = values.next().unwrap_or(1);
+    [values.next().unwrap_or(1), width]
+}
+
+/// Pads the input with `fill` until it ends with the last window, and applies a pool.
+fn pool(x: &DeviceTensor, planes: &Planes, layer: Layer<'_>, fill: f64, limits: &Limits) -> Computed {
+    let (mut x, fill) = (x.clone(), x.scalar(fill)?);
+    for (at, axis) in planes.axes.iter().enumerate() {
+        let end = (axis.out - 1) * axis.stride + Axis::span(axis.kernel, axis.dilation)?;
+        let after = end as i64 - (axis.before + axis.size) as i64;
+        x = pad_axis(&x, 2 + at, (axis.before as i64, after), &fill, limits)?;
+    }
+    if let [batch, channels, width] = *x.shape() {
+        x = x.reshape(&[batch, channels, 1, width])?;
+    }
+    let count: usize = planes.shape.iter().product();
+    budget::computed(count.saturating_mul(volume(&planes.axes, |axis| axis.kernel)))?;
+    x.layer(layer, &[], &planes.shape, x.len())
+}
+
+pub(in crate::operators) fn max(spec: &Spec<'_>) -> Built {
+    let (Some(sliding), false) = (window(spec)?, spec.gives(1)) else { return Ok(None) };
+    let limits = *spec.limits();
+    map(move |x| {
+        let planes = Planes::new(x.shape(), &sliding, limits.elements)?;
+        planes.check_padding()?;
+        let layer = Layer::MaxPool {
+            kernel: pair(&planes, |axis| axis.kernel),
+            stride: pair(&planes, |axis| axis.stride),
+            dilation: pair(&planes, |axis| axis.dilation),
+        };
+        let max = pool(x, &planes, layer, f64::NEG_INFINITY, &limits)?;
+        // burn skips NaN, so a second pool finds the windows that hold one.
+        let has_nan = pool(&x.unary(Unary::IsNan)?.cast(x.dtype())?, &planes, layer, 0.0, &limits)?;
+        has_nan.unary(Unary::GreaterThan(0.0))?.choose(&x.scalar(f64::NAN)?, &max)
+    })
+}
+
+pub(in crate::operators) fn average(spec: &Spec<'_>) -> Built {
+    let is_dilated = spec.ints("dilations")?.unwrap_or_default().iter().any(|&dilation| dilation != 1);
+    let (Some(sliding), false) = (window(spec)?, is_dilated) else { return Ok(None) };
+    let (counts_padding, limits) = (spec.flag("count_include_pad", false)?, *spec.limits());
+    map(move |x| {
+        let planes = Planes::new(x.shape(), &sliding, limits.elements)?;
+        if !counts_padding {
+            planes.check_padding()?;
+        }
+        let (kernel, stride) = (pair(&planes, |axis| axis.kernel), pair(&planes, |axis| axis.stride));
+        let means = pool(x, &planes, Layer::AveragePool { kernel, stride }, 0.0, &limits)?;
+        // burn has divided by the size of the whole window.
+        let whole = (kernel[0] * kernel[1]) as f64;
+        let factors: Vec<f64> =
+            counts(&planes, counts_padding).into_iter().map(|count| whole / count).collect();
+        if factors.iter().all(|&factor| factor == 1.0) {
+            return Ok(means);
+        }
+        means.binary(Binary::Mul, &x.like(&planes.shape[2..], factors)?)
+    })
+}
+
+/// GlobalAveragePool, GlobalMaxPool and GlobalLpPool.
+pub(in crate::operators) fn global(spec: &Spec<'_>) -> Built {
+    let (op, p) = match spec.op().name.as_str() {
+        "GlobalAveragePool" => (AlongAxis::Mean, None),
+        "GlobalMaxPool" => (AlongAxis::Max, None),
+        _ => (AlongAxis::Sum, Some(f64::from(power(spec)?))),
+    };
+    map(move |x| {
+        let &[batch, channels, ref sizes @ ..] = x.shape() else {
+            return Err(Fault::Unsupported("an input without channels"));
+        };
+        let planes = x.reshape(&[batch * channels, sizes.iter().product()])?;
+        let raise = |x: DeviceTensor, p: f64| x.binary(Binary::Pow, &x.scalar(p)?);
+        let pooled = match p {
+            None => planes.along(op, 1)?,
+            Some(p) => raise(raise(planes.unary(Unary::Abs)?, p)?.along(op, 1)?, p.recip())?,
+        };
+        pooled.reshape(&[&[batch, channels], &vec![1; sizes.len()][..]].concat())
+    })
+}

@@ -1,0 +1,58 @@
+//! The operators outside of `ai.onnx`.
+
+use super::{Operator, row};
+use crate::{
+    columnar::lower,
+    operators::{align, conv, distance, float, join, linear, link, ml, select, text, trees},
+};
+
+/// `ai.onnx.ml`.
+pub(super) const ML: &[Operator] = &[
+    row(&["ArrayFeatureExtractor"], ml::columns::extractor_types, ml::columns::extractor)
+        .columnar(lower::index::extract),
+    row(&["Binarizer"], ml::scale::same_types, ml::scale::binarizer).columnar(ml::scale::lower_binarizer),
+    row(&["CastMap", "DictVectorizer"], ml::maps::types, ml::maps::kernel)
+        .note("refused: its input is a map"),
+    row(&["CategoryMapper", "LabelEncoder"], ml::lookup::types, ml::lookup::kernel)
+        .columnar(ml::lookup::lower),
+    row(&["FeatureVectorizer"], ml::columns::vectorizer_types, ml::columns::vectorizer)
+        .columnar(ml::columns::lower_vectorizer),
+    row(&["Imputer"], ml::scale::imputer_types, ml::scale::imputer).columnar(ml::scale::lower_imputer),
+    row(&["LinearClassifier"], ml::regression::classifier_types, ml::regression::classifier)
+        .columnar(ml::regression::lower_classifier),
+    row(&["LinearRegressor"], ml::regression::regressor_types, ml::regression::regressor)
+        .columnar(ml::regression::lower_regressor),
+    row(&["Normalizer"], ml::scale::float_types, ml::scale::normalizer).columnar(ml::scale::lower_normalizer),
+    row(&["OneHotEncoder"], ml::one_hot::types, ml::one_hot::kernel).columnar(ml::one_hot::lower),
+    row(&["SVMClassifier"], ml::machines::classifier_types, ml::machines::classifier)
+        .columnar(ml::machines::lower_classifier),
+    row(&["SVMRegressor"], ml::machines::regressor_types, ml::machines::regressor)
+        .columnar(ml::machines::lower_regressor),
+    row(&["Scaler"], ml::scale::float_types, ml::scale::scaler).columnar(ml::scale::lower_scaler),
+    row(&["TreeEnsemble"], ml::trees::ensemble_types, ml::trees::ensemble)
+        .columnar(ml::trees::lower_regressor),
+    row(&["TreeEnsembleClassifier"], ml::trees::classifier_types, ml::trees::classifier)
+        .columnar(ml::trees::lower_classifier),
+    row(&["TreeEnsembleRegressor"], ml::trees::regressor_types, ml::trees::regressor)
+        .columnar(ml::trees::lower_regressor),
+    row(&["ZipMap"], ml::maps::types, ml::maps::kernel)
+        .note("removed at load if it is an output, and refused otherwise"),
+];
+
+/// ONNX Runtime's own operators.
+pub(super) const MICROSOFT: &[Operator] = &[
+    row(&["CDist"], distance::types, distance::kernel).columnar(lower::product::distances),
+    row(&["MurmurHash3"], text::hash::types, text::hash::kernel),
+    row(&["Tokenizer"], text::tokenize::types, text::tokenize::kernel),
+];
+
+/// The operators that passes and the readers of other formats create.
+pub(super) const FUSED: &[Operator] = &[
+    row(&["Align"], select::second_type, align::kernel),
+    row(&["Conv"], float::shared_types, conv::forward::packed),
+    row(&["Join"], join::types, join::kernel),
+    row(&["Dense"], linear::float_types, linear::dense).columnar(lower::product::dense),
+    row(&["Link"], trees::float_types, link::link),
+    row(&["TokenNumbers"], text::tokenize::number_types, text::tokenize::kernel),
+    row(&["Trees"], trees::float_types, trees::trees),
+];

@@ -1,0 +1,60 @@
+//! The operators for images, audio and attention, which need the cargo feature `media`.
+
+use super::{ALL, Compile, FLOATS, InferTypes, Operator, row};
+use crate::operators::Refusal;
+#[cfg(feature = "media")]
+use crate::operators::{attention, conv, float, fourier, loss, pool, resize, sample, suppression, windows};
+
+/// A function that exists only with the feature. The rows exist without it, so that refusals and the reference know them.
+macro_rules! gated {
+    ($function:path) => {{
+        #[cfg(feature = "media")]
+        {
+            $function
+        }
+        #[cfg(not(feature = "media"))]
+        {
+            |_| Err(refusal())
+        }
+    }};
+}
+
+pub(super) fn refusal() -> Refusal {
+    Refusal::unsupported("it needs the feature `media`; build with `cargo build --release --features media`")
+}
+
+const fn media(names: &'static [&'static str], types: InferTypes, kernel: Compile) -> Operator {
+    Operator { is_media: true, ..row(names, types, kernel) }
+}
+
+/// Those of `ai.onnx`.
+pub(super) const OPERATORS: &[Operator] = &[
+    media(&["Attention"], gated!(attention::dot::types), gated!(attention::dot::attention))
+.note("burn's attention has no cache or windows; the two matrix products run on burn with every backend"),
+    media(&["LinearAttention"], gated!(attention::linear::types), gated!(attention::linear::linear)),
+    media(&["RotaryEmbedding"], gated!(attention::rotary::types), gated!(attention::rotary::rotary)),
+    media(&["CausalConvWithState"], gated!(conv::causal::types), gated!(conv::causal::causal)),
+    media(&["Col2Im"], gated!(conv::fold::types), gated!(conv::fold::fold))
+.note("burn's fold multiplies by a one-hot filter, which turns infinities into NaN"),
+    media(&["ConvTranspose"], gated!(float::shared_types), gated!(conv::transpose::conv_transpose)).always_burn(),
+    media(&["DeformConv"], gated!(float::shared_types), gated!(conv::deform::deform)).always_burn(),
+    media(&["DFT"], gated!(fourier::types), gated!(fourier::dft)),
+    media(&["STFT"], gated!(fourier::types), gated!(fourier::stft)),
+    media(&["NegativeLogLikelihoodLoss", "SoftmaxCrossEntropyLoss"], gated!(loss::types), gated!(loss::loss)),
+    media(&["MaxUnpool"], gated!(pool::unpool::types), gated!(pool::unpool::unpool)),
+    media(&["Resize", "Upsample"], gated!(resize::types), gated!(resize::kernel)).burn(ALL, gated!(resize::burn::kernel))
+.note("crops; interpolation, unless it is plain bilinear or bicubic, of images, to an integer size, by half pixels or aligned corners"),
+    media(&["AffineGrid"], gated!(sample::affine::types), gated!(sample::affine::grid)),
+    media(&["GridSample"], gated!(float::shared_types), gated!(sample::grid::sample)).burn(FLOATS, gated!(sample::grid::on_burn))
+.note("modes other than `linear`; other than two spatial dimensions"),
+    media(&["RoiAlign"], gated!(sample::region::types), gated!(sample::region::align)),
+    media(&["NonMaxSuppression"], gated!(suppression::types), gated!(suppression::kernel)),
+    media(&["BlackmanWindow", "HammingWindow", "HannWindow"], gated!(windows::types), gated!(windows::window)),
+    media(&["MelWeightMatrix"], gated!(windows::types), gated!(windows::mel)),
+];
+
+/// Those of `ai.onnx.preview`.
+pub(super) const PREVIEW: &[Operator] =
+    &[media(&["FlexAttention"], gated!(float::shared_types), gated!(attention::dot::flex)).note(
+        "burn's attention has no cache or windows; the two matrix products run on burn with every backend",
+    )];

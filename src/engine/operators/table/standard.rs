@@ -1,0 +1,319 @@
+//! The operators of `ai.onnx` that every build has.
+
+use super::{ALL, FLOATS, NUMBERS, Operator, SIGNED, WIDE, row};
+use crate::{
+    DType::{Bool, I8, I16, I32, I64, U8, U16, U32},
+    columnar::lower,
+    operators::{
+        arrange, binary, bits, cast, constants, conv, cumulative, einsum, float, flow, gated, hardmax,
+        indicate, linear, matrix, norm, on_burn, pad, pool, prelu, quant, rearrange, recurrent, reduce,
+        scatter, select, softmax, text, unary, unique,
+    },
+};
+
+/// Ordered by the module of the native kernel.
+pub(super) const OPERATORS: &[Operator] = &[
+    row(&["Dropout"], arrange::dropout_types, arrange::dropout).note("nothing is computed"),
+    row(&["Flatten"], arrange::same_types, arrange::reshape)
+        .columnar(lower::reshape::flatten)
+        .burn(ALL, on_burn::movement::reshape),
+    row(&["Identity"], arrange::same_types, arrange::identity).note("nothing is computed"),
+    row(&["Reshape"], arrange::same_types, arrange::reshape)
+        .columnar(lower::reshape::reshape)
+        .burn(ALL, on_burn::movement::reshape),
+    row(&["Shape"], arrange::index_types, arrange::shape)
+        .columnar(lower::reshape::shape)
+        .note("nothing is computed"),
+    row(&["Size"], arrange::index_types, arrange::size).note("nothing is computed"),
+    row(&["Squeeze"], arrange::same_types, arrange::reshape)
+        .columnar(lower::reshape::squeeze)
+        .burn(ALL, on_burn::movement::reshape),
+    row(&["Unsqueeze"], arrange::same_types, arrange::reshape)
+        .columnar(lower::reshape::unsqueeze)
+        .burn(ALL, on_burn::movement::reshape),
+    row(&["Add", "Mul", "Sub", "Sum"], binary::number_types, binary::arithmetic)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::elementwise::binary),
+    row(&["And", "Or", "Xor"], binary::logic_types, binary::logic)
+        .columnar(lower::elementwise::variadic)
+        .burn(&[Bool], on_burn::elementwise::binary),
+    row(&["Div"], binary::number_types, binary::arithmetic)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::elementwise::divide)
+        .note("an integer divisor of 0 or -1, on which burn may panic"),
+    row(&["Equal"], binary::comparison_types, binary::comparison)
+        .columnar(lower::elementwise::variadic)
+        .burn(ALL, on_burn::elementwise::binary),
+    row(&["Greater", "GreaterOrEqual", "Less", "LessOrEqual"], binary::comparison_types, binary::comparison)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::elementwise::binary),
+    row(&["Max", "Min"], binary::number_types, binary::arithmetic)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::elementwise::extreme),
+    row(&["Mean"], binary::number_types, binary::arithmetic)
+        .columnar(lower::elementwise::variadic)
+        .burn(FLOATS, on_burn::elementwise::mean),
+    row(&["Mod"], binary::number_types, binary::arithmetic)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::elementwise::divide)
+        .note("`fmod`, which burn lacks; an integer divisor of 0 or -1"),
+    row(&["Pow"], binary::pow_types, binary::pow)
+        .columnar(lower::elementwise::variadic)
+        .burn(FLOATS, on_burn::elementwise::pow)
+        .note("an integer base: burn panics on overflow and on negative exponents"),
+    row(&["BitCast"], bits::bit_cast_types, bits::bit_cast),
+    row(&["BitShift"], bits::pair_types, bits::pair).note("burn panics when bits are shifted out"),
+    row(&["BitwiseAnd", "BitwiseOr", "BitwiseXor"], bits::pair_types, bits::pair)
+        .burn(&[I64, I32, I16, I8, U32, U16, U8], on_burn::elementwise::binary)
+        .note("u64: burn computes in i64"),
+    row(&["BitwiseNot"], bits::not_types, bits::not)
+        .burn(&[I64, I32, I16, I8], on_burn::activation::primitive)
+        .note("unsigned integers: burn panics on their complement"),
+    row(&["Cast"], cast::cast_types, cast::cast)
+        .columnar(lower::elementwise::cast)
+        .burn(ALL, on_burn::elementwise::convert)
+        .note("casts to an integer type that cannot hold every value: burn panics out of range"),
+    row(&["CastLike"], cast::cast_like_types, cast::cast_like)
+        .columnar(lower::elementwise::cast)
+        .burn(ALL, on_burn::elementwise::convert)
+        .note("casts to an integer type that cannot hold every value: burn panics out of range"),
+    row(&["Constant"], constants::constant_types, constants::constant).note("nothing is computed"),
+    row(&["ConstantOfShape"], constants::fill_types, constants::fill)
+        .columnar(lower::reshape::fill)
+        .burn(&[I64], on_burn::movement::constant_of_shape),
+    row(&["Range"], constants::range_types, constants::range)
+        .note("burn too would build the result or its indices on the host"),
+    row(&["Conv"], float::shared_types, conv::forward::conv).always_burn().note(
+        "more than three spatial dimensions. (`native` has its own kernels for most constant filters.)",
+    ),
+    row(&["CumProd"], cumulative::types, cumulative::kernel).burn(NUMBERS, on_burn::reduce::cumulative),
+    row(&["CumSum"], cumulative::types, cumulative::kernel)
+        .columnar(lower::reduce::cumulative_sum)
+        .burn(NUMBERS, on_burn::reduce::cumulative),
+    row(&["Einsum"], einsum::types, einsum::kernel).columnar(lower::product::einsum),
+    row(&["If"], flow::branch::types, flow::branch::kernel)
+        .note("control flow; the operators of its body run on burn"),
+    row(&["Loop"], flow::repeat::types, flow::repeat::kernel)
+        .note("control flow; the operators of its body run on burn"),
+    row(&["Scan"], flow::scan::types, flow::scan::kernel)
+        .unrolled()
+        .note("control flow; the operators of its body run on burn"),
+    row(&["SwiGLU"], float::shared_types, gated::swiglu).burn(FLOATS, on_burn::activation::swiglu),
+    row(&["Hardmax"], hardmax::types, hardmax::kernel),
+    row(&["Compress"], select::first_type, indicate::compress)
+        .note("burn too would build the result or its indices on the host"),
+    row(&["NonZero"], indicate::non_zero_types, indicate::non_zero)
+        .note("burn too would build the result or its indices on the host"),
+    row(&["OneHot"], indicate::one_hot_types, indicate::one_hot)
+        .columnar(lower::index::one_hot)
+        .note("burn too would build the result or its indices on the host"),
+    row(&["Gemm"], linear::float_types, linear::gemm)
+        .columnar(lower::product::gemm)
+        .always_burn()
+        .note("none. (`native` has its own kernel for constant weights.)"),
+    row(&["MatMul"], linear::float_types, linear::matmul)
+        .columnar(lower::product::matmul)
+        .always_burn()
+        .note("none. (`native` has its own kernel for constant weights.)"),
+    row(&["Det"], matrix::det_types, matrix::det),
+    row(&["EyeLike"], matrix::eye_types, matrix::eye)
+        .note("burn too would build the result or its indices on the host"),
+    row(&["Trilu"], select::first_type, matrix::triangle).burn(ALL, on_burn::index::triangle),
+    row(&["BatchNormalization"], norm::batch::types, norm::batch::batch)
+        .columnar(lower::reduce::batch_norm)
+        .burn(FLOATS, on_burn::norm::batch)
+        .note("training mode; parameters of another type"),
+    row(&["GroupNormalization"], float::shared_types, norm::groups::groups)
+        .burn(FLOATS, on_burn::norm::groups),
+    row(&["InstanceNormalization"], float::shared_types, norm::groups::groups)
+        .columnar(lower::reduce::instance_norm)
+        .burn(FLOATS, on_burn::norm::groups),
+    row(&["LRN"], float::shared_types, norm::local::local),
+    row(&["LayerNormalization"], norm::layer::types, norm::layer::layer)
+        .columnar(lower::reduce::layer_norm)
+        .burn(FLOATS, on_burn::norm::layer)
+        .note("the outputs `Mean` and `InvStdDev`; a scale or bias for each row"),
+    row(&["LpNormalization"], float::shared_types, norm::lines::norm)
+        .columnar(lower::reduce::lp_norm)
+        .burn(FLOATS, on_burn::norm::lp),
+    row(&["MeanVarianceNormalization"], float::shared_types, norm::lines::standard)
+        .burn(FLOATS, on_burn::norm::mean_variance),
+    row(&["RMSNormalization"], norm::root::types, norm::root::root)
+        .columnar(lower::reduce::layer_norm)
+        .burn(FLOATS, on_burn::norm::root_mean_square)
+        .note("a scale of another type"),
+    row(&["CenterCropPad"], select::first_type, pad::center),
+    row(&["Pad"], pad::pad_types, pad::pad).burn(ALL, on_burn::movement::pad),
+    row(&["AveragePool"], float::shared_types, pool::average::average)
+        .burn(FLOATS, on_burn::pool::average)
+        .note("dilation; more than two spatial dimensions"),
+    row(&["GlobalAveragePool", "GlobalLpPool", "GlobalMaxPool"], float::shared_types, pool::global::global)
+        .burn(FLOATS, on_burn::pool::global),
+    row(&["LpPool"], float::shared_types, pool::average::norm),
+    row(&["MaxPool"], pool::max::types, pool::max::max)
+        .burn(FLOATS, on_burn::pool::max)
+        .note("the output `Indices`; more than two spatial dimensions"),
+    row(&["PRelu"], prelu::types, prelu::kernel)
+        .columnar(lower::elementwise::variadic)
+        .burn(NUMBERS, on_burn::activation::prelu),
+    row(&["ConvInteger"], quant::centred::types, quant::conv::conv)
+        .note("burn's quantisation has no zero points"),
+    row(&["DequantizeLinear"], quant::linear::float_types, quant::linear::dequantize)
+        .note("burn's quantisation has no zero points"),
+    row(&["DynamicQuantizeLinear"], quant::linear::dynamic_types, quant::linear::dynamic)
+        .note("burn's quantisation has no zero points"),
+    row(&["MatMulInteger"], quant::centred::types, quant::product::matmul)
+        .note("burn's quantisation has no zero points"),
+    row(&["QLinearConv"], quant::centred::quantized_types, quant::conv::quantized_conv)
+        .note("burn's quantisation has no zero points"),
+    row(&["QLinearMatMul"], quant::centred::quantized_types, quant::product::quantized_matmul)
+        .note("burn's quantisation has no zero points"),
+    row(&["QuantizeLinear"], quant::linear::quantized_types, quant::linear::quantize)
+        .note("burn's quantisation has no zero points"),
+    row(&["DepthToSpace", "SpaceToDepth"], select::first_type, rearrange::move_blocks)
+        .burn(ALL, on_burn::movement::move_blocks),
+    row(&["ReverseSequence"], select::first_type, rearrange::reverse),
+    row(&["GRU", "LSTM", "RNN"], recurrent::types, recurrent::layer::layer),
+    row(&["ArgMax", "ArgMin"], reduce::place_types, reduce::extreme)
+        .columnar(lower::reduce::best_index)
+        .burn(WIDE, on_burn::reduce::arg_extreme)
+        .note("`select_last_index`; other integers: burn stores the index in the element type"),
+    row(&["ReduceL1", "ReduceProd", "ReduceSum", "ReduceSumSquare"], reduce::fold_types, reduce::fold)
+        .columnar(lower::reduce::reduce)
+        .burn(NUMBERS, on_burn::reduce::reduce),
+    row(&["ReduceL2", "ReduceLogSum", "ReduceLogSumExp", "ReduceMean"], reduce::fold_types, reduce::fold)
+        .columnar(lower::reduce::reduce)
+        .burn(FLOATS, on_burn::reduce::reduce)
+        .note("integers, whose result is rounded once"),
+    row(&["ReduceMax", "ReduceMin"], reduce::fold_types, reduce::fold)
+        .columnar(lower::reduce::reduce)
+        .burn(WIDE, on_burn::reduce::reduce)
+        .note("other integers: burn stores an index in the element type"),
+    row(&["TopK"], reduce::top_types, reduce::top)
+        .columnar(lower::reduce::top)
+        .note("burn's sort is not stable, and ONNX orders ties by index"),
+    row(&["GatherND"], select::first_type, scatter::gather_nd).burn(ALL, on_burn::index::gather_nd),
+    row(&["Scatter"], scatter::scatter_types, scatter::scatter_elements)
+        .burn(NUMBERS, on_burn::index::scatter_elements)
+        .note("the reductions `max` and `min` of floats: burn ignores NaN"),
+    row(&["ScatterElements"], scatter::scatter_types, scatter::scatter_elements)
+        .columnar(lower::index::scatter_elements)
+        .burn(NUMBERS, on_burn::index::scatter_elements)
+        .note("the reductions `max` and `min` of floats: burn ignores NaN"),
+    row(&["ScatterND"], scatter::scatter_types, scatter::scatter_nd)
+        .burn(NUMBERS, on_burn::index::scatter_nd)
+        .note("the reductions `max` and `min` of floats: burn ignores NaN"),
+    row(&["TensorScatter"], scatter::update_types, scatter::update),
+    row(&["Concat"], select::shared_type, select::concat)
+        .columnar(lower::movement::concat)
+        .burn(ALL, on_burn::movement::concat),
+    row(&["Expand"], select::first_type, select::expand)
+        .columnar(lower::reshape::expand)
+        .burn(ALL, on_burn::movement::expand),
+    row(&["Gather"], select::first_type, select::gather)
+        .columnar(lower::index::gather)
+        .burn(ALL, on_burn::index::gather),
+    row(&["GatherElements"], select::first_type, select::gather_elements)
+        .columnar(lower::index::gather_elements)
+        .burn(ALL, on_burn::index::gather_elements),
+    row(&["Slice"], select::first_type, select::slice)
+        .columnar(lower::movement::slice)
+        .burn(ALL, on_burn::movement::slice),
+    row(&["Split"], select::split_types, select::split)
+        .columnar(lower::movement::split)
+        .burn(ALL, on_burn::movement::split),
+    row(&["Tile"], select::first_type, select::tile)
+        .columnar(lower::movement::tile)
+        .burn(ALL, on_burn::movement::tile),
+    row(&["Transpose"], select::first_type, select::transpose)
+        .columnar(lower::movement::transpose)
+        .burn(ALL, on_burn::movement::transpose),
+    row(&["Where"], select::where_types, select::choose)
+        .columnar(lower::elementwise::choose)
+        .burn(&[Bool], on_burn::elementwise::choose),
+    row(&["Clip"], softmax::clip_types, softmax::clip)
+        .columnar(lower::elementwise::clip)
+        .burn(NUMBERS, on_burn::elementwise::clip),
+    row(&["LogSoftmax", "Softmax"], softmax::float_types, softmax::softmax)
+        .columnar(lower::reduce::softmax)
+        .burn(FLOATS, on_burn::reduce::softmax),
+    row(&["RegexFullMatch"], text::strings::match_types, text::strings::full_match),
+    row(&["StringConcat"], text::strings::text_types, text::strings::concat),
+    row(&["StringNormalizer"], text::normalize::types, text::normalize::kernel),
+    row(&["StringSplit"], text::strings::split_types, text::strings::split),
+    row(&["TfIdfVectorizer"], text::ngrams::types, text::ngrams::kernel),
+    row(&["Abs", "Relu"], unary::number_types, unary::number)
+        .columnar(lower::elementwise::unary)
+        .burn(NUMBERS, on_burn::activation::primitive),
+    row(
+        &[
+            "Acos",
+            "Acosh",
+            "Asin",
+            "Asinh",
+            "Atan",
+            "Atanh",
+            "Ceil",
+            "Cos",
+            "Cosh",
+            "Erf",
+            "Exp",
+            "Floor",
+            "LeakyRelu",
+            "Log",
+            "Reciprocal",
+            "Round",
+            "Sigmoid",
+            "Sin",
+            "Sinh",
+            "Sqrt",
+            "Tan",
+            "Tanh",
+        ],
+        unary::float_types,
+        unary::float,
+    )
+    .columnar(lower::elementwise::unary)
+    .burn(FLOATS, on_burn::activation::primitive),
+    row(&["Celu"], unary::float_types, unary::float)
+        .columnar(lower::elementwise::unary)
+        .burn(FLOATS, on_burn::activation::composed)
+        .note("an `alpha` that is not positive"),
+    row(
+        &[
+            "Elu",
+            "Gelu",
+            "HardSigmoid",
+            "HardSwish",
+            "Mish",
+            "Selu",
+            "Shrink",
+            "Softplus",
+            "Softsign",
+            "Swish",
+            "ThresholdedRelu",
+        ],
+        unary::float_types,
+        unary::float,
+    )
+    .columnar(lower::elementwise::unary)
+    .burn(FLOATS, on_burn::activation::composed),
+    row(&["IsInf"], unary::test_types, unary::test)
+        .columnar(lower::elementwise::test)
+        .burn(FLOATS, on_burn::activation::is_infinite),
+    row(&["IsNaN"], unary::test_types, unary::test)
+        .columnar(lower::elementwise::test)
+        .burn(FLOATS, on_burn::activation::primitive),
+    row(&["Neg"], unary::number_types, unary::number)
+        .columnar(lower::elementwise::unary)
+        .burn(SIGNED, on_burn::activation::primitive)
+        .note("unsigned integers, for which burn fails"),
+    row(&["Not"], unary::bool_types, unary::not)
+        .columnar(lower::elementwise::test)
+        .burn(&[Bool], on_burn::activation::primitive),
+    row(&["Sign"], unary::number_types, unary::number)
+        .columnar(lower::elementwise::unary)
+        .burn(SIGNED, on_burn::activation::sign)
+        .note("unsigned integers, for which burn fails"),
+    row(&["Unique"], unique::types, unique::kernel),
+];

@@ -1,0 +1,62 @@
+//! The arguments of a kernel that runs on burn.
+
+use std::ops::RangeBounds;
+
+use super::{Args, Reason, Slot, Source};
+use crate::{
+    Tensor, budget,
+    device::{Device, DeviceTensor, Fault},
+};
+
+/// The arguments of one call, and the device to compute on.
+///
+/// No argument is consumed, so a native kernel can still take over if burn does not support them.
+pub(crate) struct Operands<'c, 'r, 'a> {
+    pub(crate) args: &'c mut Args<'r, 'a>,
+    pub(super) device: &'static dyn Device,
+}
+
+impl<'r, 'a> Operands<'_, 'r, 'a> {
+    /// An argument on the device. A computed value stays there for its later readers.
+    pub(crate) fn get(&mut self, index: usize) -> Result<DeviceTensor, Fault> {
+        DeviceTensor::check(self.device, &self.args.shape(index)?, self.args.dtype(index)?)?;
+        let slot = match self.args.sources[index] {
+            Source::Slot(slot, _) => &mut self.args.slots[slot as usize],
+            Source::Constant(constant) => return self.args.constants[constant as usize].on(self.device),
+            Source::Absent => return Err(format!("argument {index} is missing").into()),
+        };
+        let tensor = match std::mem::replace(slot, Slot::Empty) {
+            Slot::Empty => return Err(format!("argument {index} is not computed").into()),
+            Slot::Borrowed(view) => {
+                *slot = Slot::Borrowed(view);
+                budget::hold(view.bytes())?;
+                return DeviceTensor::upload(self.device, view.to_tensor());
+            }
+            Slot::Host(tensor) => DeviceTensor::upload(self.device, tensor)?,
+            Slot::Device(tensor) => tensor,
+        };
+        *slot = Slot::Device(tensor.clone());
+        Ok(tensor)
+    }
+
+    /// Like [`Operands::get`], for an optional argument.
+    pub(crate) fn optional(&mut self, index: usize) -> Result<Option<DeviceTensor>, Fault> {
+        self.args.has(index).then(|| self.get(index)).transpose()
+    }
+
+    /// Moves these arguments to host memory, where shapes, axes and indices are read and validated.
+    pub(crate) fn on_host(&mut self, indices: impl RangeBounds<usize>) -> Result<&Args<'r, 'a>, Reason> {
+        for (index, source) in self.args.sources.iter().enumerate() {
+            if let (Source::Slot(slot, _), true) = (source, indices.contains(&index)) {
+                self.args.slots[*slot as usize].to_host()?;
+            }
+        }
+        Ok(self.args)
+    }
+
+    /// Moves a tensor that the kernel has made to the device.
+    pub(crate) fn upload(&self, tensor: Tensor) -> Result<DeviceTensor, Fault> {
+        budget::hold(tensor.view().bytes())?;
+        DeviceTensor::upload(self.device, tensor)
+    }
+}
