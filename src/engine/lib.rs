@@ -31,6 +31,7 @@ mod scratch;
 mod simd;
 mod tensor;
 mod transpose;
+mod width;
 mod xgboost;
 
 use std::fmt;

@@ -96,22 +96,50 @@ macro_rules! numbers {
     }};
 }
 
+/// Only the usual types get a loop of their own for each operation; the others call a function for each element.
 fn calculate<T: Number>(
     left: Of<'_, T>,
     right: Of<'_, T>,
     wide: &[usize],
     op: Arithmetic,
 ) -> Result<Vec<T>, Reason> {
-    Ok(match op {
-        Arithmetic::Add | Arithmetic::Mean => zip(left, right, wide, T::add),
-        Arithmetic::Sub => zip(left, right, wide, T::sub),
-        Arithmetic::Mul => zip(left, right, wide, T::mul),
-        Arithmetic::Max => zip(left, right, wide, Number::max),
-        Arithmetic::Min => zip(left, right, wide, Number::min),
-        Arithmetic::Div => zip(left, right, wide, T::div).into_iter().collect::<Result<_, _>>()?,
-        Arithmetic::Fmod => zip(left, right, wide, T::fmod).into_iter().collect::<Result<_, _>>()?,
-        Arithmetic::Modulo => zip(left, right, wide, T::modulo).into_iter().collect::<Result<_, _>>()?,
-    })
+    // A constant condition, so that the loops are not even instantiated for the other types.
+    if T::IS_COMMON {
+        match op {
+            Arithmetic::Add | Arithmetic::Mean => return Ok(zip(left, right, wide, T::add)),
+            Arithmetic::Sub => return Ok(zip(left, right, wide, T::sub)),
+            Arithmetic::Mul => return Ok(zip(left, right, wide, T::mul)),
+            Arithmetic::Max => return Ok(zip(left, right, wide, Number::max)),
+            Arithmetic::Min => return Ok(zip(left, right, wide, Number::min)),
+            Arithmetic::Div | Arithmetic::Fmod | Arithmetic::Modulo => {}
+        }
+    }
+    let function: fn(T, T) -> T = match op {
+        Arithmetic::Add | Arithmetic::Mean => T::add,
+        Arithmetic::Sub => T::sub,
+        Arithmetic::Mul => T::mul,
+        Arithmetic::Max => Number::max,
+        Arithmetic::Min => Number::min,
+        Arithmetic::Div => return divide_each(left, right, wide, T::div),
+        Arithmetic::Fmod => return divide_each(left, right, wide, T::fmod),
+        Arithmetic::Modulo => return divide_each(left, right, wide, T::modulo),
+    };
+    Ok(zip(left, right, wide, function))
+}
+
+/// A division fails for its divisor alone, so the divisors are checked first.
+fn divide_each<T: Number>(
+    left: Of<'_, T>,
+    right: Of<'_, T>,
+    wide: &[usize],
+    divide: fn(T, T) -> Result<T, Reason>,
+) -> Result<Vec<T>, Reason> {
+    if let Some(&dividend) = left.1.first()
+        && let Some(&zero) = right.1.iter().find(|&&divisor| divisor == T::of_f64(0.0))
+    {
+        divide(dividend, zero)?;
+    }
+    Ok(zip(left, right, wide, |dividend, divisor| divide(dividend, divisor).unwrap_or(dividend)))
 }
 
 /// One step of arithmetic in a plain loop.
@@ -182,7 +210,7 @@ pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             if let (TensorView::F32 { data, .. }, TensorView::F32 { data: [2.0], .. }) = (base, exponent) {
                 Data::F32(data.iter().map(|value| value * value).collect())
             } else if base.dtype() == exponent.dtype() {
-                numbers!(base, exponent, |a, b| zip(a, b, &shape, Number::pow))?
+                numbers!(base, exponent, |a, b| zip(a, b, &shape, Number::pow as fn(_, _) -> _))?
             } else {
                 mixed_pow(base, exponent, &shape)?
             };
@@ -223,8 +251,8 @@ fn compare<T: PartialOrd>(left: Of<'_, T>, right: Of<'_, T>, wide: &[usize], op:
         Comparison::Equal => zip_by(left, right, wide, |left, right| left == right),
         Comparison::Less => zip_by(left, right, wide, |left, right| left < right),
         Comparison::LessOrEqual => zip_by(left, right, wide, |left, right| left <= right),
-        Comparison::Greater => zip_by(left, right, wide, |left, right| left > right),
-        Comparison::GreaterOrEqual => zip_by(left, right, wide, |left, right| left >= right),
+        Comparison::Greater => compare(right, left, wide, Comparison::Less),
+        Comparison::GreaterOrEqual => compare(right, left, wide, Comparison::LessOrEqual),
     }
 }
 

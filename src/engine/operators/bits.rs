@@ -78,6 +78,19 @@ macro_rules! bits {
 
 bits!(i64, i32, i16, i8, u64, u32, u16, u8);
 
+impl Bitwise {
+    /// A pointer, so that one loop for each type serves all operations.
+    fn function<T: Bits>(self) -> fn(T, T) -> T {
+        match self {
+            Bitwise::And => T::and,
+            Bitwise::Or => T::or,
+            Bitwise::Xor => T::xor,
+            Bitwise::Left => T::left,
+            Bitwise::Right => T::right,
+        }
+    }
+}
+
 pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let op = match (spec.op().name.as_str(), spec.text("direction", "")?) {
         ("BitwiseAnd", _) => Bitwise::And,
@@ -96,13 +109,7 @@ pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             ($($kind:ident),*) => {
                 match (left, right) {
                     $((TensorView::$kind { shape: x, data: a }, TensorView::$kind { shape: y, data: b }) => {
-                        Data::$kind(match op {
-                            Bitwise::And => zip((x, a), (y, b), &shape, Bits::and),
-                            Bitwise::Or => zip((x, a), (y, b), &shape, Bits::or),
-                            Bitwise::Xor => zip((x, a), (y, b), &shape, Bits::xor),
-                            Bitwise::Left => zip((x, a), (y, b), &shape, Bits::left),
-                            Bitwise::Right => zip((x, a), (y, b), &shape, Bits::right),
-                        })
+                        Data::$kind(zip((x, a), (y, b), &shape, op.function()))
                     })*
                     _ => return Err("its inputs are not integers of one type".to_owned()),
                 }

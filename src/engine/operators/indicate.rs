@@ -4,7 +4,8 @@ use super::{
     super::{
         DType, Tensor, TensorView,
         plan::{Kernel, Reason},
-        tensor::{Element, each_number, each_view},
+        tensor::{Element, each_number},
+        width::each_width,
     },
     Refusal, Spec, axis,
     broadcast::{bounded, elements},
@@ -30,7 +31,7 @@ pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err(format!("place {place} is outside of {}", layout.1));
         }
         shape[at] = places.len();
-        Ok(Tensor { shape, data: each_view!(view, data => Element::data(pick(data, layout, &places))) })
+        Ok(Tensor { shape, data: each_width!(view, data => Element::data(pick(data, layout, &places))) })
     }))
 }
 
@@ -92,7 +93,7 @@ pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             let index = usize::try_from(wrap(index)).ok().filter(|&index| index < size)?;
             Some((number / after * size + index) * after + number % after)
         });
-        let data = each_view!(values, values => {
+        let data = each_width!(values, values => {
             let [off, on] = values else { return Err("its values are not two".to_owned()) };
             Element::data(marked(off, on, count, places))
         });

@@ -1,11 +1,7 @@
 //! What a loop has collected, joined as the tensors of a sequence are.
 
 use super::{
-    super::{
-        DType, Tensor,
-        plan::Kernel,
-        tensor::{Element, each_view},
-    },
+    super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
     OWN, Refusal, Spec, axis,
     broadcast::{Dims, row_major},
     pick::walked,
@@ -38,6 +34,6 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         } else {
             shape[at] *= count;
         }
-        Ok(Tensor { shape, data: each_view!(view, data => Element::data(walked(data, &sizes, &steps))) })
+        Ok(Tensor { shape, data: each_width!(view, data => Element::data(walked(data, &sizes, &steps))) })
     }))
 }

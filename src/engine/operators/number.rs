@@ -4,6 +4,9 @@ use super::super::plan::Reason;
 
 /// A type of number that operators compute with.
 pub(super) trait Number: Copy + PartialOrd + Send + Sync + 'static {
+    /// Whether models compute with it often: floats and `i64`.
+    const IS_COMMON: bool;
+
     fn add(self, other: Self) -> Self;
     fn sub(self, other: Self) -> Self;
     fn mul(self, other: Self) -> Self;
@@ -32,6 +35,8 @@ pub(super) trait Number: Copy + PartialOrd + Send + Sync + 'static {
 macro_rules! float {
     ($($type:ty),*) => {$(
         impl Number for $type {
+            const IS_COMMON: bool = true;
+
             fn add(self, other: Self) -> Self {
                 self + other
             }
@@ -76,6 +81,8 @@ macro_rules! float {
 macro_rules! integer {
     ($($type:ty),*) => {$(
         impl Number for $type {
+            const IS_COMMON: bool = <$type>::BITS == 64 && <$type>::MIN != 0;
+
             fn add(self, other: Self) -> Self {
                 self.wrapping_add(other)
             }

@@ -4,7 +4,8 @@ use super::{
     super::{
         DType, Limits, Tensor, TensorView,
         plan::{Kernel, Reason},
-        tensor::{Element, each_view},
+        tensor::Element,
+        width::each_width,
     },
     Refusal, Spec, axis,
     broadcast::bounded,
@@ -83,8 +84,8 @@ fn padded(
     let shape = padded_shape(old, edges, mode, limits)?;
     let changed = (0..old.len()).filter(|&at| edges[at] != (0, 0));
     let source = |at: usize, place: usize| mode.source((place as i64).saturating_sub(edges[at].0), old[at]);
-    let data = each_view!(view, data => {
-        let fill = match fill.map(|fill| fill.like(data)) {
+    let data = each_width!(view, data => {
+        let fill = match fill.map(|fill| fill.unsigned().like(data)) {
             None => &Default::default(),
             Some(Some([fill])) => fill,
             Some(_) => return Err(format!("what it adds is not one {}", view.dtype())),

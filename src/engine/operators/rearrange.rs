@@ -4,7 +4,8 @@ use super::{
     super::{
         DType, Tensor,
         plan::{Kernel, Reason},
-        tensor::{Element, each_view},
+        tensor::Element,
+        width::each_width,
     },
     Refusal, Spec,
     broadcast::{elements, row_major},
@@ -38,7 +39,7 @@ pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let Shuffle { split, order, shape } = shuffle(view.shape())?;
         let steps = row_major(&split);
         let (sizes, steps) = (order.map(|at| split[at]), order.map(|at| steps[at]));
-        Ok(Tensor { shape, data: each_view!(view, data => Element::data(walked(data, &sizes, &steps))) })
+        Ok(Tensor { shape, data: each_width!(view, data => Element::data(walked(data, &sizes, &steps))) })
     }))
 }
 
@@ -120,6 +121,6 @@ pub(super) fn reverse(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 places.extend(row * after..(row + 1) * after);
             }
         }
-        Ok(Tensor::new(view.shape(), each_view!(view, data => Element::data(found(data, &places)))))
+        Ok(Tensor::new(view.shape(), each_width!(view, data => Element::data(found(data, &places)))))
     }))
 }

@@ -4,7 +4,8 @@ use super::{
     super::{
         DType, Tensor, TensorView,
         plan::{Kernel, Reason},
-        tensor::{Element, each_number, each_view},
+        tensor::{Element, each_number},
+        width::each_width,
     },
     Refusal, Spec, axis,
     broadcast::{bounded, row_major},
@@ -67,8 +68,8 @@ fn written(
 ) -> Result<Tensor, Reason> {
     let differ = || format!("it does not write {} into {}", updates.dtype(), view.dtype());
     let data = if by == Reduction::Replace {
-        each_view!(view, data => {
-            Element::data(replaced(data, updates.like(data).ok_or_else(differ)?, places))
+        each_width!(view, data => {
+            Element::data(replaced(data, updates.unsigned().like(data).ok_or_else(differ)?, places))
         })
     } else {
         each_number!(view, data => {
@@ -160,7 +161,7 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = [outer, &view.shape()[batch + depth[0]..]].concat();
         let mut places = Vec::with_capacity(bounded(&shape, &limits)?);
         places.extend(starts.into_iter().flat_map(|start| start..start + size));
-        Ok(Tensor { shape, data: each_view!(view, data => Element::data(found(data, &places))) })
+        Ok(Tensor { shape, data: each_width!(view, data => Element::data(found(data, &places))) })
     }))
 }
 

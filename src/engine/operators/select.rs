@@ -7,7 +7,8 @@ use super::{
     super::{
         DType, Data, Limits, Tensor, TensorView, budget,
         plan::{Args, Kernel, Reason},
-        tensor::{Element, each_view},
+        tensor::Element,
+        width::each_width,
     },
     Refusal, Spec, axis,
     broadcast::{Dims, Runs, bounded, broadcast, elements, row_major, strides},
@@ -54,7 +55,7 @@ pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = [&old[..at], chosen.shape(), &old[at + 1..]].concat();
         bounded(&shape, &limits)?;
         Ok(Tensor {
-            data: each_view!(view, data => Element::data(pick(data, around(old, at), &places))),
+            data: each_width!(view, data => Element::data(pick(data, around(old, at), &places))),
             shape,
         })
     }))
@@ -65,7 +66,7 @@ pub(super) fn gather_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
         let places = places_along(view.shape(), chosen, axis(at, view.shape().len())?)?;
-        let data = each_view!(view, data => Element::data(found(data, &places)));
+        let data = each_width!(view, data => Element::data(found(data, &places)));
         Ok(Tensor::new(chosen.shape(), data))
     }))
 }
@@ -77,7 +78,7 @@ pub(super) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (shape, at) = joined_shape(args, at)?;
         elements(&shape, limit)?;
         let before = around(&shape, at).0;
-        let data = each_view!(views[0], first => joined(first, &views, before, shape.iter().product())?);
+        let data = each_width!(views[0], first => joined(first, &views, before, shape.iter().product())?);
         Ok(Tensor { shape, data })
     }))
 }
@@ -105,7 +106,7 @@ fn joined<T: Element>(
     before: usize,
     count: usize,
 ) -> Result<Data, Reason> {
-    let slices = views.iter().map(|view| view.like(first)).collect::<Option<SmallVec<[_; 8]>>>();
+    let slices = views.iter().map(|view| view.unsigned().like(first)).collect::<Option<SmallVec<[_; 8]>>>();
     let slices = slices.ok_or("its inputs are of different types")?;
     let mut out = Vec::with_capacity(count);
     let sizes: Dims = slices.iter().map(|slice| slice.len() / before.max(1)).collect();
@@ -121,22 +122,23 @@ fn joined<T: Element>(
 }
 
 /// The ranges of a Slice: attributes before version 10, and arguments since.
-pub(super) struct Ranges(Option<(Vec<i64>, Vec<i64>, Option<Vec<i64>>)>);
+pub(super) struct Ranges {
+    /// Starts and ends.
+    fixed: Option<[Vec<i64>; 2]>,
+    axes: Option<Vec<i64>>,
+}
 
 impl Ranges {
     pub(super) fn new(spec: &Spec<'_>) -> Result<Ranges, Refusal> {
-        Ok(Ranges(match (spec.ints("starts")?, spec.ints("ends")?) {
-            (Some(starts), Some(ends)) => {
-                Some((starts.to_vec(), ends.to_vec(), spec.ints("axes")?.map(<[i64]>::to_vec)))
-            }
-            _ => None,
-        }))
+        let fixed = spec.ints("starts")?.zip(spec.ints("ends")?);
+        let axes = spec.ints("axes")?.map(<[i64]>::to_vec);
+        Ok(Ranges { fixed: fixed.map(|(starts, ends)| [starts.to_vec(), ends.to_vec()]), axes })
     }
 
     /// `[start, end, axis, step]` of each range.
     pub(super) fn read(&self, args: &Args<'_, '_>) -> Result<SmallVec<[[i64; 4]; 2]>, Reason> {
-        let (starts, ends, axes) = match &self.0 {
-            Some(fixed) => fixed.clone(),
+        let (starts, ends, axes) = match &self.fixed {
+            Some([starts, ends]) => (starts.clone(), ends.clone(), self.axes.clone()),
             None => {
                 let axes = if args.has(3) { Some(ints(args.view(3)?)?) } else { None };
                 (ints(args.view(1)?)?, ints(args.view(2)?)?, axes)
@@ -162,7 +164,7 @@ pub(super) fn slice(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             let at = axis(at, view.shape().len())?;
             let places = range(start, end, step, view.shape()[at])?;
             let mut shape = view.shape().to_vec();
-            let data = each_view!(view, data => Element::data(pick(data, around(&shape, at), &places)));
+            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &places)));
             shape[at] = places.len();
             tensor = Some(Tensor { shape, data });
         }
@@ -222,7 +224,7 @@ pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             let places: Vec<usize> = (start..start + part as usize).collect();
             start += part as usize;
             let mut shape = view.shape().to_vec();
-            let data = each_view!(view, data => Element::data(pick(data, around(&shape, at), &places)));
+            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &places)));
             shape[at] = places.len();
             tensors.push(Tensor { shape, data });
         }
@@ -253,7 +255,7 @@ pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let steps = row_major(old);
         let shape: Vec<usize> = order.iter().map(|&at| old[at]).collect();
         let steps: Dims = order.iter().map(|&at| steps[at]).collect();
-        let data = each_view!(view, data => Element::data(walked(data, &shape, &steps)));
+        let data = each_width!(view, data => Element::data(walked(data, &shape, &steps)));
         Ok(Tensor { shape, data })
     }))
 }
@@ -261,7 +263,7 @@ pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 /// Stretches a tensor to a shape that it fits.
 fn stretched(view: TensorView<'_>, wide: &[usize]) -> Tensor {
     let steps = strides(view.shape(), wide);
-    let data = each_view!(view, data => Element::data(walked(data, wide, &steps)));
+    let data = each_width!(view, data => Element::data(walked(data, wide, &steps)));
     Tensor { shape: wide.to_vec(), data }
 }
 
@@ -302,7 +304,7 @@ pub(super) fn tile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let times = repeats(args, &limits)?;
         for (at, &times) in times.iter().enumerate() {
             let places: Vec<usize> = (0..times).flat_map(|_| 0..tensor.shape[at]).collect();
-            let data = each_view!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &places)));
+            let data = each_width!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &places)));
             tensor.shape[at] = places.len();
             tensor.data = data;
         }
@@ -334,8 +336,8 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let wide = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&wide, limit)?;
         let steps = [&strides(shape, &wide)[..], &strides(yes.shape(), &wide), &strides(no.shape(), &wide)];
-        let data = each_view!(yes, yes => {
-            let no = no.like(yes).ok_or("its inputs are of different types")?;
+        let data = each_width!(yes, yes => {
+            let no = no.unsigned().like(yes).ok_or("its inputs are of different types")?;
             Element::data(chosen(condition, yes, no, &wide, steps))
         });
         Ok(Tensor { shape: wide.to_vec(), data })

@@ -5,11 +5,12 @@ mod equation;
 
 use super::{
     super::{
-        DType, Limits, Tensor,
+        DType, Limits, Tensor, TensorView, budget,
         plan::{Kernel, Reason},
-        tensor::{Element, each_number},
+        tensor::Element,
     },
     Refusal, Spec,
+    cast::convert,
     number::Number,
 };
 use contract::{Labelled, Remaining};
@@ -40,17 +41,32 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
         let views = (0..args.len()).map(|input| args.view(input)).collect::<Result<Vec<_>, _>>()?;
-        let first = *views.first().ok_or("it has no inputs")?;
-        let (shape, data) = each_number!(first, like => {
-            let mut operands = Vec::with_capacity(views.len());
-            for view in &views {
-                operands.push((view.shape(), view.like(like).ok_or("its inputs are of different types")?));
+        match args.dtype(0)? {
+            DType::F32 => evaluate::<f32>(&equation, &views, &limits),
+            DType::F64 => evaluate::<f64>(&equation, &views, &limits),
+            // Sums and products wrap, so those in 64 bits serve every type of integers.
+            dtype => {
+                budget::ask(views.iter().map(TensorView::len).sum())?;
+                let wide = views.iter().map(|view| convert(view.to_tensor(), DType::I64));
+                let wide = wide.collect::<Result<Vec<_>, _>>()?;
+                let views: Vec<_> = wide.iter().map(Tensor::view).collect();
+                convert(evaluate::<i64>(&equation, &views, &limits)?, dtype)
             }
-            let (shape, data) = summed(&equation, &operands, &limits)?;
-            (shape, Element::data(data))
-        }, other => return Err(format!("it does not compute with {}", other.dtype())));
-        Ok(Tensor { shape, data })
+        }
     }))
+}
+
+fn evaluate<T: Number + Element>(
+    equation: &Equation,
+    views: &[TensorView<'_>],
+    limits: &Limits,
+) -> Result<Tensor, Reason> {
+    let mut operands = Vec::with_capacity(views.len());
+    for view in views {
+        operands.push((view.shape(), T::of(*view).ok_or("its inputs are of different types")?));
+    }
+    let (shape, data) = summed(equation, &operands, limits)?;
+    Ok(Tensor { shape, data: T::data(data) })
 }
 
 /// Numbers the labels of an equation, those of the result first. Returns the labels of each tensor, and the size of each label.

@@ -8,7 +8,8 @@ use super::{
             DType, Data, Limits, Tensor, TensorView, budget,
             graph::Type,
             plan::{Args, Kernel, Reason, Slot},
-            tensor::{Element, each_view},
+            tensor::Element,
+            width::each_width,
         },
         Refusal, Spec, axis,
         pick::{around, pick},
@@ -195,7 +196,7 @@ fn slice_bytes(view: TensorView<'_>, at: usize, place: usize) -> usize {
 /// What is at one place of a dimension, without that dimension.
 fn slice(view: TensorView<'_>, at: usize, place: usize) -> Tensor {
     let mut shape = view.shape().to_vec();
-    let data = each_view!(view, data => Element::data(pick(data, around(&shape, at), &[place])));
+    let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &[place])));
     shape.remove(at);
     Tensor { shape, data }
 }

@@ -1,11 +1,7 @@
 //! Operators that choose and join columns.
 
 use super::{
-    super::super::{
-        DType, Tensor,
-        plan::Kernel,
-        tensor::{Element, each_view},
-    },
+    super::super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
     super::broadcast::elements,
     Refusal, Spec, axis, cast, matrix, pick,
 };
@@ -34,7 +30,7 @@ pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal
         let around = (shape[..last].iter().product(), size, 1);
         shape[last] = places.len();
         elements(&shape, limit)?;
-        let data = each_view!(view, data => Element::data(pick(data, around, &places)));
+        let data = each_width!(view, data => Element::data(pick(data, around, &places)));
         if shape.len() == 1 {
             shape.insert(0, 1);
         }

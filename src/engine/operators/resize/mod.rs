@@ -9,7 +9,8 @@ use super::{
     super::{
         DType, Data, Limits, Tensor, TensorView,
         plan::{Args, Kernel, Reason},
-        tensor::{Element, each_view},
+        tensor::Element,
+        width::each_width,
     },
     Refusal, Spec,
     broadcast::bounded,
@@ -171,7 +172,7 @@ impl Resize {
                 let outside =
                     of_f64(vec![self.outside.into()], view.dtype()).unwrap_or(Data::Str(Vec::new()));
                 let outside = Tensor { shape: vec![outside.len()], data: outside };
-                each_view!(view, data => {
+                each_width!(view, data => {
                     let fill = fill(&outside, data);
                     Element::data(pick_along(data, (old, &shape), resized, source, &fill))
                 })
@@ -193,5 +194,5 @@ impl Resize {
 
 /// What is given where a coordinate lies outside, as an element like those.
 fn fill<T: Element>(outside: &Tensor, like: &[T]) -> T {
-    outside.view().like(like).and_then(|fill| fill.first().cloned()).unwrap_or_default()
+    outside.view().unsigned().like(like).and_then(|fill| fill.first().cloned()).unwrap_or_default()
 }
