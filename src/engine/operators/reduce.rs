@@ -245,7 +245,8 @@ impl Layout {
                 let value = number.bits();
                 match op {
                     Fold::Sum | Fold::Mean | Fold::LogSum => state = state.wrapping_add(value),
-                    Fold::L1 => state = state.wrapping_add(value.wrapping_abs()),
+                    Fold::L1 if *number < T::of_f64(0.0) => state = state.wrapping_sub(value),
+                    Fold::L1 => state = state.wrapping_add(value),
                     Fold::L2 | Fold::SumSquare => state = state.wrapping_add(value.wrapping_mul(value)),
                     Fold::Prod => state = state.wrapping_mul(value),
                     Fold::LogSumExp => exponents += number.to_f64().exp(),
