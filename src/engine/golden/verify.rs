@@ -29,6 +29,8 @@ pub enum Verdict {
 pub struct Case {
     /// Path of its folder.
     pub name: String,
+    /// The backend that ran it; `None` if it was not loaded.
+    pub backend: Option<String>,
     /// How it did.
     pub verdict: Verdict,
     /// The largest difference between floats, in any sample.
@@ -37,6 +39,19 @@ pub struct Case {
     pub unsupported: Vec<String>,
     /// Why it is not ok; empty if it is.
     pub message: String,
+}
+
+impl Case {
+    fn failed(name: String, message: String) -> Case {
+        Case {
+            name,
+            backend: None,
+            verdict: Verdict::Error,
+            max_abs_err: 0.0,
+            unsupported: Vec::new(),
+            message,
+        }
+    }
 }
 
 /// All cases and how many there are of each verdict.
@@ -78,6 +93,16 @@ const DEPTH: usize = 16;
 pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) -> types::Result<Report> {
     // Without it every model would fail for the same reason.
     options.backend.unwrap_or_default().ready()?;
+    verify_dirs_with(dirs, tolerance, &|_| Ok(*options))
+}
+
+/// Like [`verify_dirs`], with the options that `options_for` returns for the path of each model file. An error of it fails that
+/// model alone.
+pub fn verify_dirs_with(
+    dirs: &[PathBuf],
+    tolerance: Tolerance,
+    options_for: &dyn Fn(&Path) -> types::Result<Options>,
+) -> types::Result<Report> {
     let mut report = Report::default();
     for dir in dirs {
         let mut found = Vec::new();
@@ -94,7 +119,10 @@ pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) ->
                 Ok(path) => path.display().to_string(),
                 Err(_) => case.display().to_string(),
             };
-            report.add(verify_case(name, &case, file, tolerance, options));
+            report.add(match options_for(&case.join(file)) {
+                Ok(options) => verify_case(name, &case, file, tolerance, &options),
+                Err(error) => Case::failed(name, error.to_string()),
+            });
         }
     }
     Ok(report)
@@ -123,13 +151,7 @@ fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) ->
 }
 
 fn verify_case(name: String, dir: &Path, file: &str, tolerance: Tolerance, options: &Options) -> Case {
-    let mut case = Case {
-        name,
-        verdict: Verdict::Error,
-        max_abs_err: 0.0,
-        unsupported: Vec::new(),
-        message: String::new(),
-    };
+    let mut case = Case::failed(name, String::new());
     let loaded = read_file(&dir.join(file), options.limits.bytes).and_then(|bytes| {
         match Model::load(&bytes, Format::of(file.as_ref()), options) {
             Ok(model) => Ok(Some(model)),
@@ -144,7 +166,10 @@ fn verify_case(name: String, dir: &Path, file: &str, tolerance: Tolerance, optio
     });
     let judged = match loaded {
         Ok(None) => return case,
-        Ok(Some(model)) => judge(&model, dir, tolerance, options),
+        Ok(Some(model)) => {
+            case.backend = Some(model.backend().to_string());
+            judge(&model, dir, tolerance, options)
+        }
         Err(error) => Err(error),
     };
     match judged {
