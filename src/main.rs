@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use embergrid_cli::Cli;
-use tikv_jemallocator::Jemalloc;
 
 // Under many writers the system's allocator takes a sixth of the throughput, and more memory the longer rows are overwritten.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     share_one_arena();
