@@ -219,5 +219,5 @@ fn columns_that_are_picked_again_and_again_are_counted_before_they_are_copied() 
     let mut graph = graph(vec![node("Expand", &["x", "column"], "wide"), pick]);
     graph.initializer = vec![ints("column", &[1000, 1]), ints("places", &[0; 1000])];
     let few = Limits { elements: 100_000, ..Limits::default() };
-    refused_for("the number of elements of its result is 1000000", graph, few);
+    refused_for("the number of elements of the output is 1000000", graph, few);
 }

@@ -79,7 +79,7 @@ fn terabytes_are_refused_by_their_claim() {
         ..TensorProto::default()
     });
     let text = "invalid model: node `make_z` (ai.onnx:ConstantOfShape): \
-                the number of elements of its result is 1099511627776, over the limit of 268435456";
+                the number of elements of the output is 1099511627776, over the limit of 268435456";
     assert_eq!(refused(computed).to_string(), text);
 }
 
@@ -123,7 +123,7 @@ fn every_unsupported_operator_is_named() {
         panic!("it is unsupported")
     };
     assert_eq!(operators, ["ai.onnx:Cast", "ai.onnx:Frobnicate", "com.example:Nonsense"]);
-    assert_eq!(reasons[0], "ai.onnx:Cast: to bfloat16");
+    assert_eq!(reasons[0], "ai.onnx:Cast: target type bfloat16");
 }
 
 #[test]
@@ -140,7 +140,8 @@ fn versions_that_are_not_known_are_refused() {
 fn mistyped_models_are_refused_at_load() {
     let mut graph = graph(vec![node("Add", &["x", "n"], "y")]);
     graph.input.push(port("n", element::INT64));
-    let text = "invalid model: node `make_y` (ai.onnx:Add): its inputs are of different types, f32 and i64";
+    let text =
+        "invalid model: node `make_y` (ai.onnx:Add): expected inputs of the same type, got f32 and i64";
     assert_eq!(refused(graph).to_string(), text);
 }
 

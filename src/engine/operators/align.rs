@@ -17,7 +17,11 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Some(missing) => shape.extend(std::iter::repeat_n(1, missing)),
             // One element fits anything.
             None if data.len() == 1 => shape.clear(),
-            None => return Err(format!("shape {shape:?} does not fit {rank} dimensions from {at} on")),
+            None => {
+                return Err(format!(
+                    "cannot broadcast shape {shape:?} to a tensor of rank {rank} at `axis` {at}"
+                ));
+            }
         }
         Ok(Tensor { shape, data })
     }))

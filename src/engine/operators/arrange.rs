@@ -25,7 +25,7 @@ pub(super) fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
         return Err(Refusal::unsupported("training mode"));
     }
     if spec.version() < 12 && spec.gives(1) {
-        return Err(Refusal::unsupported("the mask of versions before 12"));
+        return Err(Refusal::unsupported("output `mask` before opset 12"));
     }
     Ok(vec![spec.dtype(0)?, DType::Bool])
 }
@@ -65,7 +65,7 @@ pub(super) fn reshape(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (shape, tensor) = (new_shape(args)?, args.take(0)?);
         if shape.iter().product::<usize>() != tensor.data.len() {
-            return Err(format!("shape {:?} does not become {shape:?}", tensor.shape));
+            return Err(format!("cannot reshape {:?} to {shape:?}", tensor.shape));
         }
         Ok(Tensor { shape, data: tensor.data })
     }))
@@ -94,10 +94,12 @@ fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>,
                 open = Some(at);
                 1
             }
-            0 if !zero_stays => {
-                *old.get(at).ok_or_else(|| format!("shape {old:?} has no dimension {at} to copy"))?
-            }
-            size => usize::try_from(size).map_err(|_| format!("size {size} is negative"))?,
+            0 if !zero_stays => *old.get(at).ok_or_else(|| {
+                format!("`shape` has 0 at index {at}, but input shape {old:?} has no such axis to copy")
+            })?,
+            size => usize::try_from(size).map_err(|_| {
+                format!("expected non-negative sizes and at most one -1 in `shape`, got {asked:?}")
+            })?,
         });
     }
     if let Some(open) = open {
@@ -105,7 +107,7 @@ fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>,
             shape.iter().try_fold(1_usize, |product, &size| product.checked_mul(size)).unwrap_or(0);
         let count: usize = old.iter().product();
         if rest == 0 || !count.is_multiple_of(rest) {
-            return Err(format!("shape {old:?} does not become {asked:?}"));
+            return Err(format!("cannot reshape {old:?} to {asked:?}"));
         }
         shape[open] = count / rest;
     }
@@ -119,7 +121,8 @@ fn flatten(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
         let rank = old.len() as i64;
         let at = if at < 0 { at + rank } else { at };
         let at = usize::try_from(at).ok().filter(|&at| at <= old.len());
-        let (rows, columns) = old.split_at(at.ok_or_else(|| format!("shape {old:?} has no such axis"))?);
+        let (rows, columns) =
+            old.split_at(at.ok_or_else(|| format!("`axis` is out of range for shape {old:?}"))?);
         Ok(vec![rows.iter().product(), columns.iter().product()])
     }))
 }
@@ -145,7 +148,9 @@ fn squeeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
                 gone.dedup();
                 for at in gone {
                     if shape[at] != 1 {
-                        return Err(format!("dimension {at} of shape {shape:?} is not 1"));
+                        return Err(format!(
+                            "cannot squeeze axis {at} of shape {shape:?}: its size is not 1"
+                        ));
                     }
                     shape.remove(at);
                 }
@@ -160,16 +165,16 @@ fn unsqueeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     let most = spec.limits().rank;
     Ok(Box::new(move |args| {
         let mut shape = args.shape(0)?.to_vec();
-        let axes = axes(args, listed.as_deref())?.ok_or("its axes are missing")?;
+        let axes = axes(args, listed.as_deref())?.ok_or("`axes` is missing")?;
         let rank = shape.len() + axes.len();
         if rank > most {
-            return Err(format!("a tensor of {rank} dimensions is over the limit of {most}"));
+            return Err(format!("the rank of the output is {rank}, over the limit of {most}"));
         }
         let mut new = axes.iter().map(|&at| axis(at, rank)).collect::<Result<Vec<_>, _>>()?;
         new.sort_unstable();
         for at in new {
             if at > shape.len() {
-                return Err(format!("axes {axes:?} do not fit"));
+                return Err(format!("expected distinct `axes`, got {axes:?}"));
             }
             shape.insert(at, 1);
         }
@@ -203,7 +208,7 @@ mod tests {
     fn a_reshape_copies_zero_and_fills_minus_one() {
         assert_eq!(resolve(&[2, 3, 4], &[0, -1], false).unwrap(), [2, 12]);
         assert_eq!(resolve(&[0, 4], &[0, 4], true).unwrap(), [0, 4]);
-        assert_eq!(resolve(&[2, 3], &[4, -1], false).unwrap_err(), "shape [2, 3] does not become [4, -1]");
+        assert_eq!(resolve(&[2, 3], &[4, -1], false).unwrap_err(), "cannot reshape [2, 3] to [4, -1]");
         assert!(resolve(&[2], &[0, 0], false).is_err());
         assert!(resolve(&[2], &[-2], false).is_err());
     }

@@ -47,7 +47,9 @@ fn shared_type(spec: &Spec<'_>) -> Result<DType, Refusal> {
     for input in 1..spec.inputs() {
         let other = spec.dtype(input)?;
         if other != dtype {
-            return Err(Refusal::invalid(format!("its inputs are of different types, {dtype} and {other}")));
+            return Err(Refusal::invalid(format!(
+                "expected inputs of the same type, got {dtype} and {other}"
+            )));
         }
     }
     Ok(dtype)
@@ -56,7 +58,7 @@ fn shared_type(spec: &Spec<'_>) -> Result<DType, Refusal> {
 pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match shared_type(spec)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected numeric inputs, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -65,7 +67,7 @@ pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn pow_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         if let dtype @ (DType::F16 | DType::Bool | DType::Str) = spec.dtype(input)? {
-            return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+            return Err(Refusal::invalid(format!("expected numeric inputs, got {dtype}")));
         }
     }
     Ok(vec![spec.dtype(0)?])
@@ -79,7 +81,7 @@ pub(super) fn comparison_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match shared_type(spec)? {
         DType::Bool => Ok(vec![DType::Bool]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected bool inputs, got {dtype}"))),
     }
 }
 
@@ -87,7 +89,7 @@ pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 macro_rules! numbers {
     ($left:expr, $right:expr, |$a:ident, $b:ident| $body:expr) => {{
         let (left, right) = ($left, $right);
-        let differ = || format!("it does not compute with {} and {}", left.dtype(), right.dtype());
+        let differ = || format!("expected numeric inputs of the same type, got {} and {}", left.dtype(), right.dtype());
         each_number!(left, a => {
             let b = right.like(a).ok_or_else(differ)?;
             let ($a, $b) = ((left.shape(), a), (right.shape(), b));
@@ -239,7 +241,7 @@ pub(super) fn comparison(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = broadcast(left.shape(), right.shape())?;
         elements(&shape, limit)?;
         let data = each_view!(left, a => {
-            let b = right.like(a).ok_or_else(|| format!("it does not compare {} with {}", left.dtype(), right.dtype()))?;
+            let b = right.like(a).ok_or_else(|| format!("cannot compare {} with {}", left.dtype(), right.dtype()))?;
             compare((left.shape(), a), (right.shape(), b), &shape, op)
         });
         Ok(Tensor::new(shape.to_vec(), Data::Bool(data)))
@@ -267,7 +269,7 @@ pub(super) fn logic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (TensorView::Bool { shape: x, data: a }, TensorView::Bool { shape: y, data: b }) =
             (args.view(0)?, args.view(1)?)
         else {
-            return Err("its inputs are not bool".to_owned());
+            return Err("expected bool inputs".to_owned());
         };
         let shape = broadcast(x, y)?;
         elements(&shape, limit)?;

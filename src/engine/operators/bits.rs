@@ -21,14 +21,14 @@ enum Bitwise {
 fn integer(spec: &Spec<'_>, input: usize) -> Result<DType, Refusal> {
     match spec.dtype(input)? {
         dtype if dtype.is_integer() => Ok(dtype),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected an integer input, got {dtype}"))),
     }
 }
 
 pub(super) fn pair_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (left, right) = (integer(spec, 0)?, integer(spec, 1)?);
     if left != right {
-        return Err(Refusal::invalid(format!("its inputs are of different types, {left} and {right}")));
+        return Err(Refusal::invalid(format!("expected inputs of the same type, got {left} and {right}")));
     }
     Ok(vec![left])
 }
@@ -98,7 +98,9 @@ pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         ("BitwiseXor", _) => Bitwise::Xor,
         (_, "LEFT") => Bitwise::Left,
         (_, "RIGHT") => Bitwise::Right,
-        (_, other) => return Err(Refusal::invalid(format!("it does not shift to `{other}`"))),
+        (_, other) => {
+            return Err(Refusal::invalid(format!("expected `direction` to be LEFT or RIGHT, got `{other}`")));
+        }
     };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -111,7 +113,7 @@ pub(super) fn pair(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                     $((TensorView::$kind { shape: x, data: a }, TensorView::$kind { shape: y, data: b }) => {
                         Data::$kind(zip((x, a), (y, b), &shape, op.function()))
                     })*
-                    _ => return Err("its inputs are not integers of one type".to_owned()),
+                    _ => return Err("expected integer inputs of the same type".to_owned()),
                 }
             };
         }
@@ -127,7 +129,7 @@ pub(super) fn not(_: &Spec<'_>) -> Result<Kernel, Refusal> {
             ($($kind:ident),*) => {
                 match &mut tensor.data {
                     $(Data::$kind(data) => data.iter_mut().for_each(|value| *value = Bits::not(*value)),)*
-                    other => return Err(format!("it does not compute with {}", other.dtype())),
+                    other => return Err(format!("expected an integer input, got {}", other.dtype())),
                 }
             };
         }
@@ -140,14 +142,16 @@ pub(super) fn bit_cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let from = spec.dtype(0)?;
     let to = target(spec)?;
     if from == DType::Str || to == DType::Str || from.size() != to.size() {
-        return Err(Refusal::invalid(format!("the bits of {from} are not those of {to}")));
+        return Err(Refusal::invalid(format!(
+            "expected non-string types of the same width, got {from} and {to}"
+        )));
     }
     Ok(vec![to])
 }
 
 fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let to = i32::try_from(spec.int("to", 0)?).unwrap_or(0);
-    onnx::dtype(to).ok_or_else(|| Refusal::unsupported(format!("to {}", onnx::element_name(to))))
+    onnx::dtype(to).ok_or_else(|| Refusal::unsupported(format!("target type {}", onnx::element_name(to))))
 }
 
 pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -159,7 +163,7 @@ pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Ok(tensor);
         }
         let data = onnx::raw(&bytes(&tensor.data)?, to);
-        let data = data.ok_or_else(|| format!("the bits of {} are not those of {to}", tensor.dtype()))?;
+        let data = data.ok_or_else(|| format!("cannot reinterpret {} as {to}", tensor.dtype()))?;
         Ok(Tensor { shape: tensor.shape, data })
     }))
 }
@@ -171,7 +175,7 @@ fn bytes(data: &Data) -> Result<Vec<u8>, Reason> {
             match data {
                 $(Data::$kind(data) => data.iter().flat_map(|value| value.to_le_bytes()).collect(),)*
                 Data::Bool(data) => data.iter().map(|&value| u8::from(value)).collect(),
-                Data::Str(_) => return Err("strings have no bits".to_owned()),
+                Data::Str(_) => return Err("cannot reinterpret the bits of strings".to_owned()),
             }
         };
     }

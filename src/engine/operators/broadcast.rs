@@ -15,7 +15,7 @@ pub(crate) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason>
     let dim = |axis| match (size(left, axis), size(right, axis)) {
         (left, right) if left == right => Ok(left),
         (1, size) | (size, 1) => Ok(size),
-        _ => Err(format!("shapes {left:?} and {right:?} do not fit each other")),
+        _ => Err(format!("cannot broadcast shapes {left:?} and {right:?}")),
     };
     (0..rank).map(dim).collect()
 }
@@ -31,7 +31,7 @@ pub(super) fn elements(shape: &[usize], limit: usize) -> Result<usize, Reason> {
 /// another is of size zero: loops over some of them end, and products of their sizes do not overflow.
 pub(super) fn limited(shape: &[usize], limit: usize) -> Result<usize, Reason> {
     let count = shape.iter().try_fold(1_usize, |count, &size| count.checked_mul(size.max(1)));
-    Error::limit("the number of elements of its result", count.unwrap_or(usize::MAX), limit)
+    Error::limit("the number of elements of the output", count.unwrap_or(usize::MAX), limit)
         .map_err(|error| error.to_string())?;
     Ok(shape.iter().product())
 }
@@ -44,8 +44,7 @@ pub(super) fn bounded(shape: &[usize], limits: &Limits) -> Result<usize, Reason>
 
 /// Refuses a computed shape of too many dimensions.
 pub(super) fn rank(shape: &[usize], limits: &Limits) -> Result<(), Reason> {
-    Error::limit("the number of dimensions of its result", shape.len(), limits.rank)
-        .map_err(|error| error.to_string())
+    Error::limit("the rank of the output", shape.len(), limits.rank).map_err(|error| error.to_string())
 }
 
 /// How far to step in a tensor of `shape` for a step along each axis of `wide`: 0 where it is stretched.
@@ -204,7 +203,7 @@ mod tests {
     fn shapes_stretch_where_one_is_of_size_one() {
         assert_eq!(broadcast(&[2, 1], &[3]).unwrap().as_slice(), [2, 3]);
         assert_eq!(broadcast(&[], &[0, 4]).unwrap().as_slice(), [0, 4]);
-        assert_eq!(broadcast(&[2], &[3]).unwrap_err(), "shapes [2] and [3] do not fit each other");
+        assert_eq!(broadcast(&[2], &[3]).unwrap_err(), "cannot broadcast shapes [2] and [3]");
     }
 
     #[test]

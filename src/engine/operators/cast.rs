@@ -16,13 +16,14 @@ use super::{
 
 fn possible(from: DType, to: DType) -> Result<Vec<DType>, Refusal> {
     let text = matches!((from, to), (DType::F32 | DType::F64 | DType::F16 | DType::Bool, DType::Str));
-    if text { Err(Refusal::unsupported(format!("{from} to str"))) } else { Ok(vec![to]) }
+    if text { Err(Refusal::unsupported(format!("casting {from} to str"))) } else { Ok(vec![to]) }
 }
 
 pub(super) fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let to = spec.int("to", 0)?;
     let element = i32::try_from(to).unwrap_or(0);
-    onnx::dtype(element).ok_or_else(|| Refusal::unsupported(format!("to {}", onnx::element_name(element))))
+    onnx::dtype(element)
+        .ok_or_else(|| Refusal::unsupported(format!("target type {}", onnx::element_name(element))))
 }
 
 pub(super) fn cast_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -88,7 +89,7 @@ pub(super) fn convert(tensor: Tensor, to: DType) -> Result<Tensor, Reason> {
     };
     match data {
         Some(data) => Ok(Tensor { shape: tensor.shape, data }),
-        None => Err(format!("{from} does not convert to {to}")),
+        None => Err(format!("cannot cast {from} to {to}")),
     }
 }
 
@@ -145,7 +146,9 @@ fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
 
 fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
     fn each<T: FromStr>(texts: &[String]) -> Result<Vec<T>, Reason> {
-        let parse = |text: &String| text.trim().parse().map_err(|_| format!("`{text}` is no number"));
+        let parse = |text: &String| {
+            text.trim().parse().map_err(|_| format!("cannot parse `{text}` as a number of the target type"))
+        };
         texts.iter().map(parse).collect()
     }
     Ok(Some(match to {
@@ -169,7 +172,7 @@ pub(crate) fn to_f64(view: TensorView<'_>) -> Result<Vec<f64>, Reason> {
     Ok(each_number!(view, data => each(data), other => match other {
         TensorView::F16 { data, .. } => each(&widened(data)),
         TensorView::Bool { data, .. } => data.iter().map(|&value| f64::from(u8::from(value))).collect(),
-        other => return Err(format!("it does not compute with {}", other.dtype())),
+        other => return Err(format!("expected a numeric or bool input, got {}", other.dtype())),
     }))
 }
 
@@ -178,7 +181,7 @@ pub(super) fn to_f32(view: TensorView<'_>) -> Result<Vec<f32>, Reason> {
     Ok(each_number!(view, data => each(data), other => match other {
         TensorView::F16 { data, .. } => widened(data),
         TensorView::Bool { data, .. } => data.iter().map(|&value| f32::from(u8::from(value))).collect(),
-        other => return Err(format!("it does not compute with {}", other.dtype())),
+        other => return Err(format!("expected a numeric or bool input, got {}", other.dtype())),
     }))
 }
 
@@ -187,7 +190,7 @@ pub(crate) fn of_f64(values: Vec<f64>, to: DType) -> Result<Data, Reason> {
     if to == DType::F64 {
         return Ok(Data::F64(values));
     }
-    floats(&values, to).ok_or_else(|| format!("numbers do not convert to {to}"))
+    floats(&values, to).ok_or_else(|| format!("cannot cast f64 to {to}"))
 }
 
 #[cfg(test)]
@@ -209,6 +212,9 @@ mod tests {
     #[test]
     fn text_that_is_no_number_is_named() {
         let texts = Tensor::new([2], Data::Str(vec!["1.5".into(), "x".into()]));
-        assert_eq!(convert(texts, DType::F32).unwrap_err(), "`x` is no number");
+        assert_eq!(
+            convert(texts, DType::F32).unwrap_err(),
+            "cannot parse `x` as a number of the target type"
+        );
     }
 }

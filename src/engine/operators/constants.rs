@@ -30,7 +30,7 @@ pub(crate) fn held(spec: &Spec<'_>) -> Result<Arc<Tensor>, Refusal> {
     } else if spec.has_attribute("value_string") {
         Tensor::new([], Data::Str(vec![spec.text("value_string", "")?.to_owned()]))
     } else {
-        return Err(Refusal::unsupported("a constant of a kind that the engine does not have"));
+        return Err(Refusal::unsupported("a value that is not a dense tensor, a scalar or a list"));
     };
     Ok(Arc::new(tensor))
 }
@@ -48,7 +48,9 @@ pub(super) fn filler(spec: &Spec<'_>) -> Result<Tensor, Refusal> {
     match spec.tensor("value")? {
         None => Ok(Tensor::f32([1], vec![0.0])),
         Some(tensor) if tensor.data.len() == 1 => Ok((**tensor).clone()),
-        Some(_) => Err(Refusal::invalid("its `value` has not one element")),
+        Some(tensor) => {
+            Err(Refusal::invalid(format!("expected one element in `value`, got {}", tensor.data.len())))
+        }
     }
 }
 
@@ -74,7 +76,9 @@ pub(super) fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
     match spec.dtype(0)? {
         dtype @ (DType::F32 | DType::F64 | DType::I64 | DType::I32 | DType::I16) => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not count in {dtype}"))),
+        dtype => {
+            Err(Refusal::invalid(format!("expected `start` to be a float, i64, i32 or i16, got {dtype}")))
+        }
     }
 }
 
@@ -90,7 +94,7 @@ pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                     TensorView::$kind { data: [step], .. },
                 ) = (start, end, step)
                 else {
-                    return Err("its inputs are not three numbers of one type".to_owned());
+                    return Err("expected `start`, `limit` and `delta` to be scalars of one type".to_owned());
                 };
                 let count = steps(*start as f64, *end as f64, *step as f64, limit)?;
                 let data: Vec<$type> = (0..count).map(|index| *start + index as $type * *step).collect();
@@ -110,7 +114,9 @@ pub(super) fn range(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 fn steps(start: f64, end: f64, step: f64, limit: usize) -> Result<usize, Reason> {
     let count = ((end - start) / step).ceil().max(0.0);
     if !count.is_finite() {
-        return Err(format!("no steps of {step} lead from {start} to {end}"));
+        return Err(format!(
+            "the range from `start` {start} to `limit` {end} with `delta` {step} is not finite"
+        ));
     }
     elements(&[count as usize], limit)
 }

@@ -14,7 +14,7 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -28,7 +28,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     };
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
-        let [at] = ints(args.view(1)?)?[..] else { return Err("its axis is not one number".to_owned()) };
+        let [at] = ints(args.view(1)?)?[..] else { return Err("expected a scalar `axis`".to_owned()) };
         let layout = around(view.shape(), axis(at, view.shape().len())?);
         let data = each_number!(view, data => Element::data(running.over(data, layout)), other => {
             return Err(refused(other.dtype()));
@@ -38,7 +38,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 fn refused(dtype: DType) -> Reason {
-    format!("it does not compute with {dtype}")
+    format!("expected a numeric input, got {dtype}")
 }
 
 #[derive(Clone, Copy, Debug)]

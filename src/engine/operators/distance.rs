@@ -10,7 +10,9 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?) {
         (left, right) if left == right && left.is_float() => Ok(vec![left]),
-        (left, right) => Err(Refusal::invalid(format!("it does not measure between {left} and {right}"))),
+        (left, right) => Err(Refusal::invalid(format!(
+            "expected `A` and `B` to have the same floating-point type, got {left} and {right}"
+        ))),
     }
 }
 
@@ -25,13 +27,13 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (left, right) = (args.view(0)?, args.view(1)?);
         let (&[rows, columns], &[others, width]) = (left.shape(), right.shape()) else {
             return Err(format!(
-                "shapes {:?} and {:?} are not those of matrices",
+                "expected `A` and `B` of rank 2, got shapes {:?} and {:?}",
                 left.shape(),
                 right.shape()
             ));
         };
         if columns != width {
-            return Err(format!("rows of {columns} and of {width} columns have no distance"));
+            return Err(format!("expected equally many columns in `A` and `B`, got {columns} and {width}"));
         }
         budget::products(elements(&[rows, others], limit)?, columns)?;
         let data = match (left, right) {
@@ -41,7 +43,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             (TensorView::F64 { data: left, .. }, TensorView::F64 { data: right, .. }) => {
                 Data::F64(distances(left, right, [rows, others, columns], root))
             }
-            _ => return Err("its inputs are of different types".to_owned()),
+            _ => return Err("expected `A` and `B` to have the same floating-point type".to_owned()),
         };
         Ok(Tensor { shape: vec![rows, others], data })
     }))

@@ -25,7 +25,7 @@ macro_rules! floats {
             fn owned(data: Data) -> Result<Vec<$float>, Reason> {
                 match data {
                     Data::$kind(data) => Ok(data),
-                    other => Err(format!("it does not compute with {}", other.dtype())),
+                    other => Err(format!("expected an input of type {}, got {}", stringify!($float), other.dtype())),
                 }
             }
         }
@@ -54,7 +54,7 @@ macro_rules! each_float {
                 type $float = f64;
                 $body
             }
-            other => Err(format!("it does not compute with {other}")),
+            other => Err(format!("expected a floating-point input, got {other}")),
         }
     };
 }
@@ -65,15 +65,17 @@ pub(super) use each_float;
 pub(super) fn shared_float(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+        return Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}")));
     }
     if spec.mixes_halves() {
-        return Err(Refusal::invalid("its inputs are of different types, among them f16"));
+        return Err(Refusal::invalid("expected inputs of the same type, got f16 and a wider float"));
     }
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         let other = spec.dtype(input)?;
         if other != dtype {
-            return Err(Refusal::invalid(format!("its inputs are of different types, {dtype} and {other}")));
+            return Err(Refusal::invalid(format!(
+                "expected inputs of the same type, got {dtype} and {other}"
+            )));
         }
     }
     Ok(dtype)

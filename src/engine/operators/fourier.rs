@@ -18,11 +18,11 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
         DType::F32 if spec.flag("inverse", false)? && !spec.flag("onesided", false)? => {
             // The conformance cases hold numpy's noise to a tolerance that is narrower than it.
             Err(Refusal::unsupported(
-                "the inverse in 32 bits, of which each library makes zeros with noise of its own",
+                "the two-sided `inverse` in f32, whose rounding errors near zero differ between libraries",
             ))
         }
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
@@ -31,7 +31,7 @@ fn length(args: &Args<'_, '_>, input: usize) -> Result<Option<usize>, Reason> {
     match args.has(input).then(|| args.view(input).and_then(ints)).transpose()?.as_deref() {
         None => Ok(None),
         Some([length]) if *length > 0 => Ok(usize::try_from(*length).ok()),
-        Some(other) => Err(format!("{other:?} is no length")),
+        Some(other) => Err(format!("expected input {input} to be a positive scalar, got {other:?}")),
     }
 }
 
@@ -55,12 +55,14 @@ pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             (None, false) => -2,
             (None, true) => match ints(args.view(2)?)?[..] {
                 [at] => at,
-                _ => return Err("its axis is not one number".to_owned()),
+                _ => return Err("expected a scalar `axis`".to_owned()),
             },
         };
         let at = axis(at, view.shape().len())?;
         if at + 1 == view.shape().len() {
-            return Err("its axis is that of the parts of complex numbers".to_owned());
+            return Err(
+                "`axis` must not be the last axis, which holds the real and imaginary parts".to_owned()
+            );
         }
         let size = view.shape()[at];
         let whole = if sides.inverse && sides.one { size.saturating_sub(1).saturating_mul(2) } else { size };
@@ -77,7 +79,9 @@ fn complex(view: TensorView<'_>) -> Result<Vec<Complex>, Reason> {
         Some(2) => {
             Ok(data.as_chunks().0.iter().map(|&[real, imaginary]| Complex::new(real, imaginary)).collect())
         }
-        _ => Err(format!("shape {:?} is not that of complex numbers", view.shape())),
+        _ => {
+            Err(format!("expected a last axis of size 1 (real) or 2 (complex), got shape {:?}", view.shape()))
+        }
     }
 }
 
@@ -95,14 +99,14 @@ fn transformed(
     let Sides { inverse, one } = sides;
     if one && inverse != (parts == Some(2)) {
         let given = if inverse { "complex" } else { "real" };
-        return Err(format!("one side of a transform is that of {given} numbers"));
+        return Err(format!("`onesided` requires a {given} input"));
     }
     let kept = if one && !inverse { length / 2 + 1 } else { length };
     let real = one && inverse;
     shape[at] = kept;
     shape.push(if real { 1 } else { 2 });
     if length == 0 {
-        return Err("a transform of nothing".to_owned());
+        return Err("expected a positive `dft_length`, got 0".to_owned());
     }
     // The transform works on all of its length, also where less is kept.
     elements(&[before, length, after, 2], limit)?;
@@ -149,20 +153,22 @@ fn mirror(line: &mut [Complex]) {
 pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let one = spec.flag("onesided", true)?;
     if spec.has(2) && spec.dtype(2)? != spec.dtype(0)? {
-        return Err(Refusal::invalid("its window is not of the signal's type"));
+        return Err(Refusal::invalid("expected `window` to have the type of `signal`"));
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let &[batch, size, parts] = view.shape() else {
-            return Err(format!("shape {:?} is not that of a batch of signals", view.shape()));
+            return Err(format!("expected `signal` of rank 3, got shape {:?}", view.shape()));
         };
-        let step = length(args, 1)?.ok_or("its step is missing")?;
+        let step = length(args, 1)?.ok_or("`frame_step` is missing")?;
         let window = if args.has(2) { Some(to_f64(args.view(2)?)?) } else { None };
         let whole = window.as_ref().map_or(size, Vec::len);
         let frame = length(args, 3)?.unwrap_or(whole);
         if frame == 0 || frame > size || window.as_ref().is_some_and(|window| window.len() != frame) {
-            return Err(format!("frames of {frame} do not fit a signal of {size} and a window of {whole}"));
+            return Err(format!(
+                "expected a `frame_length` from 1 to {size} that matches `window` ({whole}), got {frame}"
+            ));
         }
         let frames = (size - frame) / step + 1;
         elements(&[batch, frames, frame, 2], limit)?;

@@ -16,7 +16,7 @@ pub(super) fn swiglu(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (gate, shape) = (args.shape(0)?, args.shape(1)?);
         if gate != shape {
-            return Err(format!("a gate of shape {gate:?} does not fit {shape:?}"));
+            return Err(format!("expected inputs of the same shape, got {gate:?} and {shape:?}"));
         }
         each_float!(args.dtype(0)?, F => {
             Ok(Tensor { data: F::data(gated::<F>(args, alpha)?), shape: shape.to_vec() })

@@ -10,7 +10,7 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         match view {
             TensorView::F32 { data, .. } => Ok(Tensor::f32(shape, marked(data, layout))),
             TensorView::F64 { data, .. } => Ok(Tensor::new(shape, Data::F64(marked(data, layout)))),
-            other => Err(format!("it does not compute with {}", other.dtype())),
+            other => Err(format!("expected a floating-point input, got {}", other.dtype())),
         }
     }))
 }

@@ -18,7 +18,7 @@ pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let TensorView::Bool { data: marks, .. } = args.view(1)? else {
-            return Err("its condition is not bool".to_owned());
+            return Err("expected a bool `condition`".to_owned());
         };
         // Without an axis the tensor is taken as flat.
         let (mut shape, at) = match at {
@@ -28,7 +28,7 @@ pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let layout = around(&shape, at);
         let places: Vec<usize> = (0..marks.len()).filter(|&place| marks[place]).collect();
         if let Some(place) = places.last().filter(|&&place| place >= layout.1) {
-            return Err(format!("place {place} is outside of {}", layout.1));
+            return Err(format!("`condition` selects index {place} of an axis of size {}", layout.1));
         }
         shape[at] = places.len();
         Ok(Tensor { shape, data: each_width!(view, data => Element::data(pick(data, layout, &places))) })
@@ -37,7 +37,7 @@ pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 pub(super) fn non_zero_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
-        dtype @ (DType::F16 | DType::Str) => Err(Refusal::unsupported(format!("zeros of {dtype}"))),
+        dtype @ (DType::F16 | DType::Str) => Err(Refusal::unsupported(format!("input type {dtype}"))),
         _ => Ok(vec![DType::I64]),
     }
 }
@@ -48,7 +48,7 @@ pub(super) fn non_zero(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let found: Vec<usize> = each_number!(view, data => filled(data), other => match other {
             TensorView::Bool { data, .. } => filled(data),
-            other => return Err(format!("it does not compute with {}", other.dtype())),
+            other => return Err(format!("expected a numeric or bool input, got {}", other.dtype())),
         });
         let shape = [view.shape().len(), found.len()];
         elements(&shape, limit)?;
@@ -69,7 +69,7 @@ fn filled<T: Default + PartialEq>(data: &[T]) -> Vec<usize> {
 pub(super) fn one_hot_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         if let dtype @ (DType::Bool | DType::Str) = spec.dtype(input)? {
-            return Err(Refusal::invalid(format!("input {input} is {dtype}")));
+            return Err(Refusal::invalid(format!("expected numeric `indices` and `depth`, got {dtype}")));
         }
     }
     Ok(vec![spec.dtype(2)?])
@@ -81,8 +81,9 @@ pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let wraps = spec.version() >= 11;
     Ok(Kernel::host(move |args| {
         let (chosen, values) = (args.view(0)?, args.view(2)?);
-        let [depth] = whole(args.view(1)?)?[..] else { return Err("its depth is not one number".to_owned()) };
-        let size = usize::try_from(depth).map_err(|_| format!("a depth of {depth} is negative"))?;
+        let [depth] = whole(args.view(1)?)?[..] else { return Err("expected a scalar `depth`".to_owned()) };
+        let size =
+            usize::try_from(depth).map_err(|_| format!("expected a non-negative `depth`, got {depth}"))?;
         let mut shape = chosen.shape().to_vec();
         let at = axis(at, shape.len() + 1)?;
         shape.insert(at, size);
@@ -94,7 +95,7 @@ pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Some((number / after * size + index) * after + number % after)
         });
         let data = each_width!(values, values => {
-            let [off, on] = values else { return Err("its values are not two".to_owned()) };
+            let [off, on] = values else { return Err("expected two elements in `values`".to_owned()) };
             Element::data(marked(off, on, count, places))
         });
         Ok(Tensor { shape, data })

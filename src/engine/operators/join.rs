@@ -19,7 +19,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let Some((count, each)) = view.shape().split_first() else {
-            return Err("a scalar has no slices".to_owned());
+            return Err("expected an input of rank 1 or more, got a scalar".to_owned());
         };
         let at = axis(at, each.len() + usize::from(stays))?;
         // Which slice is the dimension before the one that they are joined along.

@@ -23,11 +23,14 @@ const MATRIX_WORK: usize = 256;
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
-        if spec.dtype(input)? != dtype {
-            return Err(Refusal::invalid("its inputs are of different types"));
+        let other = spec.dtype(input)?;
+        if other != dtype {
+            return Err(Refusal::invalid(format!(
+                "expected inputs of the same type, got {dtype} and {other}"
+            )));
         }
     }
-    if dtype.is_float() { Ok(vec![dtype]) } else { Err(Refusal::unsupported(format!("products of {dtype}"))) }
+    if dtype.is_float() { Ok(vec![dtype]) } else { Err(Refusal::unsupported(format!("input type {dtype}"))) }
 }
 
 /// The sizes of two tensors as numpy multiplies them: matrices, or vectors, or batches of matrices.
@@ -42,7 +45,7 @@ pub(super) struct Factors {
 
 impl Factors {
     pub(super) fn new(left: &[usize], right: &[usize]) -> Result<Factors, Reason> {
-        let misfit = || format!("shapes {left:?} and {right:?} have no product");
+        let misfit = || format!("cannot multiply shapes {left:?} and {right:?}");
         let (rows, inner) = match left {
             [] => return Err(misfit()),
             [inner] => (None, *inner),
@@ -143,7 +146,7 @@ impl Gemm {
         let count = elements(&shape, self.limit)?;
         budget::products(count, inner)?;
         if args.has(2) && broadcast(&shape, &args.shape(2)?)?[..] != shape {
-            return Err(format!("shape {:?} does not fit the product's {shape:?}", args.shape(2)?).into());
+            return Err(format!("cannot broadcast `C` of shape {:?} to {shape:?}", args.shape(2)?).into());
         }
         let product = match (count, inner) {
             (0, _) => return Ok(Tensor::new(shape, zeros(0, dtype)).into()),
@@ -161,11 +164,11 @@ impl Gemm {
     /// `[rows, inner, columns]`.
     fn sizes(&self, a: &[usize], b: &[usize]) -> Result<[usize; 3], Reason> {
         if a.len() != 2 || b.len() != 2 {
-            return Err(format!("shapes {a:?} and {b:?} are not those of matrices"));
+            return Err(format!("expected `A` and `B` of rank 2, got shapes {a:?} and {b:?}"));
         }
         let [of_a, of_b] = self.transposes.map(usize::from);
         if a[1 - of_a] != b[of_b] {
-            return Err(format!("shapes {a:?} and {b:?} have no product"));
+            return Err(format!("the inner dimensions of `A` {a:?} and `B` {b:?} differ"));
         }
         Ok([a[of_a], b[of_b], b[1 - of_b]])
     }
@@ -205,10 +208,10 @@ fn double_panels(spec: &Spec<'_>, columns: usize) -> Option<Panels<f64>> {
 pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let name = spec.text("activation", "")?;
     let (Some(weights), Some(activation)) = (spec.constant(1), Activation::named(name)) else {
-        return Err(Refusal::invalid("it is no layer"));
+        return Err(Refusal::invalid("expected constant weights and a known `activation`"));
     };
     let &[inner, columns] = weights.shape.as_slice() else {
-        return Err(Refusal::invalid("its weights are no matrix"));
+        return Err(Refusal::invalid(format!("expected weights of rank 2, got shape {:?}", weights.shape)));
     };
     let layer = Dense { inner, columns, wide: spec.flag("wide", false)?, limit: spec.limits().elements };
     if let Some(panels) = dense_panels(spec) {
@@ -260,7 +263,11 @@ impl Dense {
         let (inner, mut shape) = (self.inner, input.to_vec());
         match shape.last_mut() {
             Some(last) if *last == inner => *last = self.columns,
-            _ => return Err(format!("a tensor of shape {shape:?} does not fit weights of {inner} rows")),
+            _ => {
+                return Err(format!(
+                    "expected an input whose last axis has size {inner}, got shape {shape:?}"
+                ));
+            }
         }
         if self.wide && shape.len() == 1 {
             shape.insert(0, 1);

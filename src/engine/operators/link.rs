@@ -35,7 +35,7 @@ pub(super) fn link(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let data = match data {
             Data::F32(values) => Data::F32(narrow(link, values, columns)),
             Data::F64(values) => Data::F64(wide(link, values, columns)),
-            other => return Err(format!("it does not compute with {}", other.dtype())),
+            other => return Err(format!("expected a floating-point input, got {}", other.dtype())),
         };
         if link == Link::Argmax {
             shape.truncate(1);

@@ -17,11 +17,13 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, expected) = (spec.dtype(0)?, spec.dtype(1)?);
     if !dtype.is_float() || (spec.has(2) && spec.dtype(2)? != dtype) {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype} and such weights")));
+        return Err(Refusal::invalid(format!(
+            "expected floating-point scores and weights of one type, got {dtype} scores"
+        )));
     }
     match expected {
         DType::I32 | DType::I64 => Ok(vec![dtype; 2]),
-        other => Err(Refusal::invalid(format!("its expected classes are {other}"))),
+        other => Err(Refusal::invalid(format!("expected class labels of type i32 or i64, got {other}"))),
     }
 }
 
@@ -46,7 +48,11 @@ pub(super) fn loss(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             "none" => Reduction::None,
             "sum" => Reduction::Sum,
             "mean" => Reduction::Mean,
-            other => return Err(Refusal::invalid(format!("attribute `reduction` is `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `reduction` to be none, sum or mean, got `{other}`"
+                )));
+            }
         },
         ignored: if spec.has_attribute("ignore_index") { Some(spec.int("ignore_index", 0)?) } else { None },
         is_raw: spec.op().name == "SoftmaxCrossEntropyLoss",
@@ -71,7 +77,7 @@ fn logarithms(mut scores: Tensor) -> Result<Tensor, Reason> {
     match &mut scores.data {
         Data::F32(data) => each(data, classes, after, log_softmax_f32),
         Data::F64(data) => each(data, classes, after, log_softmax_f64),
-        other => return Err(format!("it does not compute with {}", other.dtype())),
+        other => return Err(format!("expected floating-point scores, got {}", other.dtype())),
     }
     Ok(scores)
 }
@@ -80,12 +86,15 @@ impl Loss {
     fn of<T: Float>(&self, args: &Args<'_, '_>, scores: TensorView<'_>) -> Result<Tensor, Reason> {
         let shape = scores.shape();
         let (&[batch, classes, ref sizes @ ..], Some(scores)) = (shape, T::of(scores)) else {
-            return Err(format!("scores of shape {shape:?} have no classes"));
+            return Err(format!("expected scores of shape [N, C, ...], got {shape:?}"));
         };
         let outer = [&[batch], sizes].concat();
         let (expected, weights) = (args.view(1)?, args.optional::<T>(2)?);
         if expected.shape() != outer || weights.is_some_and(|weights| weights.len() != classes) {
-            return Err(format!("expected classes of shape {:?} do not fit {shape:?}", expected.shape()));
+            return Err(format!(
+                "expected labels of shape {outer:?} and, if any, {classes} weights, got labels of shape {:?}",
+                expected.shape()
+            ));
         }
         let size: usize = sizes.iter().product();
         let (mut losses, mut total) = (Vec::with_capacity(batch * size), 0.0);
@@ -94,8 +103,9 @@ impl Loss {
                 losses.push(T::zero());
                 continue;
             }
-            let class = usize::try_from(class).ok().filter(|&class| class < classes);
-            let class = class.ok_or_else(|| format!("an expected class is none of {classes}"))?;
+            let valid = usize::try_from(class).ok().filter(|&class| class < classes);
+            let class =
+                valid.ok_or_else(|| format!("label {class} is out of range for {classes} classes"))?;
             let weight = weights.map_or(T::one(), |weights| weights[class]);
             total += weight.into();
             losses.push(-scores[(place / size * classes + class) * size + place % size] * weight);

@@ -22,11 +22,11 @@ pub(super) fn triangle(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let diagonal = match args.has(1).then(|| args.view(1).and_then(ints)).transpose()?.as_deref() {
             None => 0,
             Some([diagonal]) => *diagonal,
-            Some(_) => return Err("its diagonal is not one number".to_owned()),
+            Some(_) => return Err("expected a scalar `k`".to_owned()),
         };
         let mut tensor = args.take(0)?;
         let [.., rows, columns] = tensor.shape[..] else {
-            return Err(format!("shape {:?} is not that of matrices", tensor.shape));
+            return Err(format!("expected an input of rank 2 or more, got shape {:?}", tensor.shape));
         };
         let cleared = |place: usize| {
             let offset = offset(place / columns % rows, place % columns);
@@ -49,9 +49,9 @@ pub(super) fn eye_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = match element {
         0 => own,
         element => onnx::dtype(element)
-            .ok_or_else(|| Refusal::unsupported(format!("of {}", onnx::element_name(element))))?,
+            .ok_or_else(|| Refusal::unsupported(format!("output type {}", onnx::element_name(element))))?,
     };
-    if dtype == DType::Str { Err(Refusal::unsupported("of strings")) } else { Ok(vec![dtype]) }
+    if dtype == DType::Str { Err(Refusal::unsupported("output type str")) } else { Ok(vec![dtype]) }
 }
 
 pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -64,7 +64,7 @@ pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::anywhere(move |args| {
         let shape = args.shape(0)?;
         let &[rows, columns] = &shape[..] else {
-            return Err(format!("shape {shape:?} is not that of a matrix"));
+            return Err(format!("expected an input of rank 2, got shape {shape:?}"));
         };
         let one = convert(Tensor::f32([1], vec![1.0]), dtype)?;
         let data = each_data!(&one.data, one => Element::data(marked(&one[0], rows, columns, diagonal)));
@@ -87,7 +87,7 @@ fn marked<T: Clone + Default>(one: &T, rows: usize, columns: usize, diagonal: i6
 pub(super) fn det_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
@@ -96,7 +96,7 @@ pub(super) fn det(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let (outer, size) = match view.shape() {
             [outer @ .., rows, columns] if rows == columns => (outer, *rows),
-            shape => return Err(format!("shape {shape:?} is not that of square matrices")),
+            shape => return Err(format!("expected `X` of shape [..., M, M], got {shape:?}")),
         };
         budget::products(view.len(), size)?;
         let mut data = to_f64(view)?;

@@ -103,7 +103,7 @@ pub(super) const ALIGN: (&str, &str) = (OWN, "Align");
 pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
     let place = if at < 0 { at + rank as i64 } else { at };
     let place = usize::try_from(place).ok().filter(|&place| place < rank);
-    place.ok_or_else(|| format!("axis {at} is outside of {rank} dimensions"))
+    place.ok_or_else(|| format!("axis {at} is out of range for a tensor of rank {rank}"))
 }
 
 /// Refuses an operator that the engine does not know, or that this build leaves out.

@@ -126,7 +126,7 @@ float!(f32, f64);
 integer!(i64, i32, i16, i8, u64, u32, u16, u8);
 
 fn by_zero() -> Reason {
-    "an integer is divided by zero".to_owned()
+    "integer division by zero".to_owned()
 }
 
 #[cfg(test)]

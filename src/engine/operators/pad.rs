@@ -61,11 +61,13 @@ pub(super) fn padded_shape(
     for (&size, &(before, after)) in old.iter().zip(edges) {
         let new = before.checked_add(after).and_then(|added| added.checked_add(size as i64));
         let new = new.and_then(|new| usize::try_from(new).ok());
-        shape.push(
-            new.ok_or_else(|| format!("a dimension of {size} does not become {before} and {after} longer"))?,
-        );
+        shape.push(new.ok_or_else(|| {
+            format!("`pads` {before} and {after} are out of range for an axis of size {size}")
+        })?);
         if mode != Mode::Constant && (before < 0 || after < 0 || size == 0 && before + after > 0) {
-            return Err(format!("a dimension of {size} has nothing to add {before} and {after} from"));
+            return Err(format!(
+                "`pads` {before} and {after} on an axis of size {size} require `mode` constant"
+            ));
         }
     }
     bounded(&shape, limits)?;
@@ -88,7 +90,7 @@ fn padded(
         let fill = match fill.map(|fill| fill.unsigned().like(data)) {
             None => &Default::default(),
             Some(Some([fill])) => fill,
-            Some(_) => return Err(format!("what it adds is not one {}", view.dtype())),
+            Some(_) => return Err(format!("expected `constant_value` to be a scalar of type {}", view.dtype())),
         };
         Element::data(pick_along(data, (old, &shape), changed, source, fill))
     });
@@ -101,14 +103,21 @@ pub(super) fn mode(spec: &Spec<'_>) -> Result<Mode, Refusal> {
         "reflect" => Mode::Reflect,
         "edge" => Mode::Edge,
         "wrap" => Mode::Wrap,
-        other => return Err(Refusal::invalid(format!("it does not pad by `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `mode` to be constant, reflect, edge or wrap, got `{other}`"
+            )));
+        }
     })
 }
 
 pub(super) fn pad_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if spec.has(2) && spec.dtype(2)? != dtype {
-        return Err(Refusal::invalid(format!("it does not add {} to {dtype}", spec.dtype(2)?)));
+        return Err(Refusal::invalid(format!(
+            "expected `constant_value` of type {dtype}, got {}",
+            spec.dtype(2)?
+        )));
     }
     Ok(vec![dtype])
 }
@@ -125,7 +134,7 @@ pub(super) fn pad(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         }));
     }
     let pads = spec.ints(if spec.version() < 2 { "paddings" } else { "pads" })?;
-    let pads = pads.ok_or_else(|| Refusal::invalid("its `pads` are missing"))?.to_vec();
+    let pads = pads.ok_or_else(|| Refusal::invalid("attribute `pads` is missing"))?.to_vec();
     let value = of_f64(vec![spec.float("value", 0.0)?.into()], spec.dtype(0)?).map_err(Refusal::invalid)?;
     let fill = Tensor::new([1], value);
     Ok(Kernel::host(move |args| {
@@ -139,7 +148,11 @@ pub(super) fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<V
     let all: Vec<i64> = (0..rank as i64).collect();
     let axes = axes.unwrap_or(&all);
     if pads.len() != 2 * axes.len() {
-        return Err(format!("{} pads for {} dimensions", pads.len(), axes.len()));
+        return Err(format!(
+            "expected {} values in `pads`, two per axis, got {}",
+            2 * axes.len(),
+            pads.len()
+        ));
     }
     let (before, after) = pads.split_at(axes.len());
     let mut edges = vec![(0, 0); rank];
@@ -157,13 +170,17 @@ pub(super) fn center(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let rank = view.shape().len();
         let axes = listed.clone().unwrap_or_else(|| (0..rank as i64).collect());
         if sizes.len() != axes.len() {
-            return Err(format!("{} sizes for {} dimensions", sizes.len(), axes.len()));
+            return Err(format!(
+                "expected {} values in `shape`, one per axis, got {}",
+                axes.len(),
+                sizes.len()
+            ));
         }
         let mut edges = vec![(0, 0); rank];
         for (at, size) in axes.into_iter().zip(sizes) {
             let at = axis(at, rank)?;
             let added = size.checked_sub(view.shape()[at] as i64).filter(|_| size >= 0);
-            let added = added.ok_or_else(|| format!("a size of {size} is negative"))?;
+            let added = added.ok_or_else(|| format!("expected non-negative sizes in `shape`, got {size}"))?;
             edges[at] = (added / 2, added - added / 2);
         }
         padded(view, &edges, Mode::Constant, None, &limits)

@@ -31,12 +31,12 @@ pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, R
     match view {
         TensorView::I64 { data, .. } => checked(data, size),
         TensorView::I32 { data, .. } => checked(data, size),
-        other => Err(format!("its indices are {}", other.dtype())),
+        other => Err(format!("expected indices of type i32 or i64, got {}", other.dtype())),
     }
 }
 
 fn outside(index: i64, size: usize) -> Reason {
-    format!("index {index} is outside of {size}")
+    format!("index {index} is out of range for an axis of size {size}")
 }
 
 /// Picks along an axis: for each of `before`, the blocks of `after` elements at the given places.
@@ -63,8 +63,9 @@ pub(super) fn pick<T: Clone + Default>(
 fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at: &[usize]) -> Vec<T> {
     fn of_rows<T: Clone, const N: usize>(data: &[T], columns: usize, at: &[usize], out: &mut &mut [T]) {
         let from: [&[T]; N] = std::array::from_fn(|row| &data[row * columns..][..columns]);
-        let to: [&mut [T]; N] =
-            std::array::from_fn(|_| out.split_off_mut(..at.len()).expect("a place for each"));
+        let to: [&mut [T]; N] = std::array::from_fn(|_| {
+            out.split_off_mut(..at.len()).expect("the output has space for every row")
+        });
         for (place, &index) in at.iter().enumerate() {
             for row in 0..N {
                 to[row][place] = from[row][index].clone();
@@ -144,7 +145,7 @@ pub(crate) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
     match view {
         TensorView::I64 { data, .. } => Ok(data.to_vec()),
         TensorView::I32 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),
-        other => Err(format!("{} where integers are needed", other.dtype())),
+        other => Err(format!("expected an input of type i32 or i64, got {}", other.dtype())),
     }
 }
 
@@ -153,7 +154,9 @@ pub(super) fn places_along(old: &[usize], chosen: TensorView<'_>, at: usize) -> 
     let new = chosen.shape();
     let fits = |(axis, (&new, &old)): (usize, (&usize, &usize))| axis == at || new <= old;
     if new.len() != old.len() || !new.iter().zip(old).enumerate().all(fits) {
-        return Err(format!("indices of shape {new:?} do not fit a tensor of shape {old:?}"));
+        return Err(format!(
+            "expected `indices` with the rank of `data` {old:?} and no larger except on axis {at}, got {new:?}"
+        ));
     }
     let indices = indices(chosen, old[at])?;
     let mut steps = row_major(old);
@@ -181,7 +184,7 @@ mod tests {
     #[test]
     fn an_index_may_count_from_the_end() {
         assert_eq!(place(-1, 3), Ok(2));
-        assert_eq!(place(3, 3).unwrap_err(), "index 3 is outside of 3");
+        assert_eq!(place(3, 3).unwrap_err(), "index 3 is out of range for an axis of size 3");
         assert_eq!(pick(&[1, 2, 3, 4, 5, 6], (2, 3, 1), &[2, 0]), [3, 1, 6, 4]);
     }
 }

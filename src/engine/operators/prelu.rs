@@ -14,9 +14,11 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, slope) = (spec.dtype(0)?, spec.dtype(1)?);
     match dtype {
-        _ if slope != dtype => Err(Refusal::invalid(format!("its slope is {slope}, not {dtype}"))),
+        _ if slope != dtype => {
+            Err(Refusal::invalid(format!("expected `slope` of type {dtype}, got {slope}")))
+        }
         DType::F16 | DType::Bool | DType::Str => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -27,12 +29,12 @@ pub(super) fn kernel(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (view, slope) = (args.view(0)?, args.view(1)?);
         let shape = view.shape();
         if broadcast(shape, slope.shape())?[..] != *shape {
-            return Err(format!("a slope of shape {:?} does not fit shape {shape:?}", slope.shape()));
+            return Err(format!("cannot broadcast `slope` of shape {:?} to {shape:?}", slope.shape()));
         }
         let data = each_number!(view, data => {
-            let slopes = slope.like(data).ok_or("its slope is of another type")?;
+            let slopes = slope.like(data).ok_or("expected `slope` to have the type of `X`")?;
             Element::data(zip((shape, data), (slope.shape(), slopes), shape, bent))
-        }, other => return Err(format!("it does not compute with {}", other.dtype())));
+        }, other => return Err(format!("expected a numeric input, got {}", other.dtype())));
         Ok(Tensor::new(shape, data))
     }))
 }

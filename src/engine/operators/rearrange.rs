@@ -47,12 +47,12 @@ pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 fn blocks(spec: &Spec<'_>) -> Result<(usize, bool), Refusal> {
     let size = usize::try_from(spec.int("blocksize", 0)?).unwrap_or(0);
     if size == 0 {
-        return Err(Refusal::invalid("its `blocksize` is not positive"));
+        return Err(Refusal::invalid("expected a positive `blocksize`"));
     }
     match spec.text("mode", "DCR")? {
         "DCR" => Ok((size, false)),
         "CRD" => Ok((size, true)),
-        other => Err(Refusal::invalid(format!("it does not arrange by `{other}`"))),
+        other => Err(Refusal::invalid(format!("expected `mode` to be DCR or CRD, got `{other}`"))),
     }
 }
 
@@ -82,11 +82,11 @@ fn space_to_depth(old: [usize; 4], block: usize, channels_first: bool) -> Result
 }
 
 fn not_images(shape: &[usize]) -> Reason {
-    format!("shape {shape:?} is not that of a batch of images")
+    format!("expected an input of shape [N, C, H, W], got {shape:?}")
 }
 
 fn misfit(shape: &[usize], block: usize) -> Reason {
-    format!("shape {shape:?} is not made of blocks of {block} by {block}")
+    format!("shape {shape:?} is not divisible into blocks of `blocksize` {block} by {block}")
 }
 
 pub(super) fn reverse(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -94,21 +94,25 @@ pub(super) fn reverse(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         (0, 1) => true,
         (1, 0) => false,
         (time, batch) => {
-            return Err(Refusal::invalid(format!("its axes are {time} and {batch}, not 0 and 1")));
+            return Err(Refusal::invalid(format!(
+                "expected `time_axis` and `batch_axis` to be 0 and 1 in either order, got {time} and {batch}"
+            )));
         }
     };
     if spec.dtype(1)? != DType::I64 {
-        return Err(Refusal::invalid("its lengths are not i64"));
+        return Err(Refusal::invalid("expected `sequence_lens` of type i64"));
     }
     Ok(Kernel::host(move |args| {
         let (view, lengths) = (args.view(0)?, ints(args.view(1)?)?);
         let [first, second, rest @ ..] = view.shape() else {
-            return Err(format!("shape {:?} is not that of a batch of sequences", view.shape()));
+            return Err(format!("expected an input of rank 2 or more, got shape {:?}", view.shape()));
         };
         let (time, batch) = if time_first { (*first, *second) } else { (*second, *first) };
         let fits = |&length: &i64| usize::try_from(length).is_ok_and(|length| length <= time);
         if lengths.len() != batch || !lengths.iter().all(fits) {
-            return Err(format!("lengths {lengths:?} do not fit {batch} sequences of {time}"));
+            return Err(format!(
+                "expected {batch} values from 0 to {time} in `sequence_lens`, got {lengths:?}"
+            ));
         }
         let after: usize = rest.iter().product();
         let mut places = Vec::with_capacity(view.len());

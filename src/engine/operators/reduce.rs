@@ -35,7 +35,7 @@ pub(super) fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::Bool if extreme => Ok(vec![DType::Bool]),
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -44,7 +44,7 @@ pub(super) fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compare {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         _ => Ok(vec![DType::I64]),
     }
@@ -79,7 +79,7 @@ impl Axes {
             Some(listed) => listed.as_slice(),
             None if args.has(1) => match args.host_view(1) {
                 Some(TensorView::I64 { data, .. }) => data,
-                _ => return Err("its axes are not integers".to_owned()),
+                _ => return Err("expected `axes` of type i64".to_owned()),
             },
             None => &[],
         };
@@ -145,7 +145,7 @@ fn in_loop(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Res
         }
         TensorView::Bool { data, .. } => Data::Bool(layout.groups(data, |group| !group.contains(&false))),
         TensorView::F16 { .. } | TensorView::Str { .. } => {
-            return Err(format!("it does not compute with {}", tensor.dtype()));
+            return Err(format!("expected a numeric input, got {}", tensor.dtype()));
         }
     };
     Ok(Tensor { shape, data })
@@ -226,7 +226,7 @@ impl Layout {
     fn integers<T: Number + Wrapping>(&self, data: &[T], op: Fold) -> Result<Vec<T>, Reason> {
         let count = self.folded.iter().product::<usize>() as i64;
         if count == 0 && op == Fold::Mean {
-            return Err("there is nothing to fold".to_owned());
+            return Err("the mean of an empty set of integers is undefined".to_owned());
         }
         // Of nothing the greatest is less than anything, and the least greater.
         match op {
@@ -299,11 +299,11 @@ pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = view.shape();
         let at = axis(at, shape.len())?;
         if shape[at] == 0 {
-            return Err(format!("shape {shape:?} has no element along axis {at}"));
+            return Err(format!("expected a non-empty axis {at}, got shape {shape:?}"));
         }
         budget::work(view.len())?;
         let data = each_number!(view, data => places(data, shape, at, max, last), other => {
-            return Err(format!("it does not compare {}", other.dtype()));
+            return Err(format!("expected a numeric input, got {}", other.dtype()));
         });
         let mut folded = vec![false; shape.len()];
         folded[at] = true;
@@ -341,17 +341,17 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let at = axis(at, view.shape().len())?;
         let k = match fixed {
             Some(k) => k,
-            None => *args.i64(1)?.first().ok_or("its `k` is empty")?,
+            None => *args.i64(1)?.first().ok_or("expected one element in `K`, got none")?,
         };
         let size = view.shape()[at];
-        let k = usize::try_from(k).ok().filter(|&k| k <= size);
-        let k = k.ok_or_else(|| format!("it cannot take that many of {size}"))?;
+        let valid = usize::try_from(k).ok().filter(|&k| k <= size);
+        let k = valid.ok_or_else(|| format!("expected `K` from 0 to {size}, got {k}"))?;
         budget::sort(view.len(), size)?;
         let mut shape = view.shape().to_vec();
         let (values, places) = each_number!(view, data => {
             let (values, places) = best(data, &shape, at, k, largest);
             (Element::data(values), places)
-        }, other => return Err(format!("it does not compare {}", other.dtype())));
+        }, other => return Err(format!("expected a numeric input, got {}", other.dtype())));
         shape[at] = k;
         Ok([Tensor { shape: shape.clone(), data: values }, Tensor::i64(shape, places)].into_iter().collect())
     }))

@@ -31,7 +31,11 @@ impl Reduction {
             "mul" => Reduction::Mul,
             "max" => Reduction::Max,
             "min" => Reduction::Min,
-            other => return Err(Refusal::invalid(format!("it does not reduce by `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `reduction` to be none, add, mul, max or min, got `{other}`"
+                )));
+            }
         })
     }
 
@@ -49,11 +53,11 @@ impl Reduction {
 pub(super) fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, updates) = (spec.dtype(0)?, spec.dtype(2)?);
     if dtype != updates {
-        return Err(Refusal::invalid(format!("it does not write {updates} into {dtype}")));
+        return Err(Refusal::invalid(format!("expected `updates` of type {dtype}, got {updates}")));
     }
     match dtype {
         DType::F16 | DType::Bool | DType::Str if Reduction::of(spec)? != Reduction::Replace => {
-            Err(Refusal::unsupported(format!("reductions of {dtype}")))
+            Err(Refusal::unsupported(format!("`reduction` with input type {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -66,7 +70,7 @@ fn written(
     places: impl Iterator<Item = usize>,
     by: Reduction,
 ) -> Result<Tensor, Reason> {
-    let differ = || format!("it does not write {} into {}", updates.dtype(), view.dtype());
+    let differ = || format!("cannot scatter {} updates into {} data", updates.dtype(), view.dtype());
     let data = if by == Reduction::Replace {
         each_width!(view, data => {
             Element::data(replaced(data, updates.unsigned().like(data).ok_or_else(differ)?, places))
@@ -102,7 +106,9 @@ pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (view, chosen, updates) = (args.view(0)?, args.view(1)?, args.view(2)?);
         if updates.shape() != chosen.shape() {
             let (updates, chosen) = (updates.shape(), chosen.shape());
-            return Err(format!("updates of shape {updates:?} do not fit indices of shape {chosen:?}"));
+            return Err(format!(
+                "expected `updates` to have the shape of `indices`, {chosen:?}, got {updates:?}"
+            ));
         }
         let places = places_along(view.shape(), chosen, axis(at, view.shape().len())?)?;
         written(view, updates, places.into_iter(), by)
@@ -116,7 +122,7 @@ pub(super) fn slices(
     chosen: TensorView<'_>,
     batch: usize,
 ) -> Result<(Vec<usize>, usize), Reason> {
-    let misfit = || format!("indices of shape {:?} do not fit a tensor of shape {shape:?}", chosen.shape());
+    let misfit = || format!("`indices` of shape {:?} cannot index `data` of shape {shape:?}", chosen.shape());
     let (&depth, outer) = chosen.shape().split_last().ok_or_else(misfit)?;
     if batch > outer.len() || batch + depth > shape.len() || outer[..batch] != shape[..batch] {
         return Err(misfit());
@@ -144,7 +150,7 @@ pub(super) fn scatter_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let fitting = [outer, &view.shape()[depth[0]..]].concat();
         if updates.shape() != fitting {
-            return Err(format!("updates of shape {:?} are not of shape {fitting:?}", updates.shape()));
+            return Err(format!("expected `updates` of shape {fitting:?}, got {:?}", updates.shape()));
         }
         written(view, updates, starts.into_iter().flat_map(|start| start..start + size), by)
     }))
@@ -152,7 +158,7 @@ pub(super) fn scatter_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let batch = usize::try_from(spec.int("batch_dims", 0)?);
-    let batch = batch.map_err(|_| Refusal::invalid("its `batch_dims` is negative"))?;
+    let batch = batch.map_err(|_| Refusal::invalid("expected a non-negative `batch_dims`"))?;
     let limits = *spec.limits();
     Ok(Kernel::host(move |args| {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
@@ -168,7 +174,7 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(super) fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, updates) = (spec.dtype(0)?, spec.dtype(1)?);
     if dtype != updates {
-        return Err(Refusal::invalid(format!("it does not write {updates} into {dtype}")));
+        return Err(Refusal::invalid(format!("expected `update` of type {dtype}, got {updates}")));
     }
     Ok(vec![dtype])
 }
@@ -179,7 +185,9 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let circular = match spec.text("mode", "linear")? {
         "linear" => false,
         "circular" => true,
-        other => return Err(Refusal::invalid(format!("it does not write in mode `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!("expected `mode` to be linear or circular, got `{other}`")));
+        }
     };
     Ok(Kernel::host(move |args| {
         let (view, updates) = (args.view(0)?, args.view(1)?);
@@ -187,11 +195,17 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let at = axis(at, old.len())?;
         let fits = |axis: usize| if axis == at { new[axis] <= old[axis] } else { new[axis] == old[axis] };
         if at == 0 || new.len() != old.len() || !(0..old.len()).all(fits) {
-            return Err(format!("a block of shape {new:?} does not fit a cache of shape {old:?}"));
+            return Err(format!(
+                "cannot write `update` of shape {new:?} into `past_cache` of shape {old:?} along axis {at}"
+            ));
         }
         let firsts = if args.has(2) { args.i64(2)?.to_vec() } else { vec![0; old[0]] };
         if firsts.len() != old[0] {
-            return Err(format!("{} indices for a batch of {}", firsts.len(), old[0]));
+            return Err(format!(
+                "expected {} `write_indices`, one per batch entry, got {}",
+                old[0],
+                firsts.len()
+            ));
         }
         let (before, along, after) = around(old, at);
         let mut places = Vec::with_capacity(updates.len());
@@ -209,7 +223,7 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The place in a cache of `along` places that is `step` after the first one.
 fn along_cache(first: i64, step: usize, along: usize, circular: bool) -> Result<usize, Reason> {
-    let outside = || format!("a block from {first} on does not fit {along} places");
+    let outside = || format!("`update` at write index {first} is out of range for a cache of length {along}");
     let place = first.checked_add(step as i64).ok_or_else(outside)?;
     let place = if circular { place.rem_euclid(along as i64) } else { place };
     usize::try_from(place).ok().filter(|&place| place < along).ok_or_else(outside)

@@ -26,8 +26,11 @@ pub(super) fn second_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn shared_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     for input in 1..spec.inputs() {
-        if spec.dtype(input)? != dtype {
-            return Err(Refusal::invalid("its inputs are of different types"));
+        let other = spec.dtype(input)?;
+        if other != dtype {
+            return Err(Refusal::invalid(format!(
+                "expected inputs of the same type, got {dtype} and {other}"
+            )));
         }
     }
     Ok(vec![dtype])
@@ -40,7 +43,9 @@ pub(super) fn split_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn where_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (condition, yes, no) = (spec.dtype(0)?, spec.dtype(1)?, spec.dtype(2)?);
     if condition != DType::Bool || yes != no {
-        return Err(Refusal::invalid(format!("it does not choose by {condition} between {yes} and {no}")));
+        return Err(Refusal::invalid(format!(
+            "expected a bool `condition` and `X` and `Y` of one type, got {condition}, {yes} and {no}"
+        )));
     }
     Ok(vec![yes])
 }
@@ -92,7 +97,7 @@ pub(super) fn joined_shape(args: &Args<'_, '_>, at: i64) -> Result<(Vec<usize>, 
         let same = other.len() == shape.len()
             && (0..shape.len()).all(|axis| axis == at || shape[axis] == other[axis]);
         if !same {
-            return Err(format!("shapes {shape:?} and {other:?} do not fit each other"));
+            return Err(format!("cannot concatenate shapes {shape:?} and {other:?} along axis {at}"));
         }
         shape[at] += other[at];
     }
@@ -107,7 +112,7 @@ fn joined<T: Element>(
     count: usize,
 ) -> Result<Data, Reason> {
     let slices = views.iter().map(|view| view.unsigned().like(first)).collect::<Option<SmallVec<[_; 8]>>>();
-    let slices = slices.ok_or("its inputs are of different types")?;
+    let slices = slices.ok_or("expected inputs of the same type")?;
     let mut out = Vec::with_capacity(count);
     let sizes: Dims = slices.iter().map(|slice| slice.len() / before.max(1)).collect();
     for block in 0..before {
@@ -147,7 +152,7 @@ impl Ranges {
         let steps = if args.has(4) { ints(args.view(4)?)? } else { vec![1; starts.len()] };
         let axes = axes.unwrap_or_else(|| (0..starts.len() as i64).collect());
         if ends.len() != starts.len() || axes.len() != starts.len() || steps.len() != starts.len() {
-            return Err("starts, ends, axes and steps are not of one length".to_owned());
+            return Err("expected `starts`, `ends`, `axes` and `steps` of the same length".to_owned());
         }
         Ok((0..starts.len()).map(|at| [starts[at], ends[at], axes[at], steps[at]]).collect())
     }
@@ -178,7 +183,7 @@ pub(super) fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<
     let wrap = |at: i64| if at < 0 { at.saturating_add(size) } else { at };
     let mut places = Vec::new();
     let (mut at, low, high) = match step {
-        0 => return Err("a step is zero".to_owned()),
+        0 => return Err("`steps` must not contain 0".to_owned()),
         1.. => (wrap(start).clamp(0, size), -1, wrap(end).clamp(0, size)),
         _ => (wrap(start).clamp(-1, size - 1), wrap(end).clamp(-1, size - 1), size),
     };
@@ -206,7 +211,9 @@ pub(super) fn part_sizes(
     };
     let sum = sizes.iter().try_fold(0_usize, |sum, &part| sum.checked_add(usize::try_from(part).ok()?));
     if sizes.len() != parts || sum != Some(size) {
-        return Err(format!("{sizes:?} does not divide {size} into {parts}"));
+        return Err(format!(
+            "expected `split` to have {parts} non-negative sizes that sum to {size}, got {sizes:?}"
+        ));
     }
     Ok(sizes)
 }
@@ -241,7 +248,9 @@ pub(super) fn permutation(perm: Option<&[i64]>, shape: &[usize]) -> Result<Dims,
     let mut seen = order.clone();
     seen.sort_unstable();
     if !seen.iter().copied().eq(0..shape.len()) {
-        return Err(format!("{order:?} is no order of the dimensions of {shape:?}"));
+        return Err(format!(
+            "expected `perm` to be a permutation of the axes of shape {shape:?}, got {order:?}"
+        ));
     }
     Ok(order)
 }
@@ -270,9 +279,10 @@ fn stretched(view: TensorView<'_>, wide: &[usize]) -> Tensor {
 /// Sizes given as a tensor.
 pub(super) fn sizes(values: &[i64], rank: usize) -> Result<Dims, Reason> {
     if values.len() > rank {
-        return Err(format!("a tensor of {} dimensions is over the limit of {rank}", values.len()));
+        return Err(format!("the requested rank is {}, over the limit of {rank}", values.len()));
     }
-    let size = |&size: &i64| usize::try_from(size).map_err(|_| format!("size {size} is negative"));
+    let size =
+        |&size: &i64| usize::try_from(size).map_err(|_| format!("expected non-negative sizes, got {size}"));
     values.iter().map(size).collect()
 }
 
@@ -290,7 +300,7 @@ pub(super) fn expand(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(super) fn repeats(args: &Args<'_, '_>, limits: &Limits) -> Result<Dims, Reason> {
     let (shape, times) = (args.shape(0)?, sizes(args.i64(1)?, limits.rank)?);
     if times.len() != shape.len() {
-        return Err(format!("{times:?} repeats do not fit shape {shape:?}"));
+        return Err(format!("expected one value in `repeats` per axis of shape {shape:?}, got {times:?}"));
     }
     let whole: Dims = shape.iter().zip(&times).map(|(size, times)| size.saturating_mul(*times)).collect();
     elements(&whole, limits.elements)?;
@@ -330,14 +340,14 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let TensorView::Bool { shape, data: condition } = args.view(0)? else {
-            return Err("its condition is not bool".to_owned());
+            return Err("expected a bool `condition`".to_owned());
         };
         let (yes, no) = (args.view(1)?, args.view(2)?);
         let wide = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
         elements(&wide, limit)?;
         let steps = [&strides(shape, &wide)[..], &strides(yes.shape(), &wide), &strides(no.shape(), &wide)];
         let data = each_width!(yes, yes => {
-            let no = no.unsigned().like(yes).ok_or("its inputs are of different types")?;
+            let no = no.unsigned().like(yes).ok_or("expected `X` and `Y` of the same type")?;
             Element::data(chosen(condition, yes, no, &wide, steps))
         });
         Ok(Tensor { shape: wide.to_vec(), data })
@@ -354,6 +364,6 @@ mod tests {
         assert_eq!(range(-1, i64::MIN, -2, 6).unwrap(), [5, 3, 1]);
         assert_eq!(range(4, 2, 1, 6).unwrap(), [0_usize; 0]);
         assert_eq!(range(0, i64::MAX, 1, 0).unwrap(), [0_usize; 0]);
-        assert_eq!(range(0, 1, 0, 3).unwrap_err(), "a step is zero");
+        assert_eq!(range(0, 1, 0, 3).unwrap_err(), "`steps` must not contain 0");
     }
 }

@@ -33,7 +33,7 @@ impl Axis {
     /// Elements from the first to the last of a window, those in its gaps included.
     pub(super) fn span(kernel: usize, dilation: usize) -> Result<usize, Reason> {
         let span = kernel.checked_sub(1).and_then(|gaps| gaps.checked_mul(dilation)?.checked_add(1));
-        span.ok_or_else(|| format!("{kernel} elements at distances of {dilation} are no window"))
+        span.ok_or_else(|| format!("kernel size {kernel} with dilation {dilation} is out of range"))
     }
 
     /// Elements of the input with its padding.
@@ -100,7 +100,11 @@ impl Sliding {
             "VALID" => Padding::Valid,
             "SAME_UPPER" => Padding::Same { upper: true },
             "SAME_LOWER" => Padding::Same { upper: false },
-            other => return Err(Refusal::invalid(format!("attribute `auto_pad` is `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `auto_pad` to be NOTSET, VALID, SAME_UPPER or SAME_LOWER, got `{other}`"
+                )));
+            }
         };
         Ok(Sliding {
             kernel: counts(spec, "kernel_shape", 1)?,
@@ -129,7 +133,9 @@ impl Sliding {
     pub(super) fn over(&self, sizes: &[usize], kernel: &[usize]) -> Result<Axes, Reason> {
         let described = self.kernel.as_deref().unwrap_or(kernel);
         if sizes.is_empty() || kernel.len() != sizes.len() || described != kernel {
-            return Err(format!("a window of {described:?} does not slide over {sizes:?}"));
+            return Err(format!(
+                "kernel shape {kernel:?} (`kernel_shape` {described:?}) does not match spatial shape {sizes:?}"
+            ));
         }
         let axis = |at: usize| self.axis(at, sizes, kernel[at]);
         (0..sizes.len()).map(axis).collect()
@@ -151,7 +157,7 @@ impl Sliding {
         let padded = Axis::padded(size, before, after)?;
         if size == 0 || padded < span {
             return Err(format!(
-                "a window of {span} does not fit into {size} with padding {before} and {after}"
+                "a window of size {span} does not fit an axis of size {size} with pads {before} and {after}"
             ));
         }
         let ceil = self.ceil && matches!(self.padding, Padding::Explicit(_));
@@ -203,7 +209,9 @@ pub(super) fn counts(spec: &Spec<'_>, name: &str, least: usize) -> Result<Option
     let most = spec.limits().elements;
     let count = |&value: &i64| match usize::try_from(value) {
         Ok(count) if (least..=most).contains(&count) => Ok(count),
-        _ => Err(Refusal::invalid(format!("attribute `{name}` has {value}, not from {least} to {most}"))),
+        _ => {
+            Err(Refusal::invalid(format!("expected values from {least} to {most} in `{name}`, got {value}")))
+        }
     };
     match spec.ints(name)? {
         Some(values) => values.iter().map(count).collect::<Result<_, _>>().map(Some),
@@ -216,7 +224,9 @@ fn listed(values: Option<&[usize]>, at: usize, rank: usize, name: &str) -> Resul
     match values {
         None => Ok(1),
         Some(values) if values.len() == rank => Ok(values[at]),
-        Some(values) => Err(format!("its {name} {values:?} are not for {rank} dimensions")),
+        Some(values) => {
+            Err(format!("expected {rank} values in `{name}`, one per spatial axis, got {values:?}"))
+        }
     }
 }
 
@@ -224,7 +234,9 @@ fn explicit(pads: Option<&[usize]>, at: usize, rank: usize) -> Result<(usize, us
     match pads {
         None => Ok((0, 0)),
         Some(pads) if pads.len() == 2 * rank => Ok((pads[at], pads[at + rank])),
-        Some(pads) => Err(format!("its pads {pads:?} are not for {rank} dimensions")),
+        Some(pads) => {
+            Err(format!("expected {} values in `pads`, two per spatial axis, got {pads:?}", 2 * rank))
+        }
     }
 }
 

@@ -14,14 +14,14 @@ use super::{
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
 pub(super) fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compare {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -66,7 +66,7 @@ pub(super) fn softmax(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Data::F64(data) if after == 1 => softmax_f64(data, along),
             Data::F32(data) => each(data, along, after, |group| softmax_f32(group, along)),
             Data::F64(data) => each(data, along, after, |group| softmax_f64(group, along)),
-            other => return Err(format!("it does not compute with {}", other.dtype())),
+            other => return Err(format!("expected a floating-point input, got {}", other.dtype())),
         }
         Ok(tensor)
     }))
@@ -180,7 +180,7 @@ pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Data::U32(data) => clip!(U32, data),
             Data::U16(data) => clip!(U16, data),
             Data::U8(data) => clip!(U8, data),
-            other => return Err(format!("it does not compare {}", other.dtype())),
+            other => return Err(format!("expected a numeric input, got {}", other.dtype())),
         }
         Ok(tensor)
     }))
@@ -192,9 +192,9 @@ fn bound<'v, T>(
 ) -> Result<Option<T>, Reason> {
     match view {
         None => Ok(None),
-        Some(view) => {
-            read(view?).map(Some).ok_or_else(|| "a bound is not one number of the input's type".to_owned())
-        }
+        Some(view) => read(view?)
+            .map(Some)
+            .ok_or_else(|| "expected `min` and `max` to be scalars of the input's type".to_owned()),
     }
 }
 

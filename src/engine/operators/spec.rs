@@ -130,8 +130,8 @@ impl<'g> Spec<'g> {
         match &value.kind {
             Type::Tensor(DType::F16) if self.is_widened => Ok(DType::F32),
             Type::Tensor(dtype) => Ok(*dtype),
-            Type::Foreign(kind) => Err(Refusal::unsupported(format!("it reads `{}`, {kind}", value.name))),
-            Type::Unknown => Err(Refusal::invalid(format!("the type of `{}` is not known", value.name))),
+            Type::Foreign(kind) => Err(Refusal::unsupported(format!("input `{}` is {kind}", value.name))),
+            Type::Unknown => Err(Refusal::invalid(format!("the type of `{}` is unknown", value.name))),
         }
     }
 
@@ -279,7 +279,9 @@ impl<'g> Spec<'g> {
         match self.attribute(name) {
             None => Ok(None),
             Some(Attribute::Tensor(tensor)) => Ok(Some(tensor)),
-            Some(Attribute::Foreign(kind)) => Err(Refusal::unsupported(format!("its `{name}` is {kind}"))),
+            Some(Attribute::Foreign(kind)) => {
+                Err(Refusal::unsupported(format!("attribute `{name}` is {kind}")))
+            }
             Some(_) => Err(mistyped(name, "a tensor")),
         }
     }
@@ -287,14 +289,14 @@ impl<'g> Spec<'g> {
     pub(crate) fn ensemble(&self, name: &str) -> Result<&'g Arc<Ensemble>, Refusal> {
         match self.attribute(name) {
             Some(Attribute::Ensemble(ensemble)) => Ok(ensemble),
-            _ => Err(mistyped(name, "an ensemble of trees")),
+            _ => Err(mistyped(name, "a tree ensemble")),
         }
     }
 
     pub(crate) fn link(&self, name: &str) -> Result<Link, Refusal> {
         match self.attribute(name) {
             Some(Attribute::Link(link)) => Ok(*link),
-            _ => Err(mistyped(name, "a link")),
+            _ => Err(mistyped(name, "a link function")),
         }
     }
 }
@@ -304,8 +306,10 @@ impl<'g> Spec<'g> {
     pub(crate) fn body(&self, name: &str) -> Result<&'g Body, Refusal> {
         match self.attribute(name) {
             Some(Attribute::Graph(body)) => Ok(body),
-            Some(Attribute::Foreign(kind)) => Err(Refusal::unsupported(format!("its `{name}` is {kind}"))),
-            _ => Err(Refusal::invalid(format!("its `{name}` is no graph"))),
+            Some(Attribute::Foreign(kind)) => {
+                Err(Refusal::unsupported(format!("attribute `{name}` is {kind}")))
+            }
+            _ => Err(mistyped(name, "a graph")),
         }
     }
 
@@ -324,5 +328,5 @@ fn missing(input: usize) -> Refusal {
 }
 
 fn mistyped(name: &str, expected: &str) -> Refusal {
-    Refusal::invalid(format!("attribute `{name}` is not {expected}"))
+    Refusal::invalid(format!("expected attribute `{name}` to be {expected}"))
 }

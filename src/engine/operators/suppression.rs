@@ -15,7 +15,10 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for (input, dtype) in [DType::F32, DType::F32, DType::I64, DType::F32, DType::F32].into_iter().enumerate()
     {
         if (input < 2 || spec.has(input)) && spec.dtype(input)? != dtype {
-            return Err(Refusal::invalid(format!("input {input} is not {dtype}")));
+            return Err(Refusal::invalid(format!(
+                "expected input {input} of type {dtype}, got {}",
+                spec.dtype(input)?
+            )));
         }
     }
     Ok(vec![DType::I64])
@@ -28,13 +31,17 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (TensorView::F32 { shape: boxes, data }, TensorView::F32 { shape: classes, data: scores }) =
             (args.view(0)?, args.view(1)?)
         else {
-            return Err("its boxes and scores are not f32".to_owned());
+            return Err("expected `boxes` and `scores` of type f32".to_owned());
         };
         let (&[batch, count, 4], &[entries, classes, candidates]) = (boxes, classes) else {
-            return Err(format!("shapes {boxes:?} and {classes:?} are not those of boxes and scores"));
+            return Err(format!(
+                "expected `boxes` [batch, n, 4] and `scores` [batch, classes, n], got {boxes:?} and {classes:?}"
+            ));
         };
         if batch != entries || count != candidates {
-            return Err(format!("{entries} times {candidates} scores for {batch} times {count} boxes"));
+            return Err(format!(
+                "expected `scores` for {batch} batches of {count} boxes, got {entries} of {candidates}"
+            ));
         }
         let most = if args.has(2) { one(args.i64(2)?)?.max(0) } else { 0 };
         let rules = Rules {
@@ -64,7 +71,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 fn one<T: Copy>(data: &[T]) -> Result<T, Reason> {
     match data {
         [one] => Ok(*one),
-        _ => Err("a threshold is not one number".to_owned()),
+        _ => Err(format!("expected a scalar threshold or box limit, got {} elements", data.len())),
     }
 }
 
@@ -72,7 +79,7 @@ fn number(args: &Args<'_, '_>, input: usize) -> Result<Option<f32>, Reason> {
     match args.has(input).then(|| args.view(input)).transpose()? {
         None => Ok(None),
         Some(TensorView::F32 { data, .. }) => one(data).map(Some),
-        Some(other) => Err(format!("a threshold is {}", other.dtype())),
+        Some(other) => Err(format!("expected a threshold of type f32, got {}", other.dtype())),
     }
 }
 

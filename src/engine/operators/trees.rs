@@ -17,7 +17,7 @@ pub(crate) const TREES: (&str, &str) = (OWN, "Trees");
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
@@ -84,10 +84,14 @@ fn margins<X: Element>(spec: &Spec<'_>, ensemble: &Arc<Ensemble>) -> Result<Kern
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let (&[rows, columns], Some(values)) = (view.shape(), X::of(view)) else {
-            return Err(format!("{} {:?} where rows are needed", view.dtype(), view.shape()));
+            return Err(format!(
+                "expected a floating-point input of rank 2, got {} {:?}",
+                view.dtype(),
+                view.shape()
+            ));
         };
         if columns < forest.features() {
-            return Err(format!("rows of {columns} columns do not fit trees over {}", forest.features()));
+            return Err(format!("expected at least {} features per row, got {columns}", forest.features()));
         }
         let count = ask(&forest, rows, most)?;
         let mut margins = vec![X::default(); count];

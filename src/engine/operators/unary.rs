@@ -60,16 +60,16 @@ pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
         dtype if dtype.is_integer() && spec.op().name == "Shrink" => {
-            Err(Refusal::unsupported(format!("of {dtype}")))
+            Err(Refusal::unsupported(format!("input type {dtype}")))
         }
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point input, got {dtype}"))),
     }
 }
 
 pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -78,7 +78,7 @@ pub(super) fn number_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) fn bool_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::Bool => Ok(vec![DType::Bool]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a bool input, got {dtype}"))),
     }
 }
 
@@ -205,7 +205,7 @@ fn shaped(spec: &Spec<'_>) -> Result<Loops, Refusal> {
             |x: F| 0.5 * x * (1.0 + libm::erf(x * std::f64::consts::FRAC_1_SQRT_2)),
             Elementary::Gelu
         ),
-        name => return Err(Refusal::unsupported(format!("{name} is not known"))),
+        name => return Err(Refusal::unsupported(format!("unknown operator {name}"))),
     })
 }
 
@@ -216,7 +216,7 @@ pub(super) fn float(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         match &mut tensor.data {
             Data::F32(data) => in_place(&function.f32, data),
             Data::F64(data) => in_place(&function.f64, data),
-            other => return Err(format!("it does not compute with {}", other.dtype())),
+            other => return Err(format!("expected a floating-point input, got {}", other.dtype())),
         }
         Ok(tensor)
     }))
@@ -282,7 +282,7 @@ fn simple(tensor: &mut Tensor, op: Simple) -> Result<(), Reason> {
         Data::U32(data) => each!(data, |x| x, u32::wrapping_neg, |x: u32| x.min(1)),
         Data::U16(data) => each!(data, |x| x, u16::wrapping_neg, |x: u16| x.min(1)),
         Data::U8(data) => each!(data, |x| x, u8::wrapping_neg, |x: u8| x.min(1)),
-        other => return Err(format!("it does not compute with {}", other.dtype())),
+        other => return Err(format!("expected an integer input, got {}", other.dtype())),
     }
     Ok(())
 }
@@ -292,7 +292,7 @@ pub(super) fn not(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut tensor = args.take(0)?;
         match &mut tensor.data {
             Data::Bool(data) => data.iter_mut().for_each(|value| *value = !*value),
-            other => return Err(format!("it does not compute with {}", other.dtype())),
+            other => return Err(format!("expected a bool input, got {}", other.dtype())),
         }
         Ok(tensor)
     }))

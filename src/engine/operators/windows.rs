@@ -18,7 +18,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let element = i32::try_from(spec.int("output_datatype", 1)?).unwrap_or(0);
     match onnx::dtype(element) {
         Some(DType::Str | DType::Bool) | None => {
-            Err(Refusal::unsupported(format!("of {}", onnx::element_name(element))))
+            Err(Refusal::unsupported(format!("output type {}", onnx::element_name(element))))
         }
         Some(dtype) => Ok(vec![dtype]),
     }
@@ -27,13 +27,13 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 fn one(view: TensorView<'_>) -> Result<i64, Reason> {
     match ints(view)?[..] {
         [one] => Ok(one),
-        _ => Err("a size is not one number".to_owned()),
+        _ => Err(format!("expected an integer scalar, got shape {:?}", view.shape())),
     }
 }
 
 fn size(view: TensorView<'_>) -> Result<usize, Reason> {
     let size = one(view)?;
-    usize::try_from(size).map_err(|_| format!("a size of {size} is negative"))
+    usize::try_from(size).map_err(|_| format!("expected a non-negative size, got {size}"))
 }
 
 pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -50,7 +50,7 @@ pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let count = elements(&[size(args.view(0)?)?], limit)?;
         let period = if periodic { count } else { count.saturating_sub(1) };
         if period == 0 && count > 0 {
-            return Err("a symmetric window of one element has no shape".to_owned());
+            return Err("a symmetric window (`periodic` = 0) of `size` 1 is undefined".to_owned());
         }
         let value = |place: usize| {
             let angle = 2.0 * PI * place as f64 / period as f64;
@@ -66,7 +66,7 @@ pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (bands, length, rate) = (size(args.view(0)?)?, size(args.view(1)?)?, one(args.view(2)?)?);
         let ([low], [high]) = (&to_f64(args.view(3)?)?[..], &to_f64(args.view(4)?)?[..]) else {
-            return Err("an edge is not one number".to_owned());
+            return Err("expected `lower_edge_hertz` and `upper_edge_hertz` to be scalars".to_owned());
         };
         let bins = length / 2 + 1;
         elements(&[bins, bands], limit)?;
@@ -90,7 +90,9 @@ fn triangles(edges: &[f64], bins: usize, bands: usize) -> Result<Vec<f64>, Reaso
     for (band, edges) in edges.windows(3).enumerate() {
         let &[begin, peak, end] = edges else { break };
         if !(0.0 <= begin && begin <= peak && peak <= end && peak < bins as f64 && end <= bins as f64) {
-            return Err(format!("a band of the bins {begin} to {end} is not among {bins}"));
+            return Err(format!(
+                "the mel band from bin {begin} to {end} is out of range for {bins} spectrogram bins"
+            ));
         }
         for bin in begin as usize..end as usize {
             let (at, rise, fall) = (bin as f64, peak - begin, end - peak);

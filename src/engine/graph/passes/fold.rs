@@ -74,7 +74,7 @@ mod tests {
         let options = Options::default();
         infer(&mut sample.graph, &options).unwrap();
         let error = fold(&mut sample.graph, &options).unwrap_err();
-        let text = "invalid model: node `n0` (ai.onnx:Add): shapes [2] and [3] do not fit each other";
+        let text = "invalid model: node `n0` (ai.onnx:Add): cannot broadcast shapes [2] and [3]";
         assert_eq!(error.to_string(), text);
     }
 }

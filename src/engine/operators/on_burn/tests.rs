@@ -248,10 +248,10 @@ fn operands_that_burn_would_panic_on_go_to_the_native_kernel_or_are_errors() {
         assert_eq!(on_burn(name, &inputs).unwrap().1, Some(RanOn::Native), "{name}");
     }
     for (name, inputs, reason) in [
-        ("Div", [integers(&[1]), integers(&[0])], "divided by zero"),
-        ("Gather", [floats(&[3]), integers(&[3])], "index 3 is outside of 3"),
-        ("Add", [floats(&[3]), floats(&[2])], "do not fit each other"),
-        ("Reshape", [floats(&[3]), integers(&[2])], "does not become"),
+        ("Div", [integers(&[1]), integers(&[0])], "division by zero"),
+        ("Gather", [floats(&[3]), integers(&[3])], "index 3 is out of range"),
+        ("Add", [floats(&[3]), floats(&[2])], "cannot broadcast"),
+        ("Reshape", [floats(&[3]), integers(&[2])], "cannot reshape"),
     ] {
         let error = on_burn(name, &inputs).unwrap_err();
         assert!(error.contains(reason) && !error.contains("panicked"), "{error}");
