@@ -1,12 +1,12 @@
-//! The activations that a layer may end with.
+//! The activations that can be fused into a layer: Relu, Sigmoid, Tanh.
 
 use super::{elementary::Elementary, panel::Panels};
 use crate::device::Unary;
 
-/// What a layer does with its sums.
+/// The function that a layer applies to its weighted sums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activation {
-    /// Nothing.
+    /// The identity.
     None,
     Relu,
     Sigmoid,
@@ -14,7 +14,7 @@ pub(crate) enum Activation {
 }
 
 impl Activation {
-    /// The activation of that operator's name; the empty name is none.
+    /// Looks up an activation by its operator name. The empty name means no activation.
     pub(crate) fn named(name: &str) -> Option<Activation> {
         Some(match name {
             "" => Activation::None,
@@ -25,15 +25,15 @@ impl Activation {
         })
     }
 
-    /// Panels as a layer with this activation multiplies by them.
+    /// Fuses Relu into the packed weights' multiplication. Other activations leave `panels` unchanged.
     pub(super) fn bound(self, panels: Panels) -> Panels {
         if self == Activation::Relu { panels.rectified() } else { panels }
     }
 
-    /// Applies it to what these panels give.
+    /// Applies the activation to the output of panels that went through [`Self::bound`].
     pub(super) fn apply(self, data: &mut [f32]) {
         match self {
-            // The sums are rectified while they are in registers.
+            // The multiplication has already applied Relu, before it stored the sums.
             Activation::None | Activation::Relu => {}
             Activation::Sigmoid => Elementary::Logistic.apply(data),
             Activation::Tanh => Elementary::Tanh.apply(data),

@@ -1,5 +1,7 @@
-//! The second operand of old versions, whose dimensions are those of the first from a given one on: it is given the
-//! trailing dimensions by which it fits as later versions stretch it.
+//! Align (internal): legacy broadcasting.
+//!
+//! Before opset 7, the second operand matches the axes of the first starting at `axis`. Align appends axes of
+//! size 1 to it, so that NumPy-style broadcasting gives the same result.
 
 use super::{
     super::{Tensor, plan::Kernel},
@@ -15,7 +17,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let missing = usize::try_from(at).ok().and_then(|at| rank.checked_sub(at)?.checked_sub(shape.len()));
         match missing {
             Some(missing) => shape.extend(std::iter::repeat_n(1, missing)),
-            // One element fits anything.
+            // A single element broadcasts to any shape.
             None if data.len() == 1 => shape.clear(),
             None => {
                 return Err(format!(

@@ -1,4 +1,5 @@
-//! Operators that change a tensor's shape and leave its elements as they are.
+//! Reshape, Flatten, Squeeze, Unsqueeze, Shape, Size, Identity and Dropout: operators that read or change
+//! only a tensor's shape, or pass the tensor through.
 
 use smallvec::smallvec;
 
@@ -15,7 +16,7 @@ pub(super) fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?])
 }
 
-/// Outside of training nothing is dropped.
+/// Dropout is supported only in inference mode, where it is the identity.
 pub(super) fn dropout_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let training = match spec.version() {
         ..7 => !spec.flag("is_test", false)?,
@@ -47,7 +48,8 @@ pub(super) fn dropout(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Computes the shape of a result from the shape of argument 0, and from the other arguments in host memory.
+/// Computes the output shape from the shape of input 0 and the values of the other inputs, which must be in
+/// host memory.
 pub(super) type NewShape = Box<dyn Fn(&Args<'_, '_>) -> Result<Vec<usize>, Reason> + Send + Sync>;
 
 /// The new shape for Reshape, Flatten, Squeeze or Unsqueeze.
@@ -84,7 +86,8 @@ fn requested(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     }))
 }
 
-/// The shape that a reshape asks for: -1 takes what is left, 0 copies unless it `stays`.
+/// Resolves Reshape's `shape`: -1 is inferred from the element count, and 0 copies the input's size unless
+/// `zero_stays` (`allowzero`) is set.
 fn resolve(old: &[usize], asked: &[i64], zero_stays: bool) -> Result<Vec<usize>, Reason> {
     let mut shape = Vec::with_capacity(asked.len());
     let mut open = None;
@@ -127,7 +130,7 @@ fn flatten(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
     }))
 }
 
-/// Axes given as an attribute or, in later versions, as an input.
+/// Reads `axes` from the attribute or, in later opsets, from input 1.
 fn axes(args: &Args<'_, '_>, listed: Option<&[i64]>) -> Result<Option<Vec<i64>>, Reason> {
     match listed {
         Some(axes) => Ok(Some(axes.to_vec())),

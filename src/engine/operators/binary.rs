@@ -1,4 +1,7 @@
-//! Operators on two tensors that are stretched to fit each other: arithmetic, comparisons, logic.
+//! Elementwise operators with broadcasting.
+//!
+//! Arithmetic: Add, Sub, Mul, Div, Mod, Pow, Sum, Mean, Max, Min. Comparisons: Equal, Less, LessOrEqual,
+//! Greater, GreaterOrEqual. Logic: And, Or, Xor.
 
 use super::{
     super::{
@@ -19,7 +22,7 @@ enum Arithmetic {
     Div,
     Max,
     Min,
-    /// The mean of several is their sum, divided.
+    /// Adds the inputs; the kernel then divides by their number.
     Mean,
     Fmod,
     Modulo,
@@ -85,7 +88,7 @@ pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-/// Runs one expression for whichever type of number two views share.
+/// Evaluates `$body` for the numeric type that two views share. Fails if they share none.
 macro_rules! numbers {
     ($left:expr, $right:expr, |$a:ident, $b:ident| $body:expr) => {{
         let (left, right) = ($left, $right);
@@ -98,7 +101,8 @@ macro_rules! numbers {
     }};
 }
 
-/// Only the usual types get a loop of their own for each operation; the others call a function for each element.
+/// Applies `op` elementwise. Only the common types get a specialized loop per operation; the others call a
+/// function pointer per element.
 fn calculate<T: Number>(
     left: Of<'_, T>,
     right: Of<'_, T>,
@@ -129,7 +133,7 @@ fn calculate<T: Number>(
     Ok(zip(left, right, wide, function))
 }
 
-/// A division fails for its divisor alone, so the divisors are checked first.
+/// Divides elementwise. Only a zero divisor can fail, so the divisors are checked before the loop.
 fn divide_each<T: Number>(
     left: Of<'_, T>,
     right: Of<'_, T>,
@@ -144,12 +148,12 @@ fn divide_each<T: Number>(
     Ok(zip(left, right, wide, |dividend, divisor| divide(dividend, divisor).unwrap_or(dividend)))
 }
 
-/// One step of arithmetic in a plain loop.
+/// Applies `op` to two tensors. Variadic operators call it once per additional input.
 fn step(left: TensorView<'_>, right: TensorView<'_>, op: Arithmetic, limit: usize) -> Result<Tensor, Reason> {
     let shape = broadcast(left.shape(), right.shape())?;
     elements(&shape, limit)?;
     let data = match (left, right) {
-        // Division of floats cannot fail, so it needs no results of results.
+        // Float division cannot fail, so it skips the check of the divisors.
         (TensorView::F32 { shape: x, data: a }, TensorView::F32 { shape: y, data: b })
             if op == Arithmetic::Div =>
         {
@@ -201,7 +205,7 @@ pub(super) fn arithmetic(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The exponent may be of another type than the base, whose type the result has.
+/// Pow. The exponent's type may differ from the base's; the output has the base's type.
 pub(super) fn pow(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {

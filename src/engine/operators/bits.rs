@@ -1,4 +1,4 @@
-//! Operators on the bits of integers, and bits taken for another type.
+//! BitwiseAnd, BitwiseOr, BitwiseXor, BitwiseNot, BitShift and BitCast.
 
 use super::{
     super::{
@@ -37,15 +37,15 @@ pub(super) fn not_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![integer(spec, 0)?])
 }
 
-/// An integer as a row of bits.
+/// Bitwise operations on an integer type.
 trait Bits: Copy {
     fn and(self, other: Self) -> Self;
     fn or(self, other: Self) -> Self;
     fn xor(self, other: Self) -> Self;
     fn not(self) -> Self;
-    /// Towards higher places; those that leave the row are lost.
+    /// Shifts left. An amount that is negative or at least the type's width gives 0.
     fn left(self, by: Self) -> Self;
-    /// Towards lower places; the sign fills up.
+    /// Shifts right, with sign extension. An amount that is out of range shifts every bit out.
     fn right(self, by: Self) -> Self;
 }
 
@@ -79,7 +79,7 @@ macro_rules! bits {
 bits!(i64, i32, i16, i8, u64, u32, u16, u8);
 
 impl Bitwise {
-    /// A pointer, so that one loop for each type serves all operations.
+    /// Returns a function pointer, so that all operations share one loop per type.
     fn function<T: Bits>(self) -> fn(T, T) -> T {
         match self {
             Bitwise::And => T::and,
@@ -155,7 +155,7 @@ fn target(spec: &Spec<'_>) -> Result<DType, Refusal> {
 }
 
 pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    // What is cast to its own type may be kept in wider floats.
+    // An `f16` tensor that is cast to `f16` may be stored as `f32`, so the inferred type takes precedence.
     let to = spec.output(0).unwrap_or(target(spec)?);
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;
@@ -168,7 +168,7 @@ pub(super) fn bit_cast(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The elements' bytes, the lowest first.
+/// The elements as little-endian bytes.
 fn bytes(data: &Data) -> Result<Vec<u8>, Reason> {
     macro_rules! each {
         ($($kind:ident),*) => {

@@ -1,4 +1,4 @@
-//! Shapes that are stretched to fit each other, and loops over them.
+//! NumPy-style broadcasting, limits on output shapes, and strided loops over tensors.
 
 use smallvec::SmallVec;
 
@@ -7,7 +7,7 @@ use super::super::{Error, Limits, budget, plan::Reason};
 /// Sizes of a tensor's dimensions, on the stack for ordinary ranks.
 pub(super) type Dims = SmallVec<[usize; 8]>;
 
-/// The shape that both fit, as numpy's broadcasting defines it.
+/// The shape to which `left` and `right` broadcast, by NumPy's rules.
 pub(crate) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason> {
     let rank = left.len().max(right.len());
     let size =
@@ -20,15 +20,18 @@ pub(crate) fn broadcast(left: &[usize], right: &[usize]) -> Result<Dims, Reason>
     (0..rank).map(dim).collect()
 }
 
-/// Number of elements of a shape for which memory is taken, if it is within the limit and the budget.
+/// Returns the element count of a tensor that is about to be allocated. Checks it against `limit` and charges
+/// the budget.
 pub(super) fn elements(shape: &[usize], limit: usize) -> Result<usize, Reason> {
     let count = limited(shape, limit)?;
     budget::ask(count)?;
     Ok(count)
 }
 
-/// Number of elements of a computed shape, if it is within the limit. So is that of any of its dimensions, even if
-/// another is of size zero: loops over some of them end, and products of their sizes do not overflow.
+/// Returns the element count of `shape`, checked against `limit`.
+///
+/// The check treats empty axes as size 1. The product of any subset of the axes is therefore within the limit
+/// too: it cannot overflow, and loops over those axes are bounded.
 pub(super) fn limited(shape: &[usize], limit: usize) -> Result<usize, Reason> {
     let count = shape.iter().try_fold(1_usize, |count, &size| count.checked_mul(size.max(1)));
     Error::limit("the number of elements of the output", count.unwrap_or(usize::MAX), limit)
@@ -36,18 +39,19 @@ pub(super) fn limited(shape: &[usize], limit: usize) -> Result<usize, Reason> {
     Ok(shape.iter().product())
 }
 
-/// Number of elements of a shape for which memory is taken, if that of its dimensions is within the limit, too.
+/// Like [`elements`], but also checks the rank.
 pub(super) fn bounded(shape: &[usize], limits: &Limits) -> Result<usize, Reason> {
     rank(shape, limits)?;
     elements(shape, limits.elements)
 }
 
-/// Refuses a computed shape of too many dimensions.
+/// Checks the rank of an output shape against the limit.
 pub(super) fn rank(shape: &[usize], limits: &Limits) -> Result<(), Reason> {
     Error::limit("the rank of the output", shape.len(), limits.rank).map_err(|error| error.to_string())
 }
 
-/// How far to step in a tensor of `shape` for a step along each axis of `wide`: 0 where it is stretched.
+/// The strides, in elements, of a tensor of `shape` that is broadcast to `wide`. A broadcast axis has stride
+/// 0.
 pub(crate) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
     let mut strides: Dims = SmallVec::from_elem(0, wide.len());
     let mut stride = 1;
@@ -60,7 +64,7 @@ pub(crate) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
     strides
 }
 
-/// How far to step in a tensor of `shape` for a step along each of its axes.
+/// The row-major strides of `shape`, in elements.
 pub(crate) fn row_major(shape: &[usize]) -> Dims {
     let mut steps: Dims = SmallVec::from_elem(1, shape.len());
     for axis in (1..shape.len()).rev() {
@@ -69,7 +73,8 @@ pub(crate) fn row_major(shape: &[usize]) -> Dims {
     steps
 }
 
-/// Calls `visit` with the offset of each element of `wide`, in row-major order.
+/// Visits each element of the shape `wide` in row-major order, passing its offset in each of `N` strided
+/// tensors.
 pub(super) fn walk<const N: usize>(
     wide: &[usize],
     strides: [&[usize]; N],
@@ -96,12 +101,14 @@ pub(super) fn walk<const N: usize>(
     }
 }
 
-/// A [`walk`] whose innermost loop is left to the caller, after as many dimensions as possible were merged into it.
+/// A [`walk`] that leaves the innermost loop, a *run*, to the caller. As many trailing axes as possible are
+/// merged into one run.
 pub(super) struct Runs<const N: usize> {
     outer: Dims,
     strides: [Dims; N],
-    /// The elements of a run, and their distance in each tensor.
+    /// The number of elements in a run.
     pub(super) len: usize,
+    /// The stride within a run, for each tensor.
     pub(super) steps: [usize; N],
 }
 
@@ -143,10 +150,10 @@ impl<const N: usize> Runs<N> {
     }
 }
 
-/// A borrowed tensor of one type.
+/// The shape and the elements of a borrowed tensor.
 pub(super) type Of<'t, T> = (&'t [usize], &'t [T]);
 
-/// Applies `f` to the pairs of numbers of two tensors that are stretched to fit each other.
+/// Broadcasts two tensors to the shape `wide` and applies `f` to each pair of elements.
 pub(super) fn zip<T: Copy, U>(
     left: Of<'_, T>,
     right: Of<'_, T>,
@@ -156,7 +163,7 @@ pub(super) fn zip<T: Copy, U>(
     zip_by(left, right, wide, |left, right| f(*left, *right))
 }
 
-/// Applies `f` to the pairs of elements of two tensors that are stretched to fit each other.
+/// Like [`zip`], but passes the elements by reference.
 pub(super) fn zip_by<T, U>(
     (left_shape, left): Of<'_, T>,
     (right_shape, right): Of<'_, T>,
@@ -178,7 +185,8 @@ pub(super) fn zip_by<T, U>(
 /// One number for each of two tensors.
 type Both = [usize; 2];
 
-/// Calls `visit` with the offsets, the length and the steps (0 or 1) of each run. Compiled once for all types and functions.
+/// Calls `visit` with the offsets, the length and the strides (0 or 1) of each run. It is not generic, so it
+/// is compiled only once.
 #[inline(never)]
 fn each_run_of_pair(shapes: [&[usize]; 2], wide: &[usize], visit: &mut dyn FnMut(Both, usize, Both)) {
     let count: usize = wide.iter().product();

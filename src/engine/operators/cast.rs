@@ -1,4 +1,4 @@
-//! Conversions between element types.
+//! Cast and CastLike, and the conversions between element types that other operators use.
 
 use std::{fmt::Display, str::FromStr};
 
@@ -44,7 +44,7 @@ pub(super) fn cast_like(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| convert(args.take(0)?, to)))
 }
 
-/// A number that becomes one of any other type as Rust's `as` makes it.
+/// A numeric type that converts to every other with Rust's `as`.
 trait Source:
     Copy
     + AsPrimitive<f32>
@@ -93,7 +93,7 @@ pub(super) fn convert(tensor: Tensor, to: DType) -> Result<Tensor, Reason> {
     }
 }
 
-/// 16-bit floats as 32-bit ones, which hold all of them.
+/// Converts `f16` to `f32`, which is exact.
 fn widened(data: &[f16]) -> Vec<f32> {
     data.iter().map(|value| value.to_f32()).collect()
 }
@@ -102,7 +102,8 @@ fn each<T: Source + AsPrimitive<U>, U: Copy + 'static>(data: &[T]) -> Vec<U> {
     data.iter().map(|value| value.as_()).collect()
 }
 
-/// As a C compiler does it: to narrow integers through wider ones, which then wrap.
+/// Casts floats as a C compiler does: a narrow integer type is reached through a wider one, so the value
+/// wraps.
 fn floats<T: Source + Into<f64>>(data: &[T], to: DType) -> Option<Data> {
     match to {
         DType::I16 | DType::I8 | DType::U16 | DType::U8 => integers(&each::<T, i32>(data), to),
@@ -129,7 +130,7 @@ fn numbers<T: Source>(data: &[T], to: DType) -> Option<Data> {
     Some(match to {
         DType::F32 => Data::F32(each(data)),
         DType::F64 => Data::F64(each(data)),
-        // No integer of more digits than 64-bit floats hold exactly is a 16-bit float.
+        // Going through `f64` is safe: an integer that it would round overflows `f16` anyway.
         DType::F16 => Data::F16(each::<T, f64>(data).into_iter().map(f16::from_f64).collect()),
         DType::I64 => Data::I64(each(data)),
         DType::I32 => Data::I32(each(data)),
@@ -167,7 +168,7 @@ fn parsed(texts: &[String], to: DType) -> Result<Option<Data>, Reason> {
     }))
 }
 
-/// The elements as 64-bit floats.
+/// Converts the elements to `f64`.
 pub(crate) fn to_f64(view: TensorView<'_>) -> Result<Vec<f64>, Reason> {
     Ok(each_number!(view, data => each(data), other => match other {
         TensorView::F16 { data, .. } => each(&widened(data)),
@@ -176,7 +177,7 @@ pub(crate) fn to_f64(view: TensorView<'_>) -> Result<Vec<f64>, Reason> {
     }))
 }
 
-/// The elements as 32-bit floats.
+/// Converts the elements to `f32`.
 pub(super) fn to_f32(view: TensorView<'_>) -> Result<Vec<f32>, Reason> {
     Ok(each_number!(view, data => each(data), other => match other {
         TensorView::F16 { data, .. } => widened(data),
@@ -185,7 +186,7 @@ pub(super) fn to_f32(view: TensorView<'_>) -> Result<Vec<f32>, Reason> {
     }))
 }
 
-/// 64-bit floats as elements of another type of number.
+/// Converts `f64` values to the numeric type `to`.
 pub(crate) fn of_f64(values: Vec<f64>, to: DType) -> Result<Data, Reason> {
     if to == DType::F64 {
         return Ok(Data::F64(values));

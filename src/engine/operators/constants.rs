@@ -1,4 +1,4 @@
-//! Operators that make tensors out of little: constants, fills, ranges.
+//! Constant, ConstantOfShape and Range.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{
     select::sizes,
 };
 
-/// The tensor that a `Constant` holds, in whichever attribute.
+/// The value of a Constant node, from whichever attribute holds it.
 pub(crate) fn held(spec: &Spec<'_>) -> Result<Arc<Tensor>, Refusal> {
     if let Some(tensor) = spec.tensor("value")? {
         return Ok(Arc::clone(tensor));
@@ -70,7 +70,7 @@ pub(super) fn fill(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 }
 
 pub(super) fn range_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    // 16-bit floats are counted in 32-bit ones, which is what 1 stands for.
+    // An `f16` range is computed in `f32`, which is `stash_type` 1.
     if spec.int("stash_type", 1)? != 1 {
         return Err(Refusal::unsupported("attribute `stash_type` other than 1"));
     }

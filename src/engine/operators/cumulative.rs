@@ -1,4 +1,4 @@
-//! Running sums and products along an axis.
+//! CumSum and CumProd: cumulative sums and products along an axis.
 
 use super::{
     super::{
@@ -44,9 +44,9 @@ fn refused(dtype: DType) -> Reason {
 #[derive(Clone, Copy, Debug)]
 struct Running {
     product: bool,
-    /// Whether an element itself is left out of what it becomes.
+    /// Whether output `i` excludes input `i`.
     exclusive: bool,
-    /// Whether it runs from the end.
+    /// Whether to accumulate from the end of the axis.
     reverse: bool,
 }
 

@@ -1,4 +1,5 @@
-//! CDist of ONNX Runtime: how far each row of one matrix is from each row of another. Neighbours are found by it.
+//! CDist (ONNX Runtime): pairwise distances between the rows of two matrices, used by nearest-neighbour
+//! models.
 
 use super::{
     super::{DType, Data, Tensor, TensorView, budget, plan::Kernel},
@@ -49,7 +50,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Differences are squared and summed in 64 bits: a row is no distance from itself.
+/// Sums squared differences in `f64`, so the distance from a row to itself is exactly 0.
 fn distances<T: Number>(left: &[T], right: &[T], [rows, others, columns]: [usize; 3], root: bool) -> Vec<T> {
     let mut out = Vec::with_capacity(rows * others);
     for row in 0..rows {

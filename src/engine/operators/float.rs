@@ -1,4 +1,4 @@
-//! The floats that operators compute with: one piece of code for either width.
+//! Support for kernels that are generic over `f32` and `f64`.
 
 use super::{
     super::{DType, Data, TensorView, plan::Reason, tensor::Element},
@@ -6,12 +6,12 @@ use super::{
     cast::to_f64,
 };
 
-/// A type of floats that operators compute with.
+/// `f32` or `f64`.
 pub(crate) trait Float: Element + num_traits::Float + Into<f64> {
-    /// The nearest to a 64-bit one.
+    /// Rounds an `f64` to this type.
     fn nearest(value: f64) -> Self;
 
-    /// The elements, if they are of this type.
+    /// Takes the elements out of `data`. Fails if they have another type.
     fn owned(data: Data) -> Result<Vec<Self>, Reason>;
 }
 
@@ -34,7 +34,7 @@ macro_rules! floats {
 
 floats!(F32(f32), F64(f64));
 
-/// Floats or other numbers as floats of one type.
+/// Converts the elements of any numeric tensor to `T`.
 pub(super) fn nearest<T: Float>(view: TensorView<'_>) -> Result<Vec<T>, Reason> {
     match T::of(view) {
         Some(data) => Ok(data.to_vec()),
@@ -42,7 +42,7 @@ pub(super) fn nearest<T: Float>(view: TensorView<'_>) -> Result<Vec<T>, Reason> 
     }
 }
 
-/// Runs one expression with `$float` as the type of floats that `$dtype` is.
+/// Evaluates `$body` with `$float` as an alias for the float type `$dtype`. Fails for other types.
 macro_rules! each_float {
     ($dtype:expr, $float:ident => $body:expr) => {
         match $dtype {
@@ -61,7 +61,7 @@ macro_rules! each_float {
 
 pub(super) use each_float;
 
-/// The type of floats that all inputs share.
+/// The float type that all inputs share.
 pub(super) fn shared_float(spec: &Spec<'_>) -> Result<DType, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
@@ -81,12 +81,12 @@ pub(super) fn shared_float(spec: &Spec<'_>) -> Result<DType, Refusal> {
     Ok(dtype)
 }
 
-/// One output of the type of floats that all inputs share.
+/// Type inference for an operator with one output of its inputs' float type.
 pub(super) fn shared_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![shared_float(spec)?])
 }
 
-/// So many zeros of a type of floats.
+/// `count` zeros of the float type `dtype`.
 pub(super) fn zeros(count: usize, dtype: DType) -> Data {
     if dtype == DType::F64 { Data::F64(vec![0.0; count]) } else { Data::F32(vec![0.0; count]) }
 }

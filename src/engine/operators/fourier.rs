@@ -1,4 +1,4 @@
-//! DFT and STFT: discrete Fourier transforms, of a whole dimension or of frames of a signal.
+//! DFT and STFT: the discrete Fourier transform along an axis, and of each frame of a signal.
 
 use rustfft::{FftDirection, FftPlanner, num_complex::Complex64 as Complex};
 
@@ -16,7 +16,8 @@ use super::{
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::F32 if spec.flag("inverse", false)? && !spec.flag("onesided", false)? => {
-            // The conformance cases hold numpy's noise to a tolerance that is narrower than it.
+            // The conformance cases expect NumPy's rounding errors, with a tolerance smaller than those
+            // errors.
             Err(Refusal::unsupported(
                 "the two-sided `inverse` in f32, whose rounding errors near zero differ between libraries",
             ))
@@ -26,7 +27,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-/// A length given as an argument.
+/// Reads an optional input that must be a positive integer scalar.
 fn length(args: &Args<'_, '_>, input: usize) -> Result<Option<usize>, Reason> {
     match args.has(input).then(|| args.view(input).and_then(ints)).transpose()?.as_deref() {
         None => Ok(None),
@@ -35,17 +36,17 @@ fn length(args: &Args<'_, '_>, input: usize) -> Result<Option<usize>, Reason> {
     }
 }
 
-/// What a transform gives of its frequencies.
+/// The attributes `inverse` and `onesided`.
 #[derive(Clone, Copy, Debug)]
 struct Sides {
     inverse: bool,
-    /// Only the half that the other half follows from.
+    /// Whether the spectrum omits the half that follows from conjugate symmetry.
     one: bool,
 }
 
 pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sides = Sides { inverse: spec.flag("inverse", false)?, one: spec.flag("onesided", false)? };
-    // Since version 20 the axis is an input.
+    // Since opset 20, the axis is an input.
     let fixed = if spec.version() < 20 { Some(spec.int("axis", 1)?) } else { None };
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -71,7 +72,7 @@ pub(super) fn dft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The complex numbers of a tensor whose last dimension are their parts.
+/// Reads a tensor whose last axis holds the real part and, optionally, the imaginary part.
 fn complex(view: TensorView<'_>) -> Result<Vec<Complex>, Reason> {
     let data = to_f64(view)?;
     match view.shape().last() {
@@ -108,7 +109,7 @@ fn transformed(
     if length == 0 {
         return Err("expected a positive `dft_length`, got 0".to_owned());
     }
-    // The transform works on all of its length, also where less is kept.
+    // The transform needs its full length, even if only one side is kept.
     elements(&[before, length, after, 2], limit)?;
     let direction = if inverse { FftDirection::Inverse } else { FftDirection::Forward };
     let transform = FftPlanner::new().plan_fft(length, direction);
@@ -137,7 +138,7 @@ fn transformed(
     Ok(Tensor { shape, data: of_f64(numbers, view.dtype())? })
 }
 
-/// Fills in the half of a spectrum that follows from the other, where the signal is real.
+/// Completes the one-sided spectrum of a real signal by conjugate symmetry.
 fn mirror(line: &mut [Complex]) {
     let length = line.len();
     for place in 0..length {
@@ -193,7 +194,7 @@ pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 mod tests {
     use super::*;
 
-    /// 4,099 is prime: as a sum for each frequency it would take a thousand times as long.
+    /// 4,099 is prime: a naive quadratic transform would take a thousand times as long.
     #[test]
     fn a_pulse_has_every_frequency_however_long_the_signal() {
         for length in [1, 6, 4099] {

@@ -1,4 +1,4 @@
-//! A linear unit whose gate is a swish.
+//! SwiGLU: a gated linear unit with a Swish gate.
 
 use super::{
     super::{

@@ -1,5 +1,7 @@
-//! 16-bit floats. Operators that move elements take them as they are; those that compute are given 32-bit floats and
-//! their results are rounded once, where somebody reads them as 16-bit ones: at least as exact as rounding after every step.
+//! Support for `f16`.
+//!
+//! Operators that only move elements take `f16` as it is. Operators that compute receive `f32`, and a result
+//! is rounded only where it is read as `f16`. This is at least as accurate as rounding after every operator.
 
 use std::sync::Arc;
 
@@ -12,16 +14,17 @@ use super::{
     cast::convert,
 };
 
-/// In which floats a node's operator computes.
+/// The precision in which a node computes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Width {
-    /// Those that it is given.
+    /// The precision of its inputs.
     Own,
-    /// 32-bit ones, instead of 16-bit ones.
+    /// `f32` instead of `f16`.
     Wider,
 }
 
-/// The types that a node's operator gives, and in which floats. What is refused for its 16-bit floats is tried with wider ones.
+/// Infers a node's output types and precision. If the operator refuses a node with `f16` inputs, inference is
+/// retried with `f32`.
 pub(super) fn types(operator: &Operator, spec: &Spec<'_>) -> Result<(Vec<DType>, Width), Refusal> {
     let refusal = match (operator.types)(spec) {
         Ok(types) => return Ok((types, Width::Own)),
@@ -33,22 +36,22 @@ pub(super) fn types(operator: &Operator, spec: &Spec<'_>) -> Result<(Vec<DType>,
     Ok(((operator.types)(&spec.widened())?, Width::Wider))
 }
 
-/// The types that a node gives, whatever its operator computes in.
+/// The output types as the graph sees them: the `f32` outputs of a widened node are `f16`.
 pub(super) fn narrowed((types, width): (Vec<DType>, Width)) -> Vec<DType> {
     let narrow = |dtype| if dtype == DType::F32 && width == Width::Wider { DType::F16 } else { dtype };
     types.into_iter().map(narrow).collect()
 }
 
-/// A constant in 32 bits.
+/// Converts a tensor to `f32`.
 pub(super) fn widen(tensor: &Tensor) -> Result<Arc<Tensor>, Reason> {
     convert(tensor.clone(), DType::F32).map(Arc::new)
 }
 
-/// Compiles a node: its kernel is given wider floats if it is to compute in those, and what the graph knows as 16-bit
-/// floats is made such.
+/// Compiles a node. If necessary, wraps the kernel to widen `f16` inputs and to round the outputs that the
+/// graph types as `f16`.
 pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (types, width) = types(operator, spec)?;
-    // Graphs inside of it ask by themselves.
+    // The nodes of a subgraph charge the budget for their own strings.
     let texts = types.contains(&DType::Str) && !spec.has_bodies();
     let rounded = |(output, dtype)| dtype == DType::F32 && spec.output(output) == Some(DType::F16);
     let rounded: Vec<bool> = types.into_iter().enumerate().map(rounded).collect();

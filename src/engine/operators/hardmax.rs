@@ -1,4 +1,4 @@
-//! Hardmax: one where the largest element along an axis is, zero elsewhere.
+//! Hardmax: 1 for the first maximum along an axis, 0 elsewhere.
 
 use super::{
     super::{DType, Data, Tensor, TensorView, plan::Kernel},
@@ -15,7 +15,7 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    // Before version 13 all dimensions from the axis on were taken together.
+    // Before opset 13, all axes from `axis` on are flattened into one.
     let together = spec.version() < 13;
     let at = spec.int("axis", if together { 1 } else { -1 })?;
     Ok(Kernel::host(move |args| {
@@ -36,7 +36,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Marks the first of the largest.
+/// Sets the first maximum along the axis to 1, and every other element to 0.
 fn marked<T: Number>(data: &[T], (before, along, after): (usize, usize, usize)) -> Vec<T> {
     let mut out = vec![T::of_f64(0.0); data.len()];
     for block in 0..before {

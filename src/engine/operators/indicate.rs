@@ -1,4 +1,4 @@
-//! Operators between places and marks of places: which elements are marked or not zero, and marks for given places.
+//! Compress, NonZero and OneHot.
 
 use super::{
     super::{
@@ -20,7 +20,7 @@ pub(super) fn compress(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let TensorView::Bool { data: marks, .. } = args.view(1)? else {
             return Err("expected a bool `condition`".to_owned());
         };
-        // Without an axis the tensor is taken as flat.
+        // Without `axis`, the input is flattened.
         let (mut shape, at) = match at {
             Some(at) => (view.shape().to_vec(), axis(at, view.shape().len())?),
             None => (vec![view.len()], 0),
@@ -61,7 +61,7 @@ pub(super) fn non_zero(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The places of the elements that are not zero.
+/// The flat indices of the non-zero elements.
 fn filled<T: Default + PartialEq>(data: &[T]) -> Vec<usize> {
     (0..data.len()).filter(|&place| data[place] != T::default()).collect()
 }
@@ -77,7 +77,7 @@ pub(super) fn one_hot_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (at, limits) = (spec.int("axis", -1)?, *spec.limits());
-    // Before version 11 no index counts from the end.
+    // Negative indices count from the end only since opset 11.
     let wraps = spec.version() >= 11;
     Ok(Kernel::host(move |args| {
         let (chosen, values) = (args.view(0)?, args.view(2)?);
@@ -102,18 +102,18 @@ pub(super) fn one_hot(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// So many elements: `on` at the given places, `off` elsewhere.
+/// Returns `count` elements: `on` at the given offsets, `off` elsewhere.
 fn marked<T: Clone>(off: &T, on: &T, count: usize, places: impl Iterator<Item = usize>) -> Vec<T> {
     let mut data = vec![off.clone(); count];
     places.for_each(|place| data[place] = on.clone());
     data
 }
 
-/// Numbers as whole ones, without what they have behind the point.
+/// Converts numbers to integers, truncating toward zero.
 fn whole(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
     match view {
         TensorView::I64 { data, .. } => Ok(data.to_vec()),
-        // What 64-bit floats do not hold exactly is beyond any depth.
+        // An integer that `f64` would round exceeds any valid depth.
         other => Ok(to_f64(other)?.into_iter().map(|value| value as i64).collect()),
     }
 }

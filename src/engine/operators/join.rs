@@ -1,4 +1,4 @@
-//! What a loop has collected, joined as the tensors of a sequence are.
+//! Join (internal): ConcatFromSequence for a sequence that a loop has stacked into one tensor.
 
 use super::{
     super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
@@ -7,7 +7,7 @@ use super::{
     pick::walked,
 };
 
-/// The slices of a tensor along its first dimension, joined along another.
+/// Splits a tensor along its first axis and concatenates the slices along `axis`.
 pub(crate) const JOIN: (&str, &str) = (OWN, "Join");
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -22,7 +22,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err("expected an input of rank 1 or more, got a scalar".to_owned());
         };
         let at = axis(at, each.len() + usize::from(stays))?;
-        // Which slice is the dimension before the one that they are joined along.
+        // Move the axis that indexes the slices directly before the concatenation axis.
         let mut order: Dims = (1..=each.len()).collect();
         order.insert(at, 0);
         let steps = row_major(view.shape());

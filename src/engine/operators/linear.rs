@@ -1,4 +1,4 @@
-//! Matrix products: general ones on burn, and native layers whose weights never change.
+//! MatMul and Gemm, which run on burn, and Dense (internal), a native layer with constant weights.
 
 use std::sync::OnceLock;
 
@@ -17,7 +17,7 @@ use crate::{
     plan::{Kernel, Operands, Output, Reason},
 };
 
-/// Units of work for each matrix of a batch, apart from its elements.
+/// Fixed cost of each matrix in a batch, in units of work.
 const MATRIX_WORK: usize = 256;
 
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -33,13 +33,15 @@ pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if dtype.is_float() { Ok(vec![dtype]) } else { Err(Refusal::unsupported(format!("input type {dtype}"))) }
 }
 
-/// The sizes of two tensors as numpy multiplies them: matrices, or vectors, or batches of matrices.
+/// The dimensions of a product by the rules of `numpy.matmul`. Each operand is a vector, a matrix or a batch
+/// of matrices.
 pub(super) struct Factors {
-    /// Dimensions in front of the matrices, of both stretched to fit each other.
+    /// The batch dimensions of both operands, broadcast together.
     pub(super) batch: Dims,
-    /// None of a vector, which becomes a row on the left and a column on the right.
+    /// `None` if the left operand is a vector, which acts as one row.
     pub(super) rows: Option<usize>,
     pub(super) inner: usize,
+    /// `None` if the right operand is a vector, which acts as one column.
     pub(super) columns: Option<usize>,
 }
 
@@ -71,12 +73,13 @@ impl Factors {
     }
 }
 
-/// The dimensions in front of a matrix.
+/// The batch dimensions: all but the last two.
 pub(super) fn outer(shape: &[usize]) -> &[usize] {
     &shape[..shape.len().saturating_sub(2)]
 }
 
-/// Multiplies two tensors that are not empty, as numpy does. The caller has charged the multiplications.
+/// Multiplies two non-empty tensors as `numpy.matmul` does. The caller must have charged the budget for the
+/// multiplications.
 pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<DeviceTensor, Fault> {
     let factors = Factors::new(left.shape(), right.shape())?;
     let (rows, inner, columns) = (factors.rows.unwrap_or(1), factors.inner, factors.columns.unwrap_or(1));
@@ -184,7 +187,7 @@ impl Gemm {
     }
 }
 
-/// The packed weights and bias of a layer in `f32`, rectified if that is its activation.
+/// Packs the weights and bias of an `f32` layer, with Relu fused in if that is its activation.
 pub(crate) fn dense_panels(spec: &Spec<'_>) -> Option<Panels> {
     let panels = match spec.constant(2).as_ref().map(|bias| &bias.data) {
         Some(Data::F32(bias)) => spec.packed(1)?.with_bias(bias),
@@ -194,7 +197,7 @@ pub(crate) fn dense_panels(spec: &Spec<'_>) -> Option<Panels> {
     Some(Activation::named(spec.text("activation", "").ok()?)?.bound(panels))
 }
 
-/// The same of a layer in `f64`, without its activation.
+/// Packs the weights and bias of an `f64` layer. The activation is not fused.
 fn double_panels(spec: &Spec<'_>, columns: usize) -> Option<Panels<f64>> {
     let Data::F64(weights) = &spec.constant(1)?.data else { return None };
     match spec.constant(2).as_ref().map(|bias| &bias.data) {
@@ -204,7 +207,8 @@ fn double_panels(spec: &Spec<'_>, columns: usize) -> Option<Panels<f64>> {
     }
 }
 
-/// A layer: weights `[inner, columns]` and a bias `[columns]`, both constant, then an activation.
+/// Dense: multiplies by constant weights `[inner, columns]`, adds a constant bias `[columns]`, and applies an
+/// activation.
 pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let name = spec.text("activation", "")?;
     let (Some(weights), Some(activation)) = (spec.constant(1), Activation::named(name)) else {
@@ -233,7 +237,7 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             Ok(Tensor::new(shape, Data::F64(out)))
         }));
     }
-    // There is no memory to pack the weights.
+    // The budget has no memory for packed weights, so fall back on burn.
     on_burn::always(spec, move |operands| {
         let (shape, count) = layer.output(&operands.args.shape(0)?)?;
         if count == 0 {
@@ -251,7 +255,7 @@ pub(super) fn dense(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 struct Dense {
     inner: usize,
     columns: usize,
-    /// Whether the bias has two dimensions, which makes a matrix of a vector.
+    /// Whether the bias has rank 2, which broadcasts a vector result to a matrix.
     wide: bool,
     limit: usize,
 }

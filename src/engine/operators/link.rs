@@ -1,4 +1,4 @@
-//! What makes predictions of the margins that trees give.
+//! Link (internal): turns the raw scores (margins) of a tree ensemble into predictions.
 
 use super::{
     super::{Data, Tensor, plan::Kernel},
@@ -8,7 +8,7 @@ use super::{
 
 pub(crate) const LINK: (&str, &str) = (OWN, "Link");
 
-/// How margins become predictions. In 32 bits it is computed as XGBoost does it, in 64 bits as LightGBM does.
+/// A function from margins to predictions. The `f32` version follows XGBoost, the `f64` version LightGBM.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Link {
     /// `1 / (1 + exp(-slope * x))`.
@@ -17,13 +17,13 @@ pub(crate) enum Link {
     Exp,
     /// `log(1 + exp(x))`.
     Softplus,
-    /// The square, with the sign of what it is the square of.
+    /// `x * |x|`.
     SignedSquare,
-    /// 1 for what is positive, 0 for what is not.
+    /// 1 if `x > 0`, otherwise 0.
     Step,
-    /// Probabilities of the classes.
+    /// Class probabilities.
     Softmax,
-    /// The number of the first of the likeliest classes.
+    /// The index of the class with the largest margin. The first wins a tie.
     Argmax,
 }
 
@@ -77,12 +77,12 @@ fn wide(link: Link, mut margins: Vec<f64>, columns: usize) -> Vec<f64> {
     margins
 }
 
-/// XGBoost's logistic function: the exponential does not overflow, so the least probability is not quite zero.
+/// XGBoost's logistic function. It clamps the exponent to avoid overflow, so the result is never exactly 0.
 fn logistic(margin: f32) -> f32 {
     1.0 / ((-margin).min(88.7).exp() + 1.0)
 }
 
-/// Softmax of one row, in the libraries' order: the sum is in 64 bits in either.
+/// Softmax of one row, in the order of operations of XGBoost and LightGBM. Both sum in `f64`.
 fn softmax<T: Float>(margins: &mut [T]) {
     let most = margins.iter().copied().fold(T::neg_infinity(), T::max);
     let mut sum = 0.0_f64;

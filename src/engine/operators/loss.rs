@@ -1,4 +1,4 @@
-//! Losses: how far scores of classes are from the classes that are expected.
+//! NegativeLogLikelihoodLoss and SoftmaxCrossEntropyLoss.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -13,7 +13,7 @@ use super::{
     softmax::{each, log_softmax_f32, log_softmax_f64},
 };
 
-/// Floats of one type but for the expected classes.
+/// The scores and the weights share a float type; the labels are integers.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, expected) = (spec.dtype(0)?, spec.dtype(1)?);
     if !dtype.is_float() || (spec.has(2) && spec.dtype(2)? != dtype) {
@@ -36,9 +36,9 @@ enum Reduction {
 
 struct Loss {
     reduction: Reduction,
-    /// The class that does not count.
+    /// The label that does not contribute to the loss (`ignore_index`).
     ignored: Option<i64>,
-    /// Whether the scores are no logarithms of probabilities yet.
+    /// Whether the scores are logits rather than log-probabilities.
     is_raw: bool,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn loss(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The logarithm of each class's probability.
+/// Applies log-softmax along the class axis.
 fn logarithms(mut scores: Tensor) -> Result<Tensor, Reason> {
     let classes = scores.shape.get(1).copied().unwrap_or(1);
     let after = scores.shape.iter().skip(2).product();

@@ -1,4 +1,4 @@
-//! Operators on matrices as such: triangles, diagonals, determinants.
+//! Trilu, EyeLike and Det.
 
 use super::{
     super::{
@@ -11,7 +11,7 @@ use super::{
     pick::ints,
 };
 
-/// How far right of the main diagonal a place is.
+/// The diagonal that an element is on: 0 for the main diagonal, positive above it.
 fn offset(row: usize, column: usize) -> i64 {
     column as i64 - row as i64
 }
@@ -55,7 +55,7 @@ pub(super) fn eye_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    // 16-bit floats may be kept in wider ones.
+    // An `f16` output may be stored as `f32`, so the inferred type takes precedence.
     let dtype = match spec.output(0) {
         Some(dtype) => dtype,
         None => eye_types(spec)?[0],
@@ -72,7 +72,7 @@ pub(super) fn eye(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// A matrix with `one` along a diagonal.
+/// A matrix with `one` on the given diagonal and zeros elsewhere.
 fn marked<T: Clone + Default>(one: &T, rows: usize, columns: usize, diagonal: i64) -> Vec<T> {
     let mut data = vec![T::default(); rows * columns];
     for row in 0..rows {
@@ -108,7 +108,7 @@ pub(super) fn det(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// By elimination, each time with the largest pivot.
+/// Computes the determinant by Gaussian elimination with partial pivoting. Overwrites `matrix`.
 fn determinant(matrix: &mut [f64], size: usize) -> f64 {
     let mut product = 1.0;
     for column in 0..size {

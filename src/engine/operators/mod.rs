@@ -1,4 +1,5 @@
-//! The operators: for each the types it takes and gives, decided at load, and its kernel.
+//! The ONNX operators. Each has a function that infers its output types at load time, and one that builds its
+//! kernel. `table` maps operator names to these functions.
 
 mod activation;
 mod align;
@@ -88,18 +89,18 @@ pub(super) use trees::{TREES, bounds};
 pub(super) use unary::Loops;
 pub(super) use weight_cache::WeightCache;
 
-/// The domain of the operators that the engine itself makes. No file names it: it is no word.
+/// The domain of the engine's internal operators. It is not an identifier, so no model file names it.
 pub(super) const OWN: &str = " ";
-/// The layer that a pass makes of a product, a sum and an activation.
+/// A matrix product, a bias and an activation, fused by a graph pass.
 pub(super) const DENSE: (&str, &str) = (OWN, "Dense");
-/// The convolution that a pass makes of one with constant filters and of what follows it.
+/// A convolution with constant filters, fused by a graph pass with the operators that follow it.
 pub(super) const CONV: (&str, &str) = (OWN, "Conv");
-/// The tokenizer that gives the positions of its tokens in a pool.
+/// A tokenizer that outputs each token's index in a string pool instead of its text.
 pub(super) const TOKEN_NUMBERS: (&str, &str) = (OWN, "TokenNumbers");
-/// What lays an operand along another from a given dimension on.
+/// Legacy broadcasting: aligns one operand with another, starting at a given axis.
 pub(super) const ALIGN: (&str, &str) = (OWN, "Align");
 
-/// A dimension that may count from the last.
+/// Resolves an axis of a tensor of rank `rank`. A negative axis counts from the end.
 pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
     let place = if at < 0 { at + rank as i64 } else { at };
     let place = usize::try_from(place).ok().filter(|&place| place < rank);
@@ -111,12 +112,12 @@ pub(super) fn check_known(spec: &Spec<'_>) -> Result<(), Refusal> {
     table::find(spec).map(|_| ())
 }
 
-/// Whether the node's 16-bit floats are computed with as 32-bit ones.
+/// Whether the node computes its `f16` inputs in `f32`.
 pub(super) fn widens(spec: &Spec<'_>) -> bool {
     table::find(spec).is_ok_and(|operator| matches!(half::types(operator, spec), Ok((_, half::Width::Wider))))
 }
 
-/// The types that a node gives.
+/// Infers the output types of a node.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     half::types(table::find(spec)?, spec).map(half::narrowed)
 }

@@ -1,16 +1,16 @@
-//! Arithmetic as ONNX defines it, for each type of number: integers wrap, and their division truncates.
+//! Arithmetic as ONNX defines it for each numeric type: integers wrap, and integer division truncates.
 
 use super::super::plan::Reason;
 
-/// A type of number that operators compute with.
+/// A numeric element type.
 pub(super) trait Number: Copy + PartialOrd + Send + Sync + 'static {
-    /// Whether models compute with it often: floats and `i64`.
+    /// Whether the type is common enough for specialized loops: floats and `i64`.
     const IS_COMMON: bool;
 
     fn add(self, other: Self) -> Self;
     fn sub(self, other: Self) -> Self;
     fn mul(self, other: Self) -> Self;
-    /// Division; an integer's by zero fails.
+    /// Division. Fails for an integer divisor of zero.
     fn div(self, other: Self) -> Result<Self, Reason>;
     fn pow(self, exponent: Self) -> Self;
     /// Remainder with the sign of the dividend, as C's `fmod`.

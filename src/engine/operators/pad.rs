@@ -1,4 +1,4 @@
-//! Operators that add elements at the edges of a tensor, or take them away.
+//! Pad and CenterCropPad.
 
 use super::{
     super::{
@@ -13,20 +13,21 @@ use super::{
     pick::{ints, pick_along},
 };
 
-/// What is added at the edges.
+/// The attribute `mode`: the source of the padding values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     Constant,
-    /// The tensor mirrored, without the edge itself.
+    /// Mirrors the tensor without repeating the edge element.
     Reflect,
-    /// The edge, again and again.
+    /// Repeats the edge element.
     Edge,
-    /// The tensor from its other end.
+    /// Wraps around to the other end of the axis.
     Wrap,
 }
 
 impl Mode {
-    /// The place of the tensor that an element `at` of its edge means; `at` counts from the first of the tensor.
+    /// Maps position `at` to the input index that supplies its value, or to `None` for the constant. `at` is
+    /// relative to the first input element, so it is negative in the leading padding.
     pub(super) fn source(self, at: i64, size: usize) -> Option<usize> {
         let size = size as i64;
         if (0..size).contains(&at) {
@@ -47,10 +48,10 @@ impl Mode {
     }
 }
 
-/// How many elements are added at the two ends of a dimension; taken away, if negative.
+/// The padding at the start and at the end of an axis. A negative value crops.
 pub(super) type Edges = (i64, i64);
 
-/// The shape of a tensor with other edges. Charges the budget for it.
+/// The shape after padding. Charges the budget for the output.
 pub(super) fn padded_shape(
     old: &[usize],
     edges: &[Edges],
@@ -74,7 +75,7 @@ pub(super) fn padded_shape(
     Ok(shape)
 }
 
-/// The tensor with other edges.
+/// Pads or crops a tensor. `fill` is the constant, zero by default.
 fn padded(
     view: TensorView<'_>,
     edges: &[Edges],
@@ -143,7 +144,7 @@ pub(super) fn pad(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// For each dimension what is added: `pads` lists all beginnings, then all ends.
+/// The padding of each axis. `pads` lists all starts, then all ends.
 pub(super) fn edges(rank: usize, pads: &[i64], axes: Option<&[i64]>) -> Result<Vec<Edges>, Reason> {
     let all: Vec<i64> = (0..rank as i64).collect();
     let axes = axes.unwrap_or(&all);

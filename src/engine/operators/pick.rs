@@ -1,4 +1,4 @@
-//! Picking elements by their places, whatever their type.
+//! Indexing routines for any element type, shared by Gather, Slice, Pad, Transpose and others.
 
 use std::borrow::Cow;
 
@@ -7,12 +7,13 @@ use super::{
     broadcast::{Dims, Runs, row_major},
 };
 
-/// Elements before, along and after an axis.
+/// Splits a shape at axis `at`: the product of the sizes before it, its size, and the product of the sizes
+/// after it.
 pub(super) fn around(shape: &[usize], at: usize) -> (usize, usize, usize) {
     (shape[..at].iter().product(), shape[at], shape[at + 1..].iter().product())
 }
 
-/// An index that may count from the end.
+/// Resolves an index into an axis of `size`. A negative index counts from the end.
 pub(super) fn place(index: i64, size: usize) -> Result<usize, Reason> {
     let at = if index < 0 { index + size as i64 } else { index };
     usize::try_from(at).ok().filter(|&at| at < size).ok_or_else(|| outside(index, size))
@@ -39,7 +40,8 @@ fn outside(index: i64, size: usize) -> Reason {
     format!("index {index} is out of range for an axis of size {size}")
 }
 
-/// Picks along an axis: for each of `before`, the blocks of `after` elements at the given places.
+/// Gathers along an axis: from each of the `before` outer blocks, copies the `after` elements at each index
+/// in `at`.
 pub(super) fn pick<T: Clone + Default>(
     data: &[T],
     (before, along, after): (usize, usize, usize),
@@ -59,7 +61,7 @@ pub(super) fn pick<T: Clone + Default>(
     out
 }
 
-/// Picks columns of a matrix. Four rows share the reading and checking of an index.
+/// Gathers columns of a matrix, four rows at a time so that they share each index's load and bounds check.
 fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at: &[usize]) -> Vec<T> {
     fn of_rows<T: Clone, const N: usize>(data: &[T], columns: usize, at: &[usize], out: &mut &mut [T]) {
         let from: [&[T]; N] = std::array::from_fn(|row| &data[row * columns..][..columns]);
@@ -79,7 +81,8 @@ fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at:
     out
 }
 
-/// Makes an axis one of `count` places: each is that of the tensor which `source` tells, or `fill`.
+/// Resizes an axis to `count`. Output index `i` copies input index `source(i)`, or is `fill` if that is
+/// `None`.
 fn pick_or<T: Clone>(
     data: &[T],
     (before, along, after): (usize, usize, usize),
@@ -98,8 +101,8 @@ fn pick_or<T: Clone>(
     out
 }
 
-/// Makes a tensor one of another shape along some axes. `source` tells the place along an axis that one of the result is
-/// that of; it is `fill` if there is none.
+/// Resizes `axes` from shape `old` to shape `new`. Output index `i` of an axis copies input index
+/// `source(axis, i)`, or is `fill` if that is `None`.
 pub(super) fn pick_along<T: Clone>(
     data: &[T],
     (old, new): (&[usize], &[usize]),
@@ -117,19 +120,20 @@ pub(super) fn pick_along<T: Clone>(
     picked.into_owned()
 }
 
-/// The axes in an order in which nothing in between is larger than what one begins with, or ends with.
+/// Orders the axes so that the shrinking ones come first. No intermediate tensor is then larger than both the
+/// input and the output.
 pub(super) fn shrinking_first(axes: impl Iterator<Item = usize>, old: &[usize], new: &[usize]) -> Dims {
     let mut axes: Dims = axes.collect();
     axes.sort_by_key(|&at| new[at] > old[at]);
     axes
 }
 
-/// The elements at the given places.
+/// The elements at the given flat offsets.
 pub(super) fn found<T: Clone>(data: &[T], places: &[usize]) -> Vec<T> {
     places.iter().map(|&place| data[place].clone()).collect()
 }
 
-/// The elements that a walk over `shape` with these steps comes by.
+/// Copies a strided view, given by `shape` and the strides `steps`, into row-major order.
 pub(crate) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> Vec<T> {
     let mut out = Vec::with_capacity(shape.iter().product());
     let runs = Runs::new(shape, [steps]);
@@ -140,7 +144,7 @@ pub(crate) fn walked<T: Clone>(data: &[T], shape: &[usize], steps: &[usize]) -> 
     out
 }
 
-/// Integers of either width.
+/// Reads an `i32` or `i64` tensor as `i64`.
 pub(crate) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
     match view {
         TensorView::I64 { data, .. } => Ok(data.to_vec()),
@@ -149,7 +153,8 @@ pub(crate) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
     }
 }
 
-/// For each index along an axis, the place of the element that it means.
+/// The flat offset in `data` that each element of `indices` selects, for GatherElements and ScatterElements.
+/// `old` is the shape of `data`, `chosen` is `indices`, and `at` is the axis.
 pub(super) fn places_along(old: &[usize], chosen: TensorView<'_>, at: usize) -> Result<Vec<usize>, Reason> {
     let new = chosen.shape();
     let fits = |(axis, (&new, &old)): (usize, (&usize, &usize))| axis == at || new <= old;

@@ -1,4 +1,4 @@
-//! PRelu: a line of one slope for positive numbers, of another that is given for negative ones.
+//! PRelu: `slope * x` for negative `x`, otherwise `x`.
 
 use super::{
     super::{

@@ -1,4 +1,4 @@
-//! Operators that move elements between places, or between dimensions: blocks of pixels to channels and back, sequences turned round.
+//! DepthToSpace, SpaceToDepth and ReverseSequence.
 
 use super::{
     super::{
@@ -43,7 +43,7 @@ pub(super) fn move_blocks(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The block's size, and whether the channels of a block come before its places.
+/// Returns `blocksize`, and whether the channel is the outermost part of the depth axis (`mode` CRD).
 fn blocks(spec: &Spec<'_>) -> Result<(usize, bool), Refusal> {
     let size = usize::try_from(spec.int("blocksize", 0)?).unwrap_or(0);
     if size == 0 {

@@ -1,4 +1,4 @@
-//! Operators that fold dimensions into one value: sums, means, extremes, and where the extremes are.
+//! The Reduce operators (ReduceSum, ReduceMean, ReduceMax and so on), ArgMax, ArgMin and TopK.
 
 use std::borrow::Cow;
 
@@ -55,12 +55,12 @@ pub(super) fn top_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::I64])
 }
 
-/// Which dimensions a fold takes, and what it leaves of them.
+/// The attributes `axes`, `keepdims` and `noop_with_empty_axes` of a reduction.
 #[derive(Clone, Debug)]
 pub(super) struct Axes {
     listed: Option<Vec<i64>>,
     pub(super) keep: bool,
-    /// Without axes nothing is folded, instead of everything.
+    /// Whether empty `axes` reduce no axis instead of all.
     none_is_noop: bool,
 }
 
@@ -73,7 +73,7 @@ impl Axes {
         })
     }
 
-    /// For each dimension whether it is folded.
+    /// Returns, for each axis, whether it is reduced.
     pub(super) fn folded(&self, args: &Args<'_, '_>, rank: usize) -> Result<Vec<bool>, Reason> {
         let given = match &self.listed {
             Some(listed) => listed.as_slice(),
@@ -113,7 +113,7 @@ pub(super) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The shape that a fold leaves.
+/// The output shape of a reduction.
 pub(super) fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
     let size = |(&size, &folded): (&usize, &bool)| match (folded, keep) {
         (false, _) => Some(size),
@@ -151,7 +151,8 @@ fn in_loop(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Res
     Ok(Tensor { shape, data })
 }
 
-/// The kept dimensions outside, the folded ones inside.
+/// The sizes and strides of the kept axes and of the reduced axes. A *group* is the set of elements that
+/// reduce to one output.
 struct Layout {
     kept: Dims,
     kept_steps: Dims,
@@ -180,12 +181,12 @@ impl Layout {
         layout
     }
 
-    /// Whether the elements of each group lie side by side. If not, they are copied into that order.
+    /// Whether each group is contiguous in memory. If not, the input is transposed into a copy first.
     fn is_contiguous(&self) -> bool {
         self.kept_steps.last().zip(self.folded_steps.first()).is_none_or(|(kept, folded)| kept > folded)
     }
 
-    /// Gives each group of elements that become one.
+    /// Reduces each group with `of`.
     fn groups<T: Copy, U>(&self, data: &[T], of: impl Fn(&[T]) -> U) -> Vec<U> {
         let size: usize = self.folded.iter().product();
         let data = match self.is_contiguous() {
@@ -199,7 +200,7 @@ impl Layout {
         (0..self.kept.iter().product()).map(|group| of(&data[group * size..][..size])).collect()
     }
 
-    /// Floats are summed in 64 bits: as exact as any order of summation.
+    /// Reduces floats. Sums accumulate in `f64`, which is as accurate as any order of summation.
     fn floats<T: Float>(&self, data: &[T], op: Fold) -> Vec<T> {
         self.groups(data, |group| {
             let values = || group.iter().map(|&value| value.into());
@@ -222,13 +223,13 @@ impl Layout {
         })
     }
 
-    /// Sums and products wrap, as those of the element's own type do.
+    /// Reduces integers. Sums and products wrap as they would in the element type.
     fn integers<T: Number + Wrapping>(&self, data: &[T], op: Fold) -> Result<Vec<T>, Reason> {
         let count = self.folded.iter().product::<usize>() as i64;
         if count == 0 && op == Fold::Mean {
             return Err("the mean of an empty set of integers is undefined".to_owned());
         }
-        // Of nothing the greatest is less than anything, and the least greater.
+        // The maximum of an empty set is the type's smallest value, and the minimum is its largest.
         match op {
             Fold::Max => {
                 return Ok(self.groups(data, |group| group.iter().copied().fold(T::LEAST, Number::max)));
@@ -264,7 +265,8 @@ impl Layout {
     }
 }
 
-/// Integers as the 64 bits in which they are added up, which keep what is left of them when they wrap.
+/// Conversion to and from the `i64` accumulator. Truncating it gives the same result as wrapping in the
+/// element type.
 trait Wrapping {
     const LEAST: Self;
     const GREATEST: Self;
@@ -311,7 +313,8 @@ pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Where the extreme along an axis is: the first place of several, or the last.
+/// The index of the maximum or minimum along axis `at`. Ties go to the first index, or to the last if `last`
+/// is set.
 fn places<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: bool) -> Vec<i64> {
     let after: usize = shape[at + 1..].iter().product();
     let along = shape[at];
@@ -357,7 +360,7 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The `k` best along an axis in order, ties by place.
+/// The `k` largest or smallest values along axis `at`, sorted, and their indices. Ties go to the lower index.
 fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bool) -> (Vec<T>, Vec<i64>) {
     let (along, after) = (shape[at], shape[at + 1..].iter().product::<usize>());
     let before: usize = shape[..at].iter().product();
@@ -382,7 +385,8 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
     (values, places)
 }
 
-/// Puts the first `k` of a stable sort of `0..count` at the start of `order`: by insertion if they are few.
+/// Writes the first `k` indices of a stable sort of `0..count` to the start of `order`. Uses insertion for
+/// small `k`.
 fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl Fn(usize, usize) -> bool) {
     order.clear();
     if !(1..=32).contains(&k) {
@@ -403,7 +407,7 @@ fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl
     }
 }
 
-/// Compiled once for all types.
+/// Not generic, so that the sort is compiled only once.
 fn sort(order: &mut [usize], precedes: &dyn Fn(usize, usize) -> bool) {
     order.sort_by(|&a, &b| precedes(b, a).cmp(&precedes(a, b)));
 }

@@ -1,4 +1,4 @@
-//! Operators that write into a tensor at given places, and one that reads from there.
+//! Scatter, ScatterElements, ScatterND and TensorScatter, and GatherND, which shares ScatterND's indexing.
 
 use super::{
     super::{
@@ -13,7 +13,7 @@ use super::{
     pick::{around, found, ints, place, places_along},
 };
 
-/// What becomes of an element that is written.
+/// The attribute `reduction`: combines an update with the existing element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reduction {
     Replace,
@@ -63,7 +63,7 @@ pub(super) fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-/// Writes each update at its place.
+/// Copies `view` and applies each update at its flat offset.
 fn written(
     view: TensorView<'_>,
     updates: TensorView<'_>,
@@ -115,8 +115,8 @@ pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Where the slices begin that indices of several dimensions mean, and how many elements each has. The first `batch`
-/// dimensions are common to both tensors.
+/// Resolves the index tuples of GatherND or ScatterND. Returns the flat offset of each selected slice, and
+/// the length of a slice. Both tensors share the first `batch` axes.
 pub(super) fn slices(
     shape: &[usize],
     chosen: TensorView<'_>,
@@ -179,7 +179,7 @@ pub(super) fn update_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![dtype])
 }
 
-/// Writes a block into a cache, for each entry of the batch from a place of its own on.
+/// TensorScatter: writes `update` into `past_cache`, starting at a separate index for each batch entry.
 pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", -2)?;
     let circular = match spec.text("mode", "linear")? {
@@ -221,7 +221,7 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The place in a cache of `along` places that is `step` after the first one.
+/// The index `first + step` in a cache of length `along`. It wraps around if `circular` is set.
 fn along_cache(first: i64, step: usize, along: usize, circular: bool) -> Result<usize, Reason> {
     let outside = || format!("`update` at write index {first} is out of range for a cache of length {along}");
     let place = first.checked_add(step as i64).ok_or_else(outside)?;

@@ -1,5 +1,6 @@
-//! Operators that pick, repeat or order elements without computing with them. Every element type goes through the
-//! same loops, strings included.
+//! Gather, GatherElements, Concat, Slice, Split, Transpose, Expand, Tile and Where.
+//!
+//! These operators only move elements, so every element type, including strings, uses the same loops.
 
 use smallvec::SmallVec;
 
@@ -88,7 +89,7 @@ pub(super) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The shape of all arguments joined along an axis, and that axis.
+/// The output shape of a Concat, and its resolved axis.
 pub(super) fn joined_shape(args: &Args<'_, '_>, at: i64) -> Result<(Vec<usize>, usize), Reason> {
     let mut shape = args.shape(0)?.to_vec();
     let at = axis(at, shape.len())?;
@@ -104,7 +105,7 @@ pub(super) fn joined_shape(args: &Args<'_, '_>, at: i64) -> Result<(Vec<usize>, 
     Ok((shape, at))
 }
 
-/// For each of `before`, a block of each view. `first` says of which type they all are.
+/// Concatenates `views`: appends one block of each view, `before` times. `first` only fixes the element type.
 fn joined<T: Element>(
     first: &[T],
     views: &[TensorView<'_>],
@@ -126,7 +127,7 @@ fn joined<T: Element>(
     Ok(T::data(out))
 }
 
-/// The ranges of a Slice: attributes before version 10, and arguments since.
+/// The ranges of a Slice: attributes before opset 10, inputs since.
 pub(super) struct Ranges {
     /// Starts and ends.
     fixed: Option<[Vec<i64>; 2]>,
@@ -177,7 +178,7 @@ pub(super) fn slice(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The places that a slice takes, clamped as numpy clamps them.
+/// The indices that a slice selects, with `start` and `end` clamped as in NumPy.
 pub(super) fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<usize>, Reason> {
     let size = size as i64;
     let wrap = |at: i64| if at < 0 { at.saturating_add(size) } else { at };
@@ -239,7 +240,7 @@ pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The order of the axes that a Transpose asks for; without `perm` it reverses them.
+/// Validates the `perm` of a Transpose. The default reverses the axes.
 pub(super) fn permutation(perm: Option<&[i64]>, shape: &[usize]) -> Result<Dims, Reason> {
     let order = match perm {
         Some(order) => order.iter().map(|&at| axis(at, shape.len())).collect::<Result<Dims, _>>()?,
@@ -269,14 +270,14 @@ pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Stretches a tensor to a shape that it fits.
+/// Broadcasts a tensor to the compatible shape `wide`.
 fn stretched(view: TensorView<'_>, wide: &[usize]) -> Tensor {
     let steps = strides(view.shape(), wide);
     let data = each_width!(view, data => Element::data(walked(data, wide, &steps)));
     Tensor { shape: wide.to_vec(), data }
 }
 
-/// Sizes given as a tensor.
+/// Reads a shape from the values of a tensor. Fails for a negative size, or for more than `rank` values.
 pub(super) fn sizes(values: &[i64], rank: usize) -> Result<Dims, Reason> {
     if values.len() > rank {
         return Err(format!("the requested rank is {}, over the limit of {rank}", values.len()));
@@ -322,7 +323,8 @@ pub(super) fn tile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// For each element of `wide` that of `yes` or of `no`.
+/// Selects each element of the shape `wide` from `yes` or `no`. `steps` holds the strides of the three
+/// inputs.
 fn chosen<T: Clone>(condition: &[bool], yes: &[T], no: &[T], wide: &[usize], steps: [&[usize]; 3]) -> Vec<T> {
     let mut out = Vec::with_capacity(wide.iter().product());
     let runs = Runs::new(wide, steps);

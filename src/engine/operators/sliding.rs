@@ -1,5 +1,7 @@
-//! A window that slides over a tensor's spatial dimensions: its sizes, steps, gaps and padding, as convolutions and
-//! pools share them.
+//! Sliding-window geometry for convolution and pooling: kernel shape, strides, dilations and padding.
+//!
+//! A *position* of the window is an index into the output. An *element* of the window is an index into the
+//! kernel.
 
 use std::ops::Range;
 
@@ -7,42 +9,42 @@ use smallvec::SmallVec;
 
 use super::{super::plan::Reason, Refusal, Spec, broadcast::Dims};
 
-/// The spatial dimensions of one call.
+/// The spatial axes of one call.
 pub(super) type Axes = SmallVec<[Axis; 3]>;
 
-/// One spatial dimension, and what slides along it.
+/// The geometry of the window along one spatial axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Axis {
-    /// Elements of the input.
+    /// The input size.
     pub(super) size: usize,
-    /// Elements of the window.
+    /// The kernel size.
     pub(super) kernel: usize,
-    /// From one place of the window to the next.
+    /// The distance between consecutive window positions.
     pub(super) stride: usize,
-    /// From one element of the window to the next.
+    /// The distance between consecutive kernel elements.
     pub(super) dilation: usize,
-    /// Padding in front of the input.
+    /// Padding before the input.
     pub(super) before: usize,
-    /// Padding behind the input.
+    /// Padding after the input.
     pub(super) after: usize,
-    /// Places of the window: elements of the output.
+    /// The output size: the number of window positions.
     pub(super) out: usize,
 }
 
 impl Axis {
-    /// Elements from the first to the last of a window, those in its gaps included.
+    /// The effective size of a dilated kernel: `(kernel - 1) * dilation + 1`.
     pub(super) fn span(kernel: usize, dilation: usize) -> Result<usize, Reason> {
         let span = kernel.checked_sub(1).and_then(|gaps| gaps.checked_mul(dilation)?.checked_add(1));
         span.ok_or_else(|| format!("kernel size {kernel} with dilation {dilation} is out of range"))
     }
 
-    /// Elements of the input with its padding.
+    /// The input size including padding.
     pub(super) fn padded(size: usize, before: usize, after: usize) -> Result<usize, Reason> {
         let padded = size.checked_add(before).and_then(|padded| padded.checked_add(after));
         padded.ok_or_else(|| format!("padding of {before} and {after} is too large"))
     }
 
-    /// The places of the window at which its element `element` is inside the input.
+    /// The window positions at which kernel element `element` is inside the input.
     pub(super) fn reached(&self, element: usize) -> Range<usize> {
         let offset = element * self.dilation;
         let first = self.before.saturating_sub(offset).div_ceil(self.stride);
@@ -50,35 +52,36 @@ impl Axis {
         first.min(end)..end
     }
 
-    /// The element of the input under element `element` of the window at `place`, which reaches it.
+    /// The input index under kernel element `element` at `place`, which must be in [`Self::reached`].
     pub(super) fn under(&self, place: usize, element: usize) -> usize {
         place * self.stride + element * self.dilation - self.before
     }
 
-    /// Elements of the window at `place` that are below `end`, counted from the start of the padding.
+    /// Counts the kernel elements at `place` that lie before index `end` of the padded input.
     fn below(&self, place: usize, end: usize) -> usize {
         end.saturating_sub(place * self.stride).div_ceil(self.dilation).min(self.kernel)
     }
 
-    /// Elements of the window at `place` that are inside the input.
+    /// Counts the kernel elements at `place` that lie inside the input.
     pub(super) fn inside(&self, place: usize) -> usize {
         self.below(place, self.before + self.size) - self.below(place, self.before)
     }
 
-    /// Elements of the window at `place` that are inside the input or its padding.
+    /// Counts the kernel elements at `place` that lie inside the input or its padding.
     pub(super) fn inside_padded(&self, place: usize) -> usize {
         self.below(place, self.before + self.size + self.after)
     }
 }
 
-/// How the input is padded.
+/// The attributes `auto_pad` and `pads`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Padding {
-    /// By so many elements in front of each dimension, then behind each.
+    /// `pads`: the padding at the start of each axis, then at the end of each.
     Explicit(Option<Vec<usize>>),
-    /// Not at all.
+    /// No padding.
     Valid,
-    /// So that there is a place for each step in the input. What is odd is in front, or behind where `upper`.
+    /// Pads so that the output size is `ceil(size / stride)`. An odd element goes at the end if `upper` is
+    /// set, otherwise at the start.
     Same { upper: bool },
 }
 
@@ -89,7 +92,7 @@ pub(super) struct Sliding {
     strides: Option<Vec<usize>>,
     dilations: Option<Vec<usize>>,
     padding: Padding,
-    /// Whether a last place counts at which the window is partly outside.
+    /// `ceil_mode`: whether to keep a last window that extends past the padded input.
     ceil: bool,
 }
 
@@ -115,7 +118,7 @@ impl Sliding {
         })
     }
 
-    /// The window that these dimensions have.
+    /// The attributes that produce `axes`.
     #[cfg(all(test, feature = "media"))]
     pub(super) fn of(axes: &[Axis]) -> Sliding {
         let listed = |of: fn(&Axis) -> usize| Some(axes.iter().map(of).collect());
@@ -129,7 +132,7 @@ impl Sliding {
         }
     }
 
-    /// The window's places over an input of these spatial dimensions.
+    /// Computes the geometry for an input of spatial shape `sizes`.
     pub(super) fn over(&self, sizes: &[usize], kernel: &[usize]) -> Result<Axes, Reason> {
         let described = self.kernel.as_deref().unwrap_or(kernel);
         if sizes.is_empty() || kernel.len() != sizes.len() || described != kernel {
@@ -162,7 +165,7 @@ impl Sliding {
         }
         let ceil = self.ceil && matches!(self.padding, Padding::Explicit(_));
         let mut out = (padded - span) / stride + 1;
-        // A window that would start behind the input is none.
+        // A window that would start after the end of the input is dropped.
         if ceil && !(padded - span).is_multiple_of(stride) && out * stride < size + before {
             out += 1;
         }
@@ -177,8 +180,8 @@ impl Sliding {
         listed(self.dilations.as_deref(), at, rank, "dilations")
     }
 
-    /// The padding in front of and behind a dimension along which a transposed window covers `natural` elements, of
-    /// which `asked` are wanted.
+    /// The padding that a transposed convolution crops from the start and the end of axis `at`. `natural` is
+    /// the uncropped output size, and `asked` the requested one.
     #[cfg(feature = "media")]
     pub(super) fn cropped(
         &self,
@@ -197,14 +200,14 @@ impl Sliding {
         }
     }
 
-    /// Whether the output is to have an element for each step.
+    /// Whether `auto_pad` is SAME_UPPER or SAME_LOWER.
     #[cfg(feature = "media")]
     pub(super) fn is_same(&self) -> bool {
         matches!(self.padding, Padding::Same { .. })
     }
 }
 
-/// Numbers of elements from an attribute.
+/// Reads a list of sizes from attribute `name`. Each must be between `least` and the element limit.
 pub(super) fn counts(spec: &Spec<'_>, name: &str, least: usize) -> Result<Option<Vec<usize>>, Refusal> {
     let most = spec.limits().elements;
     let count = |&value: &i64| match usize::try_from(value) {
@@ -219,7 +222,7 @@ pub(super) fn counts(spec: &Spec<'_>, name: &str, least: usize) -> Result<Option
     }
 }
 
-/// The number for a dimension; 1 where none are listed.
+/// The stride or dilation of axis `at`. The default is 1.
 fn listed(values: Option<&[usize]>, at: usize, rank: usize, name: &str) -> Result<usize, Reason> {
     match values {
         None => Ok(1),
@@ -240,18 +243,19 @@ fn explicit(pads: Option<&[usize]>, at: usize, rank: usize) -> Result<(usize, us
     }
 }
 
-/// Padding in front and behind that is `total` together.
+/// Splits `total` padding between the start and the end. The end gets the larger half if `upper` is set.
 fn halves(total: usize, upper: bool) -> (usize, usize) {
     let (less, more) = (total / 2, total.div_ceil(2));
     if upper { (less, more) } else { (more, less) }
 }
 
-/// Elements of the input, of the window and of the output over all dimensions together.
+/// The product over all axes of one size, such as that of the input, the kernel or the output.
 pub(super) fn volume(axes: &[Axis], of: impl Fn(&Axis) -> usize) -> usize {
     axes.iter().map(of).product()
 }
 
-/// Calls `visit` with each element of the window that is inside the input at any place, in row-major order.
+/// Calls `visit`, in row-major order, with each kernel element that is inside the input at some window
+/// position.
 pub(super) fn each_element(axes: &[Axis], mut visit: impl FnMut(&[usize])) {
     fn descend(axes: &[Axis], element: &mut Dims, visit: &mut dyn FnMut(&[usize])) {
         let Some(axis) = axes.get(element.len()) else { return visit(element) };
@@ -266,7 +270,7 @@ pub(super) fn each_element(axes: &[Axis], mut visit: impl FnMut(&[usize])) {
     descend(axes, &mut Dims::new(), &mut visit);
 }
 
-/// Combines each place of the window with the element of the input that is there under one element of the window.
+/// For one kernel element, combines each output element with the input element under it.
 pub(super) fn gather<T: Copy, U>(
     axes: &[Axis],
     element: &[usize],
@@ -285,7 +289,8 @@ pub(super) fn gather<T: Copy, U>(
     });
 }
 
-/// The inverse: combines each element of the input with the place of the window at which it is under one element of it.
+/// The transpose of [`gather`]: for one kernel element, combines each input element with the output element
+/// that reads it.
 #[cfg(any(test, feature = "media"))]
 pub(super) fn scatter<T: Copy, U>(
     axes: &[Axis],
@@ -300,8 +305,8 @@ pub(super) fn scatter<T: Copy, U>(
     });
 }
 
-/// Calls `visit` with the places along the last dimension that an element of the window reaches: the first element of
-/// the input and the distance to the next, and the elements of the output.
+/// Calls `visit` for each run along the last axis in which a kernel element is inside the input. It passes
+/// the first input offset, the input stride, and the range of output offsets.
 fn each_run(
     axes: &[Axis],
     element: &[usize],

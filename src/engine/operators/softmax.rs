@@ -1,4 +1,4 @@
-//! Softmax and its kin, and clipping.
+//! Softmax, LogSoftmax and Clip.
 
 use super::{
     super::{
@@ -31,7 +31,7 @@ pub(super) fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 #[derive(Clone, Copy)]
 pub(super) struct SoftmaxAxis {
     at: i64,
-    /// Before version 13 all dimensions from the axis on were taken together.
+    /// Before opset 13, all axes from `axis` on are flattened into one.
     together: bool,
 }
 
@@ -41,7 +41,7 @@ impl SoftmaxAxis {
         Ok(SoftmaxAxis { at: spec.int("axis", if together { 1 } else { -1 })?, together })
     }
 
-    /// The numbers of elements along the axis and after it.
+    /// Returns the size of the axis, and the product of the sizes after it.
     pub(super) fn split(self, shape: &[usize]) -> Result<(usize, usize), Reason> {
         let SoftmaxAxis { at, together } = self;
         let at =
@@ -90,13 +90,13 @@ pub(super) fn each<T: Number>(data: &mut [T], along: usize, after: usize, f: imp
     }
 }
 
-/// Elements of groups that are computed together: they stay in the nearest cache from one step to the next.
+/// The number of elements per batch of groups. A batch stays in the L1 cache between passes.
 const TOGETHER: usize = 1024;
 
 macro_rules! softmax {
     ($softmax:ident, $log_softmax:ident, $type:ty, $exp:expr) => {
-        /// Softmax of each group of `along` elements, in place. One group rarely fills whole registers, so that the
-        /// exponentials of several are computed at once.
+        /// Softmax of each group of `along` elements, in place. A single group rarely fills whole SIMD
+        /// vectors, so the exponentials of several groups are computed together.
         pub(super) fn $softmax(groups: &mut [$type], along: usize) {
             let along = along.max(1);
             for groups in groups.chunks_mut(along * TOGETHER.div_ceil(along)) {
@@ -109,7 +109,7 @@ macro_rules! softmax {
             }
         }
 
-        /// The logarithms of the softmax of one group, in place.
+        /// Log-softmax of one group, in place.
         pub(super) fn $log_softmax(group: &mut [$type]) {
             less_greatest(group);
             let mut sum = 0.0;
@@ -131,13 +131,13 @@ softmax!(softmax_f64, log_softmax_f64, f64, |values: &mut [f64]| {
     values.iter_mut().for_each(|value| *value = value.exp());
 });
 
-/// Takes the greatest number of a group from each, so that no exponential is infinite.
+/// Subtracts the group's maximum from each element, so that no exponential overflows.
 fn less_greatest<T: Float>(group: &mut [T]) {
     let greatest = folded(group, T::neg_infinity(), |most, value| if value > most { value } else { most });
     group.iter_mut().for_each(|value| *value = *value - greatest);
 }
 
-/// Folds numbers in several lanes, for those of one would wait for each other.
+/// Folds in eight independent lanes, because a single accumulator would serialize the operations.
 fn folded<T: Float>(values: &[T], start: T, fold: impl Fn(T, T) -> T) -> T {
     let (chunks, rest) = values.as_chunks::<8>();
     let mut lanes = [start; 8];
@@ -148,7 +148,7 @@ fn folded<T: Float>(values: &[T], start: T, fold: impl Fn(T, T) -> T) -> T {
 }
 
 pub(super) fn clip(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    // Before version 11 the bounds are attributes.
+    // Before opset 11, the bounds are attributes.
     let fixed = spec.version() < 11;
     let (low, high) = (spec.float("min", f32::MIN)?, spec.float("max", f32::MAX)?);
     Ok(Kernel::host(move |args| {

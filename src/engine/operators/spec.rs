@@ -1,4 +1,4 @@
-//! A node as its operator reads it at load: attributes, types, constants.
+//! The view of a node that operators get at load time: attributes, input types and constant inputs.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::{
     panel::Panels,
 };
 
-/// Why a node is refused at load.
+/// The reason for refusing a node at load time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The engine does not compute it exactly.
+    /// The engine cannot compute the node exactly.
     Unsupported(String),
     /// The node contradicts the specification.
     Invalid(String),
@@ -33,14 +33,14 @@ impl Refusal {
     }
 }
 
-/// A node with all that is known of it before it runs.
+/// A node and everything that is known about it before it runs.
 pub(crate) struct Spec<'g> {
     graph: &'g Graph,
     node: &'g Node,
     options: &'g Options,
-    /// Where layers find weights that others have packed.
+    /// Packed weights, shared between nodes.
     cache: Option<&'g WeightCache>,
-    /// Whether 16-bit floats are seen as 32-bit ones.
+    /// Whether `f16` inputs are reported as `f32`.
     is_widened: bool,
 }
 
@@ -49,12 +49,12 @@ impl<'g> Spec<'g> {
         Spec { graph, node, options, cache: None, is_widened: false }
     }
 
-    /// The node as one of many that share what they pack.
+    /// Makes the node share packed weights with others through `cache`.
     pub(crate) fn sharing(self, cache: &'g WeightCache) -> Self {
         Spec { cache: Some(cache), ..self }
     }
 
-    /// The node as it is once its 16-bit floats have been made 32-bit ones.
+    /// The same node with its `f16` inputs widened to `f32`.
     pub(super) fn widened(&self) -> Self {
         Spec { is_widened: true, ..*self }
     }
@@ -83,7 +83,7 @@ impl<'g> Spec<'g> {
         &self.options.limits
     }
 
-    /// Version of the operator's set.
+    /// The opset version of the operator's domain.
     pub(crate) fn version(&self) -> i64 {
         self.node.version
     }
@@ -98,12 +98,12 @@ impl<'g> Spec<'g> {
         self.node.outputs.len()
     }
 
-    /// Whether somebody may read output `index`.
+    /// Whether the node declares output `index`.
     pub(crate) fn gives(&self, index: usize) -> bool {
         self.node.outputs.get(index).is_some_and(Option::is_some)
     }
 
-    /// The type of output `index`, once it is inferred; none where nobody may read it.
+    /// The type of output `index`. `None` if the output is absent or its type is not inferred yet.
     pub(super) fn output(&self, index: usize) -> Option<DType> {
         let id = self.node.outputs.get(index).copied().flatten()?;
         match self.graph.value(id).kind {
@@ -121,7 +121,7 @@ impl<'g> Spec<'g> {
         self.id(input).is_some()
     }
 
-    /// The type of an input that must be given.
+    /// The element type of a required input.
     pub(crate) fn dtype(&self, input: usize) -> Result<DType, Refusal> {
         let Some(id) = self.id(input) else {
             return Err(missing(input));
@@ -135,7 +135,7 @@ impl<'g> Spec<'g> {
         }
     }
 
-    /// The type of an input that must be given, whether it is one of tensors or not.
+    /// The type of a required input, which need not be a tensor.
     pub(crate) fn kind(&self, input: usize) -> Result<Type, Refusal> {
         match self.id(input) {
             Some(id) => Ok(self.graph.value(id).kind.clone()),
@@ -143,8 +143,8 @@ impl<'g> Spec<'g> {
         }
     }
 
-    /// Whether the model gives it 16-bit floats beside wider ones. Once types are inferred some are kept wide, which does
-    /// not count.
+    /// Whether the model mixes `f16` and wider floats in the node's inputs. Always false after type
+    /// inference, when the engine itself stores some `f16` values as `f32`.
     pub(super) fn mixes_halves(&self) -> bool {
         let given = |dtypes: &[DType]| {
             let kind = |id: &ValueId| &self.graph.value(*id).kind;
@@ -155,7 +155,7 @@ impl<'g> Spec<'g> {
         !is_inferred && given(&[DType::F16]) && given(&[DType::F32, DType::F64])
     }
 
-    /// The input, if it is the same in every run.
+    /// The value of an input, if it is constant.
     pub(crate) fn constant(&self, input: usize) -> Option<Arc<Tensor>> {
         let tensor = self.graph.constant(self.id(input)?)?;
         if self.is_widened && tensor.dtype() == DType::F16 {
@@ -165,7 +165,8 @@ impl<'g> Spec<'g> {
         }
     }
 
-    /// The input as a matrix to multiply 32-bit floats by, if it is one, always the same, and there is memory to pack it.
+    /// Packs an input for multiplication. `None` unless it is a constant `f32` matrix and the budget has
+    /// memory for it.
     pub(super) fn packed(&self, input: usize) -> Option<Panels> {
         let pack = || {
             let tensor = self.constant(input)?;
@@ -191,7 +192,7 @@ impl<'g> Spec<'g> {
         }
     }
 
-    /// The numbers and the bytes of text in the node's attributes.
+    /// The total size of the node's attributes: list elements, plus bytes of strings and tensors.
     pub(crate) fn attribute_elements(&self) -> usize {
         let elements = |attribute: &Attribute| match attribute {
             Attribute::Text(text) => text.len(),
@@ -204,7 +205,7 @@ impl<'g> Spec<'g> {
         self.node.attributes.values().map(|attribute| elements(attribute) + 1).sum()
     }
 
-    /// Bytes of the longest string that the node holds itself.
+    /// The length in bytes of the longest string in the node's attributes.
     pub(super) fn longest_text(&self) -> usize {
         let held = |attribute: &Attribute| match attribute {
             Attribute::Text(text) => Some(text.len()),
@@ -301,7 +302,7 @@ impl<'g> Spec<'g> {
     }
 }
 
-/// Graphs inside of the node.
+/// Subgraphs.
 impl<'g> Spec<'g> {
     pub(crate) fn body(&self, name: &str) -> Result<&'g Body, Refusal> {
         match self.attribute(name) {
@@ -317,7 +318,7 @@ impl<'g> Spec<'g> {
         self.node.bodies().next().is_some()
     }
 
-    /// One of them as it is executed.
+    /// Compiles a subgraph for execution.
     pub(crate) fn routine(&self, body: &Body) -> Result<Routine, Error> {
         plan::routine(&body.graph, self.options, self.cache.unwrap_or(&WeightCache::default()))
     }

@@ -1,4 +1,4 @@
-//! NonMaxSuppression: of boxes that overlap, the best.
+//! NonMaxSuppression: keeps the highest-scoring box among boxes that overlap.
 
 use std::cmp::Ordering;
 
@@ -83,7 +83,7 @@ fn number(args: &Args<'_, '_>, input: usize) -> Result<Option<f32>, Reason> {
     }
 }
 
-/// A box between its corners.
+/// An axis-aligned box.
 #[derive(Clone, Copy, Debug)]
 struct Area {
     low: [f32; 2],
@@ -91,7 +91,7 @@ struct Area {
 }
 
 impl Area {
-    /// Of any two corners that are diagonal to each other, or of a centre and the box's sizes.
+    /// Builds a box from two opposite corners or, if `centred` is set, from its centre, width and height.
     fn new([a, b, c, d]: [f32; 4], centred: bool) -> Area {
         if centred {
             let (width, height) = (c / 2.0, d / 2.0);
@@ -105,7 +105,7 @@ impl Area {
         (self.high[0] - self.low[0]) * (self.high[1] - self.low[1])
     }
 
-    /// The share that two boxes have in common of what they cover together.
+    /// Intersection over union (IoU).
     fn overlap(self, other: Area) -> f32 {
         let common = Area {
             low: [self.low[0].max(other.low[0]), self.low[1].max(other.low[1])],
@@ -122,17 +122,18 @@ impl Area {
     }
 }
 
-/// Which boxes are chosen.
+/// The criteria for selecting the boxes of one class.
 struct Rules {
     most: usize,
-    /// How far boxes may overlap.
+    /// The largest allowed IoU with a selected box (`iou_threshold`).
     overlap: f32,
-    /// The score that a box must exceed.
+    /// The score that a box must exceed (`score_threshold`).
     least: Option<f32>,
 }
 
 impl Rules {
-    /// The best boxes in order, without those that overlap a better one.
+    /// Selects boxes greedily by descending score, skipping those that overlap a selected one. Returns their
+    /// indices.
     fn choose(&self, boxes: &[Area], scores: &[f32]) -> Result<Vec<usize>, Reason> {
         let good = |place: &usize| self.least.is_none_or(|least| scores[*place] > least);
         let mut order: Vec<usize> = (0..boxes.len()).filter(good).collect();

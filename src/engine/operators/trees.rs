@@ -1,4 +1,5 @@
-//! The trees of XGBoost and LightGBM: each row's margins. The rooms that decode those libraries' files make the operator.
+//! Trees (internal): the raw scores (margins) of an XGBoost or LightGBM ensemble for each row. The readers of
+//! those formats create this operator.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub(super) fn trees(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }
 }
 
-/// A type of number as a tensor holds it.
+/// A float type that can be read from a tensor and stored in one.
 trait Element: Scalar {
     fn of<'a>(view: TensorView<'a>) -> Option<&'a [Self]>;
     fn data(values: Vec<Self>) -> Data;
@@ -55,16 +56,17 @@ impl Element for f64 {
     }
 }
 
-/// Bytes that a node takes while a forest is made.
+/// Bytes per tree node while a forest is compiled.
 const NODE: usize = 64;
 
-/// How large an ensemble may be. A set of categories takes far less of a file than its edges take of memory.
+/// The size limits for an ensemble. They depend on the remaining memory, because a set of categories takes
+/// far more memory as edges than it takes space in the file.
 pub(crate) fn bounds(limits: &Limits) -> forest::Limits {
     let most = forest::Limits::default();
     forest::Limits { nodes: most.nodes.min(limits.elements).min(budget::left() / NODE), ..most }
 }
 
-/// Compiles an ensemble as the kernel of an operator keeps it.
+/// Compiles an ensemble and charges the budget for the memory that the kernel keeps.
 pub(super) fn compile<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<Forest<X>, Refusal> {
     let forest = Forest::compile(ensemble, &bounds(limits))
         .map_err(|error| Refusal::invalid(error.message.into_owned()))?;
@@ -72,7 +74,8 @@ pub(super) fn compile<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result
     Ok(forest)
 }
 
-/// Asks for what the forest gives for so many rows, and for the steps of each row through its trees.
+/// Charges the budget for traversing the trees with `rows` rows, and for the output. Returns the output's
+/// element count.
 pub(super) fn ask<X: Scalar>(forest: &Forest<X>, rows: usize, limit: usize) -> Result<usize, Reason> {
     budget::work(rows.saturating_mul(forest.steps()))?;
     elements(&[rows, forest.targets()], limit)

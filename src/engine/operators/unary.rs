@@ -1,4 +1,5 @@
-//! Operators on each element of one tensor of floats.
+//! Elementwise operators with one input: math functions (Exp, Log, Sin, Abs and so on), activations (Relu,
+//! Sigmoid, Gelu and so on), Not, IsNaN and IsInf.
 
 use pulp::bytemuck::Pod;
 
@@ -16,10 +17,11 @@ use super::{
     },
 };
 
-/// Writes a function of each element to a second slice. In place, a compiler would use masked stores, which are slow.
+/// Applies a function to each element and writes the results to a second slice. An in-place loop would
+/// compile to masked stores, which are slow.
 type Loop<T> = Box<dyn Fn(&[T], &mut [T]) + Send + Sync>;
 
-/// The loop of a function that works in place.
+/// Adapts an in-place function to a [`Loop`].
 pub(super) fn on_copy<T: Copy>(function: impl Fn(&mut [T]) + Send + Sync + 'static) -> Loop<T> {
     Box::new(move |values, out| {
         out.copy_from_slice(values);
@@ -27,13 +29,13 @@ pub(super) fn on_copy<T: Copy>(function: impl Fn(&mut [T]) + Send + Sync + 'stat
     })
 }
 
-/// A function of one number, as a loop for each type.
+/// An elementwise function, with one loop per float type.
 pub(crate) struct Loops {
     pub(crate) f32: Loop<f32>,
     pub(crate) f64: Loop<f64>,
 }
 
-/// A loop over an expression.
+/// Builds a vectorized [`Loop`] from an expression.
 macro_rules! each {
     ($type:ty, |$x:ident: $float:ident| $body:expr) => {
         Box::new(move |values: &[$type], out: &mut [$type]| {
@@ -46,7 +48,8 @@ macro_rules! each {
     };
 }
 
-/// A function written once for both types; or for `f64`, followed by its vector form for `f32`.
+/// Builds [`Loops`] from one expression for both types, or from an expression for `f64` and a SIMD
+/// implementation for `f32`.
 macro_rules! function {
     (|$x:ident: $float:ident| $body:expr) => {
         Loops { f32: each!(f32, |$x: $float| $body), f64: each!(f64, |$x: $float| $body) }
@@ -95,7 +98,7 @@ impl Loops {
         Loops { f32: on_copy(move |data| single.apply(data)), f64: on_copy(move |data| double.apply(data)) }
     }
 
-    /// The functions without parameters.
+    /// Looks up an operator that has no attributes.
     pub(crate) fn named(name: &str) -> Option<Loops> {
         Some(match name {
             "Abs" => function!(|x: F| x.abs()),
@@ -136,7 +139,7 @@ fn softplus(x: f64) -> f64 {
     if x > 0.0 { x + (-x).exp().ln_1p() } else { x.exp().ln_1p() }
 }
 
-/// The functions whose parameters are attributes.
+/// Builds the loops of an operator that has attributes.
 fn shaped(spec: &Spec<'_>) -> Result<Loops, Refusal> {
     let alpha = |default| spec.float("alpha", default);
     Ok(match spec.op().name.as_str() {
@@ -222,7 +225,7 @@ pub(super) fn float(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Goes through a buffer that stays in the cache.
+/// Applies `function` in place, through a buffer small enough to stay in the CPU cache.
 pub(super) fn in_place<T: Pod>(function: &Loop<T>, data: &mut [T]) {
     const CHUNK: usize = 2048;
     scratch::with(data.len().min(CHUNK), |buffer| {

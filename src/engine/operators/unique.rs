@@ -1,4 +1,4 @@
-//! Unique: each different element, or slice along an axis, once.
+//! Unique: the distinct elements of a tensor, or its distinct slices along an axis.
 
 use std::cmp::Ordering;
 
@@ -40,7 +40,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Compares two slices by their first elements that differ.
+/// Compares slices `a` and `b` along the axis lexicographically.
 fn compare<T: PartialOrd>(
     data: &[T],
     (before, along, after): (usize, usize, usize),
@@ -63,18 +63,19 @@ fn order<T: PartialOrd>(a: &T, b: &T) -> Ordering {
     a.partial_cmp(b).unwrap_or_else(|| (a != a).cmp(&(b != b)))
 }
 
-/// Slices that are equal.
+/// A partition of the slices into groups of equal ones.
 #[derive(Debug, PartialEq, Eq)]
 struct Groups {
-    /// The first slice of each.
+    /// The index of each group's first slice (output `indices`).
     firsts: Vec<usize>,
-    /// For each slice its group.
+    /// The group of each slice (output `inverse_indices`).
     members: Vec<usize>,
     counts: Vec<usize>,
 }
 
 impl Groups {
-    /// Groups `count` slices; the groups are in order of their slices, or of their first places.
+    /// Groups `count` slices. The groups are ordered by value if `sorted` is set, otherwise by first
+    /// occurrence.
     fn new(count: usize, sorted: bool, compare: impl Fn(usize, usize) -> Ordering) -> Groups {
         let mut order: Vec<usize> = (0..count).collect();
         order.sort_by(|&a, &b| compare(a, b));
@@ -92,7 +93,7 @@ impl Groups {
         if sorted { groups } else { groups.by_place() }
     }
 
-    /// The same in order of their first places.
+    /// Reorders the groups by first occurrence.
     fn by_place(mut self) -> Groups {
         let mut order: Vec<usize> = (0..self.firsts.len()).collect();
         order.sort_by_key(|&group| self.firsts[group]);

@@ -1,4 +1,4 @@
-//! Weights are packed once, however many layers multiply by them.
+//! A load-time cache that packs each weight tensor once, however many layers use it.
 
 use std::{any::Any, cell::RefCell, collections::HashMap, sync::Arc};
 
@@ -7,12 +7,12 @@ use super::{
     panel::Panels,
 };
 
-/// What has been packed or compiled while a model is loaded.
+/// The weights packed and the nodes compiled while one model is loaded.
 #[derive(Default)]
 pub(crate) struct WeightCache {
-    /// The panels of each tensor; none where there was no memory for them.
+    /// The panels of each tensor; `None` if there was no memory for them.
     panels: RefCell<HashMap<*const Tensor, Packed>>,
-    /// What the plan's kernel for a node shares with the columnar program.
+    /// Compiled state that a node's kernel shares with the columnar program.
     nodes: RefCell<HashMap<*const Node, Arc<dyn Any + Send + Sync>>>,
 }
 
@@ -20,10 +20,10 @@ pub(crate) struct WeightCache {
 type Packed = (Arc<Tensor>, Option<Panels>);
 
 impl WeightCache {
-    /// The panels of a tensor, made by `pack` if nobody asked for them before.
+    /// The panels of a tensor, made by `pack` on the first call.
     pub(super) fn get(&self, tensor: &Arc<Tensor>, pack: impl FnOnce() -> Option<Panels>) -> Option<Panels> {
         let mut packed = self.panels.borrow_mut();
-        // The tensor is kept, so that no other comes to lie where it did.
+        // The key is an address, so the entry keeps the tensor alive to prevent its reuse.
         let entry = packed.entry(Arc::as_ptr(tensor)).or_insert_with(|| (Arc::clone(tensor), pack()));
         entry.1.clone()
     }

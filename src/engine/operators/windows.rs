@@ -1,4 +1,4 @@
-//! Operators of signal processing that make weights: windows, and the bands of the mel scale.
+//! HannWindow, HammingWindow, BlackmanWindow and MelWeightMatrix.
 
 use std::f64::consts::PI;
 
@@ -13,7 +13,7 @@ use super::{
     pick::ints,
 };
 
-/// The type that it is asked to give.
+/// The output type is the attribute `output_datatype`.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let element = i32::try_from(spec.int("output_datatype", 1)?).unwrap_or(0);
     match onnx::dtype(element) {
@@ -38,7 +38,7 @@ fn size(view: TensorView<'_>) -> Result<usize, Reason> {
 
 pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let dtype = types(spec)?[0];
-    // The weights of the constant, the wave, and the one of twice its frequency.
+    // The coefficients of `a0 + a1 * cos(x) + a2 * cos(2x)`.
     let weights: [f64; 3] = match spec.op().name.as_str() {
         "HannWindow" => [0.5, -0.5, 0.0],
         "HammingWindow" => [25.0 / 46.0, -21.0 / 46.0, 0.0],
@@ -76,7 +76,7 @@ pub(super) fn mel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The bins where bands begin, peak and end: they are as far from each other on the mel scale.
+/// The frequency bins at which the bands begin, peak and end, evenly spaced on the mel scale.
 fn edges(bands: usize, length: f64, rate: f64, low: f64, high: f64) -> Vec<f64> {
     let mel = |hertz: f64| 2595.0 * (hertz / 700.0).ln_1p() / 10.0_f64.ln();
     let step = (mel(high) - mel(low)) / (bands as f64 + 2.0);
@@ -84,7 +84,7 @@ fn edges(bands: usize, length: f64, rate: f64, low: f64, high: f64) -> Vec<f64> 
     (0..bands + 2).map(|edge| ((length + 1.0) * hertz(edge) / rate).floor()).collect()
 }
 
-/// For each band a column that rises to one at its peak and falls again.
+/// Builds the `[bins, bands]` matrix. Each column is a triangular filter with a peak of 1.
 fn triangles(edges: &[f64], bins: usize, bands: usize) -> Result<Vec<f64>, Reason> {
     let mut weights = vec![0.0; bins * bands];
     for (band, edges) in edges.windows(3).enumerate() {
