@@ -92,7 +92,7 @@ pub(super) fn logic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 macro_rules! numbers {
     ($left:expr, $right:expr, |$a:ident, $b:ident| $body:expr) => {{
         let (left, right) = ($left, $right);
-        let differ = || format!("expected numeric inputs of the same type, got {} and {}", left.dtype(), right.dtype());
+        let differ = || format!("expected one numeric type, got {} and {}", left.dtype(), right.dtype());
         each_number!(left, a => {
             let b = right.like(a).ok_or_else(differ)?;
             let ($a, $b) = ((left.shape(), a), (right.shape(), b));
@@ -106,17 +106,17 @@ macro_rules! numbers {
 fn calculate<T: Number>(
     left: Of<'_, T>,
     right: Of<'_, T>,
-    wide: &[usize],
+    target: &[usize],
     op: Arithmetic,
 ) -> Result<Vec<T>, Reason> {
     // A constant condition, so that the loops are not even instantiated for the other types.
     if T::IS_COMMON {
         match op {
-            Arithmetic::Add | Arithmetic::Mean => return Ok(zip(left, right, wide, T::add)),
-            Arithmetic::Sub => return Ok(zip(left, right, wide, T::sub)),
-            Arithmetic::Mul => return Ok(zip(left, right, wide, T::mul)),
-            Arithmetic::Max => return Ok(zip(left, right, wide, Number::max)),
-            Arithmetic::Min => return Ok(zip(left, right, wide, Number::min)),
+            Arithmetic::Add | Arithmetic::Mean => return Ok(zip(left, right, target, T::add)),
+            Arithmetic::Sub => return Ok(zip(left, right, target, T::sub)),
+            Arithmetic::Mul => return Ok(zip(left, right, target, T::mul)),
+            Arithmetic::Max => return Ok(zip(left, right, target, Number::max)),
+            Arithmetic::Min => return Ok(zip(left, right, target, Number::min)),
             Arithmetic::Div | Arithmetic::Fmod | Arithmetic::Modulo => {}
         }
     }
@@ -126,18 +126,18 @@ fn calculate<T: Number>(
         Arithmetic::Mul => T::mul,
         Arithmetic::Max => Number::max,
         Arithmetic::Min => Number::min,
-        Arithmetic::Div => return divide_each(left, right, wide, T::div),
-        Arithmetic::Fmod => return divide_each(left, right, wide, T::fmod),
-        Arithmetic::Modulo => return divide_each(left, right, wide, T::modulo),
+        Arithmetic::Div => return divide_each(left, right, target, T::div),
+        Arithmetic::Fmod => return divide_each(left, right, target, T::fmod),
+        Arithmetic::Modulo => return divide_each(left, right, target, T::modulo),
     };
-    Ok(zip(left, right, wide, function))
+    Ok(zip(left, right, target, function))
 }
 
 /// Divides elementwise. Only a zero divisor can fail, so the divisors are checked before the loop.
 fn divide_each<T: Number>(
     left: Of<'_, T>,
     right: Of<'_, T>,
-    wide: &[usize],
+    target: &[usize],
     divide: fn(T, T) -> Result<T, Reason>,
 ) -> Result<Vec<T>, Reason> {
     if let Some(&dividend) = left.1.first()
@@ -145,7 +145,7 @@ fn divide_each<T: Number>(
     {
         divide(dividend, zero)?;
     }
-    Ok(zip(left, right, wide, |dividend, divisor| divide(dividend, divisor).unwrap_or(dividend)))
+    Ok(zip(left, right, target, |dividend, divisor| divide(dividend, divisor).unwrap_or(dividend)))
 }
 
 /// Applies `op` to two tensors. Variadic operators call it once per additional input.
@@ -252,13 +252,13 @@ pub(super) fn comparison(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-fn compare<T: PartialOrd>(left: Of<'_, T>, right: Of<'_, T>, wide: &[usize], op: Comparison) -> Vec<bool> {
+fn compare<T: PartialOrd>(left: Of<'_, T>, right: Of<'_, T>, target: &[usize], op: Comparison) -> Vec<bool> {
     match op {
-        Comparison::Equal => zip_by(left, right, wide, |left, right| left == right),
-        Comparison::Less => zip_by(left, right, wide, |left, right| left < right),
-        Comparison::LessOrEqual => zip_by(left, right, wide, |left, right| left <= right),
-        Comparison::Greater => compare(right, left, wide, Comparison::Less),
-        Comparison::GreaterOrEqual => compare(right, left, wide, Comparison::LessOrEqual),
+        Comparison::Equal => zip_by(left, right, target, |left, right| left == right),
+        Comparison::Less => zip_by(left, right, target, |left, right| left < right),
+        Comparison::LessOrEqual => zip_by(left, right, target, |left, right| left <= right),
+        Comparison::Greater => compare(right, left, target, Comparison::Less),
+        Comparison::GreaterOrEqual => compare(right, left, target, Comparison::LessOrEqual),
     }
 }
 

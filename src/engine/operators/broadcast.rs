@@ -50,14 +50,14 @@ pub(super) fn rank(shape: &[usize], limits: &Limits) -> Result<(), Reason> {
     Error::limit("the rank of the output", shape.len(), limits.rank).map_err(|error| error.to_string())
 }
 
-/// The strides, in elements, of a tensor of `shape` that is broadcast to `wide`. A broadcast axis has stride
+/// The strides, in elements, of a tensor of `shape` that is broadcast to `target`. A broadcast axis has stride
 /// 0.
-pub(crate) fn strides(shape: &[usize], wide: &[usize]) -> Dims {
-    let mut strides: Dims = SmallVec::from_elem(0, wide.len());
+pub(crate) fn strides(shape: &[usize], target: &[usize]) -> Dims {
+    let mut strides: Dims = SmallVec::from_elem(0, target.len());
     let mut stride = 1;
     for (axis, &size) in shape.iter().enumerate().rev() {
         if size != 1 {
-            strides[axis + wide.len() - shape.len()] = stride;
+            strides[axis + target.len() - shape.len()] = stride;
         }
         stride *= size;
     }
@@ -73,28 +73,28 @@ pub(crate) fn row_major(shape: &[usize]) -> Dims {
     steps
 }
 
-/// Visits each element of the shape `wide` in row-major order, passing its offset in each of `N` strided
+/// Visits each element of the shape `target` in row-major order, passing its offset in each of `N` strided
 /// tensors.
 pub(super) fn walk<const N: usize>(
-    wide: &[usize],
+    target: &[usize],
     strides: [&[usize]; N],
     mut visit: impl FnMut([usize; N]),
 ) {
-    let count: usize = wide.iter().product();
-    let mut index: Dims = SmallVec::from_elem(0, wide.len());
+    let count: usize = target.iter().product();
+    let mut index: Dims = SmallVec::from_elem(0, target.len());
     let mut offsets = [0; N];
     for _ in 0..count {
         visit(offsets);
-        for axis in (0..wide.len()).rev() {
+        for axis in (0..target.len()).rev() {
             index[axis] += 1;
             for (offset, strides) in offsets.iter_mut().zip(strides) {
                 *offset += strides[axis];
             }
-            if index[axis] < wide[axis] {
+            if index[axis] < target[axis] {
                 break;
             }
             for (offset, strides) in offsets.iter_mut().zip(strides) {
-                *offset -= strides[axis] * wide[axis];
+                *offset -= strides[axis] * target[axis];
             }
             index[axis] = 0;
         }
@@ -113,20 +113,20 @@ pub(super) struct Runs<const N: usize> {
 }
 
 impl<const N: usize> Runs<N> {
-    pub(super) fn new(wide: &[usize], strides: [&[usize]; N]) -> Self {
-        let (mut rank, mut len, mut steps) = (wide.len(), 1, [1; N]);
+    pub(super) fn new(target: &[usize], strides: [&[usize]; N]) -> Self {
+        let (mut rank, mut len, mut steps) = (target.len(), 1, [1; N]);
         while let Some(axis) = rank.checked_sub(1) {
             let own = strides.map(|strides| strides[axis]);
-            match wide[axis] {
+            match target[axis] {
                 1 => {}
                 _ if len == 1 => steps = own,
                 _ if own == steps.map(|step| step * len) => {}
                 _ => break,
             }
-            (rank, len) = (axis, len * wide[axis]);
+            (rank, len) = (axis, len * target[axis]);
         }
         Runs {
-            outer: Dims::from_slice(&wide[..rank]),
+            outer: Dims::from_slice(&target[..rank]),
             strides: strides.map(|strides| Dims::from_slice(&strides[..rank])),
             len,
             steps,
@@ -153,25 +153,25 @@ impl<const N: usize> Runs<N> {
 /// The shape and the elements of a borrowed tensor.
 pub(super) type Of<'t, T> = (&'t [usize], &'t [T]);
 
-/// Broadcasts two tensors to the shape `wide` and applies `f` to each pair of elements.
+/// Broadcasts two tensors to the shape `target` and applies `f` to each pair of elements.
 pub(super) fn zip<T: Copy, U>(
     left: Of<'_, T>,
     right: Of<'_, T>,
-    wide: &[usize],
+    target: &[usize],
     f: impl Fn(T, T) -> U,
 ) -> Vec<U> {
-    zip_by(left, right, wide, |left, right| f(*left, *right))
+    zip_by(left, right, target, |left, right| f(*left, *right))
 }
 
 /// Like [`zip`], but passes the elements by reference.
 pub(super) fn zip_by<T, U>(
     (left_shape, left): Of<'_, T>,
     (right_shape, right): Of<'_, T>,
-    wide: &[usize],
+    target: &[usize],
     f: impl Fn(&T, &T) -> U,
 ) -> Vec<U> {
-    let mut out = Vec::with_capacity(wide.iter().product());
-    each_run_of_pair([left_shape, right_shape], wide, &mut |[at_left, at_right], len, steps| {
+    let mut out = Vec::with_capacity(target.iter().product());
+    each_run_of_pair([left_shape, right_shape], target, &mut |[at_left, at_right], len, steps| {
         let (left, right) = (&left[at_left..], &right[at_right..]);
         match steps {
             [_, 0] => out.extend(left[..len].iter().map(|left| f(left, &right[0]))),
@@ -188,13 +188,13 @@ type Both = [usize; 2];
 /// Calls `visit` with the offsets, the length and the strides (0 or 1) of each run. It is not generic, so it
 /// is compiled only once.
 #[inline(never)]
-fn each_run_of_pair(shapes: [&[usize]; 2], wide: &[usize], visit: &mut dyn FnMut(Both, usize, Both)) {
-    let count: usize = wide.iter().product();
+fn each_run_of_pair(shapes: [&[usize]; 2], target: &[usize], visit: &mut dyn FnMut(Both, usize, Both)) {
+    let count: usize = target.iter().product();
     let lens: Both = shapes.map(|shape| shape.iter().product());
     if lens.iter().all(|len| *len == count || *len == 1) {
         return visit([0, 0], count, lens.map(|len| usize::from(len == count)));
     }
-    let runs = Runs::new(wide, [&strides(shapes[0], wide), &strides(shapes[1], wide)]);
+    let runs = Runs::new(target, [&strides(shapes[0], target), &strides(shapes[1], target)]);
     runs.each(&mut |offsets| visit(offsets, runs.len, runs.steps));
 }
 
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_stretch_where_one_is_of_size_one() {
+    fn axes_of_size_one_broadcast() {
         assert_eq!(broadcast(&[2, 1], &[3]).unwrap().as_slice(), [2, 3]);
         assert_eq!(broadcast(&[], &[0, 4]).unwrap().as_slice(), [0, 4]);
         assert_eq!(broadcast(&[2], &[3]).unwrap_err(), "cannot broadcast shapes [2] and [3]");
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn pairs_of_a_column_and_a_row() {
-        let wide = [2, 3];
-        let pairs = zip((&[2, 1], &[10, 20]), (&[3], &[1, 2, 3]), &wide, |left, right| left + right);
+        let target = [2, 3];
+        let pairs = zip((&[2, 1], &[10, 20]), (&[3], &[1, 2, 3]), &target, |left, right| left + right);
         assert_eq!(pairs, [11, 12, 13, 21, 22, 23]);
         let pairs = zip((&[2, 2], &[1, 2, 3, 4]), (&[2], &[10, 20]), &[2, 2], |left, right| left + right);
         assert_eq!(pairs, [11, 22, 13, 24]);

@@ -57,8 +57,8 @@ impl Running {
             for offset in 0..after {
                 let mut total = T::of_f64(if self.product { 1.0 } else { 0.0 });
                 for step in 0..along {
-                    let place = if self.reverse { along - 1 - step } else { step };
-                    let at = (block * along + place) * after + offset;
+                    let index = if self.reverse { along - 1 - step } else { step };
+                    let at = (block * along + index) * after + offset;
                     let next = if self.product { total.mul(data[at]) } else { total.add(data[at]) };
                     out[at] = if self.exclusive { total } else { next };
                     total = next;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_runs_from_either_end_with_the_element_or_without() {
+    fn exclusive_and_reverse_accumulation() {
         let sums = |exclusive, reverse| {
             Running { product: false, exclusive, reverse }.over(&[1, 2, 3, 10, 20, 30], (2, 3, 1))
         };

@@ -25,7 +25,7 @@ macro_rules! floats {
             fn owned(data: Data) -> Result<Vec<$float>, Reason> {
                 match data {
                     Data::$kind(data) => Ok(data),
-                    other => Err(format!("expected an input of type {}, got {}", stringify!($float), other.dtype())),
+                    other => Err(format!("expected {}, got {}", stringify!($float), other.dtype())),
                 }
             }
         }

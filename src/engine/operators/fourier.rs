@@ -119,14 +119,14 @@ fn transformed(
     for block in 0..before {
         for offset in 0..after {
             line.clear();
-            line.extend((0..along.min(length)).map(|place| values[(block * along + place) * after + offset]));
+            line.extend((0..along.min(length)).map(|index| values[(block * along + index) * after + offset]));
             line.resize(length, Complex::default());
             if real {
                 mirror(&mut line);
             }
             transform.process(&mut line);
-            for (place, value) in line.iter().take(kept).enumerate() {
-                out[(block * kept + place) * after + offset] = value * scale;
+            for (index, value) in line.iter().take(kept).enumerate() {
+                out[(block * kept + index) * after + offset] = value * scale;
             }
         }
     }
@@ -141,11 +141,11 @@ fn transformed(
 /// Completes the one-sided spectrum of a real signal by conjugate symmetry.
 fn mirror(line: &mut [Complex]) {
     let length = line.len();
-    for place in 0..length {
-        let value = line[place.min(length - place)];
-        line[place] = match place {
-            _ if place == 0 || 2 * place == length => value.re.into(),
-            _ if 2 * place < length => value,
+    for index in 0..length {
+        let value = line[index.min(length - index)];
+        line[index] = match index {
+            _ if index == 0 || 2 * index == length => value.re.into(),
+            _ if 2 * index < length => value,
             _ => value.conj(),
         };
     }
@@ -177,9 +177,9 @@ pub(super) fn stft(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut framed = Vec::with_capacity(batch * frames * frame * parts);
         for entry in 0..batch {
             for number in 0..frames {
-                for place in 0..frame {
-                    let weight = window.as_ref().map_or(1.0, |window| window[place]);
-                    let start = (entry * size + number * step + place) * parts;
+                for index in 0..frame {
+                    let weight = window.as_ref().map_or(1.0, |window| window[index]);
+                    let start = (entry * size + number * step + index) * parts;
                     framed.extend(signal[start..start + parts].iter().map(|value| value * weight));
                 }
             }

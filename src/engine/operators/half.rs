@@ -61,12 +61,12 @@ pub(super) fn compile(operator: &Operator, spec: &Spec<'_>) -> Result<Kernel, Re
     };
     match width {
         Width::Own if !rounded.contains(&true) => operator.prefer_burn(spec, kernel(spec)?),
-        Width::Own => Ok(around(kernel(spec)?, false, rounded)),
-        Width::Wider => Ok(around(kernel(&spec.widened())?, true, rounded)),
+        Width::Own => Ok(with_conversions(kernel(spec)?, false, rounded)),
+        Width::Wider => Ok(with_conversions(kernel(&spec.widened())?, true, rounded)),
     }
 }
 
-fn around(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel {
+fn with_conversions(kernel: Kernel, widens: bool, rounded: Vec<bool>) -> Kernel {
     Kernel::whole(move |mut inputs| {
         for input in inputs.iter_mut().flatten().filter(|input| widens && input.dtype() == DType::F16) {
             *input = widen(input)?;
@@ -90,7 +90,7 @@ mod tests {
     };
 
     #[test]
-    fn the_scores_beside_names_of_classes_are_as_wide_as_their_port_says() {
+    fn scores_beside_string_labels_have_the_declared_type() {
         let named = |name: &str| AttributeProto { name: name.to_owned(), ..AttributeProto::default() };
         let mut classify = node("LinearClassifier", &["sum"], "label");
         classify.domain = "ai.onnx.ml".to_owned();

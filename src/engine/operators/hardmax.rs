@@ -16,12 +16,12 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     // Before opset 13, all axes from `axis` on are flattened into one.
-    let together = spec.version() < 13;
-    let at = spec.int("axis", if together { 1 } else { -1 })?;
+    let flattens = spec.version() < 13;
+    let at = spec.int("axis", if flattens { 1 } else { -1 })?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let shape = view.shape();
-        let layout = match together {
+        let layout = match flattens {
             true => {
                 let at = if at == shape.len() as i64 { shape.len() } else { axis(at, shape.len())? };
                 (shape[..at].iter().product(), shape[at..].iter().product(), 1)
@@ -41,11 +41,12 @@ fn marked<T: Number>(data: &[T], (before, along, after): (usize, usize, usize)) 
     let mut out = vec![T::of_f64(0.0); data.len()];
     for block in 0..before {
         for offset in 0..after {
-            let place = |index: usize| (block * along + index) * after + offset;
-            let larger =
-                |best: usize, index: usize| if data[place(index)] > data[place(best)] { index } else { best };
+            let element = |index: usize| (block * along + index) * after + offset;
+            let larger = |best: usize, index: usize| {
+                if data[element(index)] > data[element(best)] { index } else { best }
+            };
             if let Some(best) = (0..along).reduce(larger) {
-                out[place(best)] = T::of_f64(1.0);
+                out[element(best)] = T::of_f64(1.0);
             }
         }
     }
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_the_largest_is_marked() {
+    fn the_first_maximum_wins() {
         assert_eq!(marked(&[1.0, 3.0, 3.0, 2.0], (1, 4, 1)), [0.0, 1.0, 0.0, 0.0]);
         assert_eq!(marked(&[1.0, 3.0, 2.0, 2.0], (1, 2, 2)), [0.0, 1.0, 1.0, 0.0]);
     }

@@ -33,8 +33,8 @@ pub(super) fn link(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let Tensor { mut shape, data } = args.take(0)?;
         let columns = shape.get(1).copied().unwrap_or(1).max(1);
         let data = match data {
-            Data::F32(values) => Data::F32(narrow(link, values, columns)),
-            Data::F64(values) => Data::F64(wide(link, values, columns)),
+            Data::F32(values) => Data::F32(apply_f32(link, values, columns)),
+            Data::F64(values) => Data::F64(apply_f64(link, values, columns)),
             other => return Err(format!("expected a floating-point input, got {}", other.dtype())),
         };
         if link == Link::Argmax {
@@ -44,7 +44,7 @@ pub(super) fn link(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-fn narrow(link: Link, mut margins: Vec<f32>, columns: usize) -> Vec<f32> {
+fn apply_f32(link: Link, mut margins: Vec<f32>, columns: usize) -> Vec<f32> {
     let mut each = |f: fn(f32) -> f32| margins.iter_mut().for_each(|margin| *margin = f(*margin));
     match link {
         Link::Logistic { slope } => {
@@ -56,12 +56,12 @@ fn narrow(link: Link, mut margins: Vec<f32>, columns: usize) -> Vec<f32> {
         Link::SignedSquare => each(|margin| margin.abs() * margin),
         Link::Step => each(|margin| f32::from(u8::from(margin > 0.0))),
         Link::Softmax => margins.chunks_exact_mut(columns).for_each(softmax),
-        Link::Argmax => return margins.chunks_exact(columns).map(|row| first_greatest(row) as f32).collect(),
+        Link::Argmax => return margins.chunks_exact(columns).map(|row| argmax(row) as f32).collect(),
     }
     margins
 }
 
-fn wide(link: Link, mut margins: Vec<f64>, columns: usize) -> Vec<f64> {
+fn apply_f64(link: Link, mut margins: Vec<f64>, columns: usize) -> Vec<f64> {
     let mut each = |f: fn(f64) -> f64| margins.iter_mut().for_each(|margin| *margin = f(*margin));
     match link {
         Link::Logistic { slope } => {
@@ -72,7 +72,7 @@ fn wide(link: Link, mut margins: Vec<f64>, columns: usize) -> Vec<f64> {
         Link::SignedSquare => each(|margin| margin.abs() * margin),
         Link::Step => each(|margin| f64::from(u8::from(margin > 0.0))),
         Link::Softmax => margins.chunks_exact_mut(columns).for_each(softmax),
-        Link::Argmax => return margins.chunks_exact(columns).map(|row| first_greatest(row) as f64).collect(),
+        Link::Argmax => return margins.chunks_exact(columns).map(|row| argmax(row) as f64).collect(),
     }
     margins
 }
@@ -84,16 +84,16 @@ fn logistic(margin: f32) -> f32 {
 
 /// Softmax of one row, in the order of operations of XGBoost and LightGBM. Both sum in `f64`.
 fn softmax<T: Float>(margins: &mut [T]) {
-    let most = margins.iter().copied().fold(T::neg_infinity(), T::max);
+    let max = margins.iter().copied().fold(T::neg_infinity(), T::max);
     let mut sum = 0.0_f64;
     for margin in margins.iter_mut() {
-        *margin = (*margin - most).exp();
+        *margin = (*margin - max).exp();
         sum += (*margin).into();
     }
     margins.iter_mut().for_each(|margin| *margin = *margin / T::nearest(sum));
 }
 
-fn first_greatest<T: PartialOrd>(margins: &[T]) -> usize {
+fn argmax<T: PartialOrd>(margins: &[T]) -> usize {
     let mut best = 0;
     for (index, margin) in margins.iter().enumerate().skip(1) {
         if *margin > margins[best] {
@@ -108,20 +108,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_are_counted_from_the_first_of_equals() {
+    fn argmax_ties_go_to_the_first_class() {
         let margins = vec![0.0, 1.0, 1.0, -3.0, -2.0, -4.0];
-        assert_eq!(narrow(Link::Argmax, margins, 3), [1.0, 1.0]);
-        assert_eq!(wide(Link::Argmax, vec![2.0, 2.0], 1), [0.0, 0.0]);
+        assert_eq!(apply_f32(Link::Argmax, margins, 3), [1.0, 1.0]);
+        assert_eq!(apply_f64(Link::Argmax, vec![2.0, 2.0], 1), [0.0, 0.0]);
     }
 
     #[test]
     fn links_hold_at_both_ends() {
         let ends = [f32::NEG_INFINITY, -0.0, f32::INFINITY];
-        let of = |link| narrow(link, ends.to_vec(), 1);
+        let of = |link| apply_f32(link, ends.to_vec(), 1);
         assert_eq!(of(Link::Step), [0.0, 0.0, 1.0]);
         assert_eq!(of(Link::Exp), [0.0, 1.0, f32::INFINITY]);
         assert_eq!(of(Link::SignedSquare), ends);
         assert_eq!(of(Link::Logistic { slope: 1.0 })[1..], [0.5, 1.0]);
-        assert_eq!(wide(Link::Logistic { slope: 2.0 }, vec![-0.5], 1), [1.0 / (1.0 + 1.0_f64.exp())]);
+        assert_eq!(apply_f64(Link::Logistic { slope: 2.0 }, vec![-0.5], 1), [1.0 / (1.0 + 1.0_f64.exp())]);
     }
 }

@@ -98,7 +98,7 @@ impl Loss {
         }
         let size: usize = sizes.iter().product();
         let (mut losses, mut total) = (Vec::with_capacity(batch * size), 0.0);
-        for (place, class) in ints(expected)?.into_iter().enumerate() {
+        for (index, class) in ints(expected)?.into_iter().enumerate() {
             if self.ignored == Some(class) {
                 losses.push(T::zero());
                 continue;
@@ -108,7 +108,7 @@ impl Loss {
                 valid.ok_or_else(|| format!("label {class} is out of range for {classes} classes"))?;
             let weight = weights.map_or(T::one(), |weights| weights[class]);
             total += weight.into();
-            losses.push(-scores[(place / size * classes + class) * size + place % size] * weight);
+            losses.push(-scores[(index / size * classes + class) * size + index % size] * weight);
         }
         let sum: f64 = losses.iter().map(|&loss| loss.into()).sum();
         Ok(match self.reduction {

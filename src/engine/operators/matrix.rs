@@ -28,13 +28,13 @@ pub(super) fn triangle(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let [.., rows, columns] = tensor.shape[..] else {
             return Err(format!("expected an input of rank 2 or more, got shape {:?}", tensor.shape));
         };
-        let cleared = |place: usize| {
-            let offset = offset(place / columns % rows, place % columns);
+        let cleared = |index: usize| {
+            let offset = offset(index / columns % rows, index % columns);
             if upper { offset < diagonal } else { offset > diagonal }
         };
         each_data!(&mut tensor.data, data => {
-            for (place, value) in data.iter_mut().enumerate() {
-                if cleared(place) {
+            for (index, value) in data.iter_mut().enumerate() {
+                if cleared(index) {
                     *value = Default::default();
                 }
             }

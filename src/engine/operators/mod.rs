@@ -3,27 +3,26 @@
 
 mod activation;
 mod align;
-mod arrange;
 #[cfg(feature = "media")]
 mod attention;
 mod binary;
-mod bits;
+mod bitwise;
 mod broadcast;
 mod cast;
+mod cdist;
+mod compress;
 mod constants;
 mod conv;
 mod cumulative;
-mod distance;
+mod depth_to_space;
 mod einsum;
 mod elementary;
 mod float;
 mod flow;
 #[cfg(feature = "media")]
 mod fourier;
-mod gated;
 mod half;
 mod hardmax;
-mod indicate;
 mod join;
 mod linear;
 mod link;
@@ -31,20 +30,25 @@ mod link;
 mod loss;
 mod matrix;
 mod ml;
+#[cfg(feature = "media")]
+mod non_max_suppression;
+mod non_zero;
 mod norm;
 mod number;
 mod on_burn;
+mod one_hot;
 mod pad;
 mod panel;
 mod pick;
 mod pool;
 mod prelu;
 mod quant;
-mod rearrange;
 mod recurrent;
 mod reduce;
+mod reshape;
 #[cfg(feature = "media")]
 mod resize;
+mod reverse_sequence;
 #[cfg(feature = "media")]
 mod sample;
 mod scatter;
@@ -52,8 +56,7 @@ mod select;
 mod sliding;
 mod softmax;
 mod spec;
-#[cfg(feature = "media")]
-mod suppression;
+mod swiglu;
 mod table;
 mod text;
 mod trees;
@@ -102,9 +105,9 @@ pub(super) const ALIGN: (&str, &str) = (OWN, "Align");
 
 /// Resolves an axis of a tensor of rank `rank`. A negative axis counts from the end.
 pub(super) fn axis(at: i64, rank: usize) -> Result<usize, Reason> {
-    let place = if at < 0 { at + rank as i64 } else { at };
-    let place = usize::try_from(place).ok().filter(|&place| place < rank);
-    place.ok_or_else(|| format!("axis {at} is out of range for a tensor of rank {rank}"))
+    let index = if at < 0 { at + rank as i64 } else { at };
+    let index = usize::try_from(index).ok().filter(|&index| index < rank);
+    index.ok_or_else(|| format!("axis {at} is out of range for a tensor of rank {rank}"))
 }
 
 /// Refuses an operator that the engine does not know, or that this build leaves out.

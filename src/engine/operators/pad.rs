@@ -33,18 +33,18 @@ impl Mode {
         if (0..size).contains(&at) {
             return Some(at as usize);
         }
-        let place = match self {
+        let index = match self {
             Mode::Constant => return None,
             Mode::Edge => at.clamp(0, size - 1),
             Mode::Wrap => at.rem_euclid(size),
             Mode::Reflect if size == 1 => 0,
             Mode::Reflect => {
                 let period = 2 * (size - 1);
-                let place = at.rem_euclid(period);
-                place.min(period - place)
+                let index = at.rem_euclid(period);
+                index.min(period - index)
             }
         };
-        Some(place as usize)
+        Some(index as usize)
     }
 }
 
@@ -86,12 +86,12 @@ fn padded(
     let old = view.shape();
     let shape = padded_shape(old, edges, mode, limits)?;
     let changed = (0..old.len()).filter(|&at| edges[at] != (0, 0));
-    let source = |at: usize, place: usize| mode.source((place as i64).saturating_sub(edges[at].0), old[at]);
+    let source = |at: usize, index: usize| mode.source((index as i64).saturating_sub(edges[at].0), old[at]);
     let data = each_width!(view, data => {
         let fill = match fill.map(|fill| fill.unsigned().like(data)) {
             None => &Default::default(),
             Some(Some([fill])) => fill,
-            Some(_) => return Err(format!("expected `constant_value` to be a scalar of type {}", view.dtype())),
+            Some(_) => return Err(format!("expected a scalar `constant_value` of type {}", view.dtype())),
         };
         Element::data(pick_along(data, (old, &shape), changed, source, fill))
     });
@@ -197,11 +197,11 @@ mod tests {
     }
 
     #[test]
-    fn edges_are_made_of_what_is_inside() {
-        let places = |places: [usize; 8]| places.map(Some).to_vec();
-        assert_eq!(sources(Mode::Reflect, 2), places([1, 0, 1, 0, 1, 0, 1, 0]));
-        assert_eq!(sources(Mode::Edge, 2), places([0, 0, 0, 0, 1, 1, 1, 1]));
-        assert_eq!(sources(Mode::Wrap, 2), places([1, 0, 1, 0, 1, 0, 1, 0]));
+    fn each_mode_maps_padding_to_input_indices() {
+        let indices = |indices: [usize; 8]| indices.map(Some).to_vec();
+        assert_eq!(sources(Mode::Reflect, 2), indices([1, 0, 1, 0, 1, 0, 1, 0]));
+        assert_eq!(sources(Mode::Edge, 2), indices([0, 0, 0, 0, 1, 1, 1, 1]));
+        assert_eq!(sources(Mode::Wrap, 2), indices([1, 0, 1, 0, 1, 0, 1, 0]));
         assert_eq!(Mode::Reflect.source(-2, 4), Some(2));
         assert_eq!(Mode::Reflect.source(5, 4), Some(1));
         assert_eq!(sources(Mode::Reflect, 1), [Some(0); 7]);

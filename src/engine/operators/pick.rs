@@ -14,7 +14,7 @@ pub(super) fn around(shape: &[usize], at: usize) -> (usize, usize, usize) {
 }
 
 /// Resolves an index into an axis of `size`. A negative index counts from the end.
-pub(super) fn place(index: i64, size: usize) -> Result<usize, Reason> {
+pub(super) fn resolve_index(index: i64, size: usize) -> Result<usize, Reason> {
     let at = if index < 0 { index + size as i64 } else { index };
     usize::try_from(at).ok().filter(|&at| at < size).ok_or_else(|| outside(index, size))
 }
@@ -23,10 +23,10 @@ pub(super) fn indices(view: TensorView<'_>, size: usize) -> Result<Vec<usize>, R
     /// Checks all indices at the end, so that the loop has no exit.
     fn checked<T: Copy + Into<i64>>(data: &[T], size: usize) -> Result<Vec<usize>, Reason> {
         let wrapped = |index: i64| if index < 0 { index + size as i64 } else { index };
-        let places: Vec<usize> = data.iter().map(|&index| wrapped(index.into()) as usize).collect();
-        match places.iter().position(|place| *place >= size) {
+        let resolved: Vec<usize> = data.iter().map(|&index| wrapped(index.into()) as usize).collect();
+        match resolved.iter().position(|index| *index >= size) {
             Some(at) => Err(outside(data[at].into(), size)),
-            None => Ok(places),
+            None => Ok(resolved),
         }
     }
     match view {
@@ -68,9 +68,9 @@ fn pick_columns<T: Clone + Default>(data: &[T], rows: usize, columns: usize, at:
         let to: [&mut [T]; N] = std::array::from_fn(|_| {
             out.split_off_mut(..at.len()).expect("the output has space for every row")
         });
-        for (place, &index) in at.iter().enumerate() {
+        for (position, &index) in at.iter().enumerate() {
             for row in 0..N {
-                to[row][place] = from[row][index].clone();
+                to[row][position] = from[row][index].clone();
             }
         }
     }
@@ -91,10 +91,10 @@ fn pick_or<T: Clone>(
     fill: &T,
 ) -> Vec<T> {
     let mut out = vec![fill.clone(); before * count * after];
-    for place in 0..count {
-        let Some(from) = source(place) else { continue };
+    for position in 0..count {
+        let Some(from) = source(position) else { continue };
         for block in 0..before {
-            let (to, from) = ((block * count + place) * after, (block * along + from) * after);
+            let (to, from) = ((block * count + position) * after, (block * along + from) * after);
             out[to..to + after].clone_from_slice(&data[from..from + after]);
         }
     }
@@ -113,7 +113,7 @@ pub(super) fn pick_along<T: Clone>(
     let mut now: Dims = old.into();
     let mut picked = Cow::Borrowed(data);
     for at in shrinking_first(axes, old, new) {
-        let along = |place| source(at, place);
+        let along = |position| source(at, position);
         picked = Cow::Owned(pick_or(&picked, around(&now, at), new[at], along, fill));
         now[at] = new[at];
     }
@@ -129,8 +129,8 @@ pub(super) fn shrinking_first(axes: impl Iterator<Item = usize>, old: &[usize], 
 }
 
 /// The elements at the given flat offsets.
-pub(super) fn found<T: Clone>(data: &[T], places: &[usize]) -> Vec<T> {
-    places.iter().map(|&place| data[place].clone()).collect()
+pub(super) fn found<T: Clone>(data: &[T], offsets: &[usize]) -> Vec<T> {
+    offsets.iter().map(|&offset| data[offset].clone()).collect()
 }
 
 /// Copies a strided view, given by `shape` and the strides `steps`, into row-major order.
@@ -155,7 +155,11 @@ pub(crate) fn ints(view: TensorView<'_>) -> Result<Vec<i64>, Reason> {
 
 /// The flat offset in `data` that each element of `indices` selects, for GatherElements and ScatterElements.
 /// `old` is the shape of `data`, `chosen` is `indices`, and `at` is the axis.
-pub(super) fn places_along(old: &[usize], chosen: TensorView<'_>, at: usize) -> Result<Vec<usize>, Reason> {
+pub(super) fn element_offsets(
+    old: &[usize],
+    chosen: TensorView<'_>,
+    at: usize,
+) -> Result<Vec<usize>, Reason> {
     let new = chosen.shape();
     let fits = |(axis, (&new, &old)): (usize, (&usize, &usize))| axis == at || new <= old;
     if new.len() != old.len() || !new.iter().zip(old).enumerate().all(fits) {
@@ -166,11 +170,11 @@ pub(super) fn places_along(old: &[usize], chosen: TensorView<'_>, at: usize) -> 
     let indices = indices(chosen, old[at])?;
     let mut steps = row_major(old);
     let along = std::mem::take(&mut steps[at]);
-    let mut places = Vec::with_capacity(indices.len());
+    let mut offsets = Vec::with_capacity(indices.len());
     let runs = Runs::new(new, [&steps]);
-    runs.each(&mut |[start]| places.extend((0..runs.len).map(|index| start + index * runs.steps[0])));
-    places.iter_mut().zip(indices).for_each(|(place, index)| *place += index * along);
-    Ok(places)
+    runs.each(&mut |[start]| offsets.extend((0..runs.len).map(|index| start + index * runs.steps[0])));
+    offsets.iter_mut().zip(indices).for_each(|(offset, index)| *offset += index * along);
+    Ok(offsets)
 }
 
 #[cfg(test)]
@@ -178,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_comes_by_the_elements_in_its_order() {
+    fn a_strided_view_is_copied_in_row_major_order() {
         let data: Vec<i32> = (0..12).collect();
         assert_eq!(walked(&data, &[3, 2, 2], &[2, 6, 1]), [0, 1, 6, 7, 2, 3, 8, 9, 4, 5, 10, 11]);
         assert_eq!(walked(&data, &[2, 2, 1], &[1, 0, 5]), [0, 0, 1, 1]);
@@ -188,8 +192,8 @@ mod tests {
 
     #[test]
     fn an_index_may_count_from_the_end() {
-        assert_eq!(place(-1, 3), Ok(2));
-        assert_eq!(place(3, 3).unwrap_err(), "index 3 is out of range for an axis of size 3");
+        assert_eq!(resolve_index(-1, 3), Ok(2));
+        assert_eq!(resolve_index(3, 3).unwrap_err(), "index 3 is out of range for an axis of size 3");
         assert_eq!(pick(&[1, 2, 3, 4, 5, 6], (2, 3, 1), &[2, 0]), [3, 1, 6, 4]);
     }
 }

@@ -33,12 +33,12 @@ pub(super) fn kernel(_: &Spec<'_>) -> Result<Kernel, Refusal> {
         }
         let data = each_number!(view, data => {
             let slopes = slope.like(data).ok_or("expected `slope` to have the type of `X`")?;
-            Element::data(zip((shape, data), (slope.shape(), slopes), shape, bent))
+            Element::data(zip((shape, data), (slope.shape(), slopes), shape, prelu))
         }, other => return Err(format!("expected a numeric input, got {}", other.dtype())));
         Ok(Tensor::new(shape, data))
     }))
 }
 
-fn bent<T: Number>(value: T, slope: T) -> T {
+fn prelu<T: Number>(value: T, slope: T) -> T {
     if value < T::of_f64(0.0) { value.mul(slope) } else { value }
 }

@@ -41,7 +41,7 @@ pub(super) fn fold_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     }
 }
 
-pub(super) fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
+pub(super) fn index_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
             Err(Refusal::invalid(format!("expected a numeric input, got {dtype}")))
@@ -51,7 +51,7 @@ pub(super) fn place_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 }
 
 pub(super) fn top_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
-    place_types(spec)?;
+    index_types(spec)?;
     Ok(vec![spec.dtype(0)?, DType::I64])
 }
 
@@ -109,7 +109,7 @@ pub(super) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let view = args.view(0)?;
         let folded = axes.folded(args, view.shape().len())?;
         budget::computed(view.len())?;
-        in_loop(view, op, &folded, axes.keep)
+        reduce(view, op, &folded, axes.keep)
     }))
 }
 
@@ -123,7 +123,7 @@ pub(super) fn left(shape: &[usize], folded: &[bool], keep: bool) -> Vec<usize> {
     shape.iter().zip(folded).filter_map(size).collect()
 }
 
-fn in_loop(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Result<Tensor, Reason> {
+fn reduce(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Result<Tensor, Reason> {
     let shape = left(tensor.shape(), folded, keep);
     let layout = Layout::new(tensor.shape(), folded);
     let copied = if layout.is_contiguous() { 0 } else { tensor.len() };
@@ -304,7 +304,7 @@ pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err(format!("expected a non-empty axis {at}, got shape {shape:?}"));
         }
         budget::work(view.len())?;
-        let data = each_number!(view, data => places(data, shape, at, max, last), other => {
+        let data = each_number!(view, data => indices(data, shape, at, max, last), other => {
             return Err(format!("expected a numeric input, got {}", other.dtype()));
         });
         let mut folded = vec![false; shape.len()];
@@ -315,7 +315,7 @@ pub(super) fn extreme(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// The index of the maximum or minimum along axis `at`. Ties go to the first index, or to the last if `last`
 /// is set.
-fn places<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: bool) -> Vec<i64> {
+fn indices<T: Number>(data: &[T], shape: &[usize], at: usize, max: bool, last: bool) -> Vec<i64> {
     let after: usize = shape[at + 1..].iter().product();
     let along = shape[at];
     let mut out = Vec::with_capacity(data.len() / along);
@@ -351,12 +351,12 @@ pub(super) fn top(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let k = valid.ok_or_else(|| format!("expected `K` from 0 to {size}, got {k}"))?;
         budget::sort(view.len(), size)?;
         let mut shape = view.shape().to_vec();
-        let (values, places) = each_number!(view, data => {
-            let (values, places) = best(data, &shape, at, k, largest);
-            (Element::data(values), places)
+        let (values, indices) = each_number!(view, data => {
+            let (values, indices) = best(data, &shape, at, k, largest);
+            (Element::data(values), indices)
         }, other => return Err(format!("expected a numeric input, got {}", other.dtype())));
         shape[at] = k;
-        Ok([Tensor { shape: shape.clone(), data: values }, Tensor::i64(shape, places)].into_iter().collect())
+        Ok([Tensor { shape: shape.clone(), data: values }, Tensor::i64(shape, indices)].into_iter().collect())
     }))
 }
 
@@ -365,7 +365,7 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
     let (along, after) = (shape[at], shape[at + 1..].iter().product::<usize>());
     let before: usize = shape[..at].iter().product();
     let Some(&first) = data.first() else { return (Vec::new(), Vec::new()) };
-    let (mut values, mut places) = (vec![first; before * k * after], vec![0; before * k * after]);
+    let (mut values, mut indices) = (vec![first; before * k * after], vec![0; before * k * after]);
     let mut order: Vec<usize> = Vec::with_capacity(along);
     for block in 0..before {
         for offset in 0..after {
@@ -378,11 +378,11 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
             for (rank, &index) in order[..k].iter().enumerate() {
                 let target = (block * k + rank) * after + offset;
                 values[target] = value(index);
-                places[target] = index as i64;
+                indices[target] = index as i64;
             }
         }
     }
-    (values, places)
+    (values, indices)
 }
 
 /// Writes the first `k` indices of a stable sort of `0..count` to the start of `order`. Uses insertion for
@@ -417,36 +417,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ties_go_to_the_first_place_unless_the_last_is_asked_for() {
-        assert_eq!(places(&[1.0, 3.0, 3.0], &[3], 0, true, false), [1]);
-        assert_eq!(places(&[1.0, 3.0, 3.0], &[3], 0, true, true), [2]);
-        assert_eq!(places(&[4, 1, 2, 0], &[2, 2], 0, false, false), [1, 1]);
+    fn ties_go_to_the_first_index_unless_select_last_index() {
+        assert_eq!(indices(&[1.0, 3.0, 3.0], &[3], 0, true, false), [1]);
+        assert_eq!(indices(&[1.0, 3.0, 3.0], &[3], 0, true, true), [2]);
+        assert_eq!(indices(&[4, 1, 2, 0], &[2, 2], 0, false, false), [1, 1]);
     }
 
     #[test]
     fn folds_over_any_dimensions() {
         let tensor = Tensor::f32([2, 3], vec![1.0, 2.0, 3.0, 4.0, 5.0, 6.0]);
-        let rows = in_loop(tensor.view(), Fold::Sum, &[false, true], false).unwrap();
+        let rows = reduce(tensor.view(), Fold::Sum, &[false, true], false).unwrap();
         assert_eq!(rows, Tensor::f32([2], vec![6.0, 15.0]));
-        let columns = in_loop(tensor.view(), Fold::Max, &[true, false], true).unwrap();
+        let columns = reduce(tensor.view(), Fold::Max, &[true, false], true).unwrap();
         assert_eq!(columns, Tensor::f32([1, 3], vec![4.0, 5.0, 6.0]));
-        let all = in_loop(tensor.view(), Fold::Mean, &[true, true], false).unwrap();
+        let all = reduce(tensor.view(), Fold::Mean, &[true, true], false).unwrap();
         assert_eq!(all, Tensor::f32([], vec![3.5]));
     }
 
     #[test]
-    fn the_greatest_of_nothing_is_less_than_anything() {
+    fn extremes_of_an_empty_set_are_the_bounds_of_the_type() {
         let none = Tensor::new([0], Data::I32(Vec::new()));
-        let extreme = |op| in_loop(none.view(), op, &[true], false).unwrap().data;
+        let extreme = |op| reduce(none.view(), op, &[true], false).unwrap().data;
         assert_eq!(extreme(Fold::Max), Data::I32(vec![i32::MIN]));
         assert_eq!(extreme(Fold::Min), Data::I32(vec![i32::MAX]));
-        assert!(in_loop(none.view(), Fold::Mean, &[true], false).is_err());
+        assert!(reduce(none.view(), Fold::Mean, &[true], false).is_err());
     }
 
     #[test]
-    fn the_best_are_in_order() {
-        let (values, places) = best(&[1.0, 9.0, 5.0, 7.0], &[4], 0, 2, true);
-        assert_eq!((values, places), (vec![9.0, 7.0], vec![1, 3]));
+    fn top_k_is_sorted() {
+        let (values, indices) = best(&[1.0, 9.0, 5.0, 7.0], &[4], 0, 2, true);
+        assert_eq!((values, indices), (vec![9.0, 7.0], vec![1, 3]));
     }
 
     #[test]
@@ -460,10 +460,10 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_for_an_inner_axis_is_asked_for() {
+    fn the_transposed_copy_is_charged_to_the_budget() {
         let tensor = Tensor::f32([100, 100], vec![0.0; 10_000]);
         let _budget = budget::Budget::new(&crate::Limits { memory: 1_000, ..Default::default() });
-        let fold = |folded| in_loop(tensor.view(), Fold::Max, folded, false);
+        let fold = |folded| reduce(tensor.view(), Fold::Max, folded, false);
         assert!(fold(&[false, true]).is_ok() && fold(&[true, false]).is_err());
     }
 }

@@ -10,7 +10,7 @@ use super::{
     Refusal, Spec, axis,
     broadcast::{bounded, row_major},
     number::Number,
-    pick::{around, found, ints, place, places_along},
+    pick::{around, element_offsets, found, ints, resolve_index},
 };
 
 /// The attribute `reduction`: combines an update with the existing element.
@@ -67,36 +67,36 @@ pub(super) fn scatter_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 fn written(
     view: TensorView<'_>,
     updates: TensorView<'_>,
-    places: impl Iterator<Item = usize>,
+    offsets: impl Iterator<Item = usize>,
     by: Reduction,
 ) -> Result<Tensor, Reason> {
     let differ = || format!("cannot scatter {} updates into {} data", updates.dtype(), view.dtype());
     let data = if by == Reduction::Replace {
         each_width!(view, data => {
-            Element::data(replaced(data, updates.unsigned().like(data).ok_or_else(differ)?, places))
+            Element::data(replaced(data, updates.unsigned().like(data).ok_or_else(differ)?, offsets))
         })
     } else {
         each_number!(view, data => {
-            Element::data(reduced(data, updates.like(data).ok_or_else(differ)?, places, by))
+            Element::data(reduced(data, updates.like(data).ok_or_else(differ)?, offsets, by))
         }, _other => return Err(differ()))
     };
     Ok(Tensor::new(view.shape(), data))
 }
 
-fn replaced<T: Clone>(data: &[T], updates: &[T], places: impl Iterator<Item = usize>) -> Vec<T> {
+fn replaced<T: Clone>(data: &[T], updates: &[T], offsets: impl Iterator<Item = usize>) -> Vec<T> {
     let mut data = data.to_vec();
-    places.zip(updates).for_each(|(place, update)| data[place].clone_from(update));
+    offsets.zip(updates).for_each(|(offset, update)| data[offset].clone_from(update));
     data
 }
 
 fn reduced<T: Number>(
     data: &[T],
     updates: &[T],
-    places: impl Iterator<Item = usize>,
+    offsets: impl Iterator<Item = usize>,
     by: Reduction,
 ) -> Vec<T> {
     let mut data = data.to_vec();
-    places.zip(updates).for_each(|(place, update)| data[place] = by.apply(data[place], *update));
+    offsets.zip(updates).for_each(|(offset, update)| data[offset] = by.apply(data[offset], *update));
     data
 }
 
@@ -110,8 +110,8 @@ pub(super) fn scatter_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected `updates` to have the shape of `indices`, {chosen:?}, got {updates:?}"
             ));
         }
-        let places = places_along(view.shape(), chosen, axis(at, view.shape().len())?)?;
-        written(view, updates, places.into_iter(), by)
+        let offsets = element_offsets(view.shape(), chosen, axis(at, view.shape().len())?)?;
+        written(view, updates, offsets.into_iter(), by)
     }))
 }
 
@@ -135,7 +135,7 @@ pub(super) fn slices(
         let mut start = number / (count / entries) * entry;
         let tuple = &indices[number * depth..(number + 1) * depth];
         for ((&index, &size), step) in tuple.iter().zip(&shape[batch..]).zip(&steps[batch..]) {
-            start += place(index, size)? * step;
+            start += resolve_index(index, size)? * step;
         }
         starts.push(start);
     }
@@ -165,9 +165,9 @@ pub(super) fn gather_nd(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (starts, size) = slices(view.shape(), chosen, batch)?;
         let (outer, depth) = chosen.shape().split_at(chosen.shape().len() - 1);
         let shape = [outer, &view.shape()[batch + depth[0]..]].concat();
-        let mut places = Vec::with_capacity(bounded(&shape, &limits)?);
-        places.extend(starts.into_iter().flat_map(|start| start..start + size));
-        Ok(Tensor { shape, data: each_width!(view, data => Element::data(found(data, &places))) })
+        let mut offsets = Vec::with_capacity(bounded(&shape, &limits)?);
+        offsets.extend(starts.into_iter().flat_map(|start| start..start + size));
+        Ok(Tensor { shape, data: each_width!(view, data => Element::data(found(data, &offsets))) })
     }))
 }
 
@@ -208,25 +208,25 @@ pub(super) fn update(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             ));
         }
         let (before, along, after) = around(old, at);
-        let mut places = Vec::with_capacity(updates.len());
+        let mut offsets = Vec::with_capacity(updates.len());
         for block in 0..before {
             let first = firsts[block / (before / old[0])];
             for step in 0..new[at] {
-                let place = along_cache(first, step, along, circular)?;
-                let start = (block * along + place) * after;
-                places.extend(start..start + after);
+                let position = cache_position(first, step, along, circular)?;
+                let start = (block * along + position) * after;
+                offsets.extend(start..start + after);
             }
         }
-        written(view, updates, places.into_iter(), Reduction::Replace)
+        written(view, updates, offsets.into_iter(), Reduction::Replace)
     }))
 }
 
 /// The index `first + step` in a cache of length `along`. It wraps around if `circular` is set.
-fn along_cache(first: i64, step: usize, along: usize, circular: bool) -> Result<usize, Reason> {
+fn cache_position(first: i64, step: usize, along: usize, circular: bool) -> Result<usize, Reason> {
     let outside = || format!("`update` at write index {first} is out of range for a cache of length {along}");
-    let place = first.checked_add(step as i64).ok_or_else(outside)?;
-    let place = if circular { place.rem_euclid(along as i64) } else { place };
-    usize::try_from(place).ok().filter(|&place| place < along).ok_or_else(outside)
+    let position = first.checked_add(step as i64).ok_or_else(outside)?;
+    let position = if circular { position.rem_euclid(along as i64) } else { position };
+    usize::try_from(position).ok().filter(|&position| position < along).ok_or_else(outside)
 }
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn reductions_meet_in_one_place() {
+    fn duplicate_indices_are_reduced() {
         let (held, updates) = (Tensor::i64([2], vec![1, 1]), Tensor::i64([3], vec![5, 7, 9]));
         let sums = written(held.view(), updates.view(), [1, 1, 0].into_iter(), Reduction::Add).unwrap();
         assert_eq!(sums.data, Data::I64(vec![10, 13]));
@@ -253,9 +253,9 @@ mod tests {
     }
 
     #[test]
-    fn a_circular_cache_begins_again() {
-        assert_eq!(along_cache(3, 2, 4, true), Ok(1));
-        assert!(along_cache(3, 2, 4, false).is_err());
-        assert!(along_cache(-1, 0, 4, false).is_err());
+    fn a_circular_cache_wraps_around() {
+        assert_eq!(cache_position(3, 2, 4, true), Ok(1));
+        assert!(cache_position(3, 2, 4, false).is_err());
+        assert!(cache_position(-1, 0, 4, false).is_err());
     }
 }

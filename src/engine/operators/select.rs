@@ -13,7 +13,7 @@ use super::{
     },
     Refusal, Spec, axis,
     broadcast::{Dims, Runs, bounded, broadcast, elements, row_major, strides},
-    pick::{around, found, indices, ints, pick, places_along, walked},
+    pick::{around, element_offsets, found, indices, ints, pick, walked},
 };
 
 pub(super) fn first_type(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -57,11 +57,11 @@ pub(super) fn gather(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
         let old = view.shape();
         let at = axis(at, old.len())?;
-        let places = indices(chosen, old[at])?;
+        let indices = indices(chosen, old[at])?;
         let shape = [&old[..at], chosen.shape(), &old[at + 1..]].concat();
         bounded(&shape, &limits)?;
         Ok(Tensor {
-            data: each_width!(view, data => Element::data(pick(data, around(old, at), &places))),
+            data: each_width!(view, data => Element::data(pick(data, around(old, at), &indices))),
             shape,
         })
     }))
@@ -71,8 +71,8 @@ pub(super) fn gather_elements(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let at = spec.int("axis", 0)?;
     Ok(Kernel::host(move |args| {
         let (view, chosen) = (args.view(0)?, args.view(1)?);
-        let places = places_along(view.shape(), chosen, axis(at, view.shape().len())?)?;
-        let data = each_width!(view, data => Element::data(found(data, &places)));
+        let offsets = element_offsets(view.shape(), chosen, axis(at, view.shape().len())?)?;
+        let data = each_width!(view, data => Element::data(found(data, &offsets)));
         Ok(Tensor::new(chosen.shape(), data))
     }))
 }
@@ -168,10 +168,10 @@ pub(super) fn slice(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             let view = tensor.as_ref().map_or(view, Tensor::view);
             budget::work(view.len())?;
             let at = axis(at, view.shape().len())?;
-            let places = range(start, end, step, view.shape()[at])?;
+            let indices = range(start, end, step, view.shape()[at])?;
             let mut shape = view.shape().to_vec();
-            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &places)));
-            shape[at] = places.len();
+            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &indices)));
+            shape[at] = indices.len();
             tensor = Some(Tensor { shape, data });
         }
         Ok(tensor.unwrap_or_else(|| view.to_tensor()))
@@ -182,17 +182,17 @@ pub(super) fn slice(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 pub(super) fn range(start: i64, end: i64, step: i64, size: usize) -> Result<Vec<usize>, Reason> {
     let size = size as i64;
     let wrap = |at: i64| if at < 0 { at.saturating_add(size) } else { at };
-    let mut places = Vec::new();
+    let mut indices = Vec::new();
     let (mut at, low, high) = match step {
         0 => return Err("`steps` must not contain 0".to_owned()),
         1.. => (wrap(start).clamp(0, size), -1, wrap(end).clamp(0, size)),
         _ => (wrap(start).clamp(-1, size - 1), wrap(end).clamp(-1, size - 1), size),
     };
     while at > low && at < high {
-        places.push(at as usize);
+        indices.push(at as usize);
         at = at.saturating_add(step);
     }
-    Ok(places)
+    Ok(indices)
 }
 
 /// The sizes of the `parts` into which a Split divides `size`; none is negative.
@@ -229,11 +229,11 @@ pub(super) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut start = 0;
         let mut tensors = SmallVec::new();
         for part in sizes {
-            let places: Vec<usize> = (start..start + part as usize).collect();
+            let indices: Vec<usize> = (start..start + part as usize).collect();
             start += part as usize;
             let mut shape = view.shape().to_vec();
-            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &places)));
-            shape[at] = places.len();
+            let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &indices)));
+            shape[at] = indices.len();
             tensors.push(Tensor { shape, data });
         }
         Ok(tensors)
@@ -270,11 +270,11 @@ pub(super) fn transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Broadcasts a tensor to the compatible shape `wide`.
-fn stretched(view: TensorView<'_>, wide: &[usize]) -> Tensor {
-    let steps = strides(view.shape(), wide);
-    let data = each_width!(view, data => Element::data(walked(data, wide, &steps)));
-    Tensor { shape: wide.to_vec(), data }
+/// Broadcasts a tensor to the compatible shape `target`.
+fn broadcast_to(view: TensorView<'_>, target: &[usize]) -> Tensor {
+    let steps = strides(view.shape(), target);
+    let data = each_width!(view, data => Element::data(walked(data, target, &steps)));
+    Tensor { shape: target.to_vec(), data }
 }
 
 /// Reads a shape from the values of a tensor. Fails for a negative size, or for more than `rank` values.
@@ -291,9 +291,9 @@ pub(super) fn expand(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (limit, rank) = (spec.limits().elements, spec.limits().rank);
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
-        let wide = broadcast(view.shape(), &sizes(args.i64(1)?, rank)?)?;
-        elements(&wide, limit)?;
-        Ok(stretched(view, &wide))
+        let target = broadcast(view.shape(), &sizes(args.i64(1)?, rank)?)?;
+        elements(&target, limit)?;
+        Ok(broadcast_to(view, &target))
     }))
 }
 
@@ -314,20 +314,26 @@ pub(super) fn tile(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut tensor = args.view(0)?.to_tensor();
         let times = repeats(args, &limits)?;
         for (at, &times) in times.iter().enumerate() {
-            let places: Vec<usize> = (0..times).flat_map(|_| 0..tensor.shape[at]).collect();
-            let data = each_width!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &places)));
-            tensor.shape[at] = places.len();
+            let indices: Vec<usize> = (0..times).flat_map(|_| 0..tensor.shape[at]).collect();
+            let data = each_width!(tensor.view(), data => Element::data(pick(data, around(&tensor.shape, at), &indices)));
+            tensor.shape[at] = indices.len();
             tensor.data = data;
         }
         Ok(tensor)
     }))
 }
 
-/// Selects each element of the shape `wide` from `yes` or `no`. `steps` holds the strides of the three
+/// Selects each element of the shape `target` from `yes` or `no`. `steps` holds the strides of the three
 /// inputs.
-fn chosen<T: Clone>(condition: &[bool], yes: &[T], no: &[T], wide: &[usize], steps: [&[usize]; 3]) -> Vec<T> {
-    let mut out = Vec::with_capacity(wide.iter().product());
-    let runs = Runs::new(wide, steps);
+fn chosen<T: Clone>(
+    condition: &[bool],
+    yes: &[T],
+    no: &[T],
+    target: &[usize],
+    steps: [&[usize]; 3],
+) -> Vec<T> {
+    let mut out = Vec::with_capacity(target.iter().product());
+    let runs = Runs::new(target, steps);
     let [step, step_yes, step_no] = runs.steps;
     runs.each(&mut |[at, at_yes, at_no]| {
         out.extend((0..runs.len).map(move |index| {
@@ -345,14 +351,15 @@ pub(super) fn choose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err("expected a bool `condition`".to_owned());
         };
         let (yes, no) = (args.view(1)?, args.view(2)?);
-        let wide = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
-        elements(&wide, limit)?;
-        let steps = [&strides(shape, &wide)[..], &strides(yes.shape(), &wide), &strides(no.shape(), &wide)];
+        let target = broadcast(shape, &broadcast(yes.shape(), no.shape())?)?;
+        elements(&target, limit)?;
+        let steps =
+            [&strides(shape, &target)[..], &strides(yes.shape(), &target), &strides(no.shape(), &target)];
         let data = each_width!(yes, yes => {
             let no = no.unsigned().like(yes).ok_or("expected `X` and `Y` of the same type")?;
-            Element::data(chosen(condition, yes, no, &wide, steps))
+            Element::data(chosen(condition, yes, no, &target, steps))
         });
-        Ok(Tensor { shape: wide.to_vec(), data })
+        Ok(Tensor { shape: target.to_vec(), data })
     }))
 }
 

@@ -52,24 +52,24 @@ impl Axis {
         first.min(end)..end
     }
 
-    /// The input index under kernel element `element` at `place`, which must be in [`Self::reached`].
-    pub(super) fn under(&self, place: usize, element: usize) -> usize {
-        place * self.stride + element * self.dilation - self.before
+    /// The input index under kernel element `element` at `position`, which must be in [`Self::reached`].
+    pub(super) fn under(&self, position: usize, element: usize) -> usize {
+        position * self.stride + element * self.dilation - self.before
     }
 
-    /// Counts the kernel elements at `place` that lie before index `end` of the padded input.
-    fn below(&self, place: usize, end: usize) -> usize {
-        end.saturating_sub(place * self.stride).div_ceil(self.dilation).min(self.kernel)
+    /// Counts the kernel elements at `position` that lie before index `end` of the padded input.
+    fn below(&self, position: usize, end: usize) -> usize {
+        end.saturating_sub(position * self.stride).div_ceil(self.dilation).min(self.kernel)
     }
 
-    /// Counts the kernel elements at `place` that lie inside the input.
-    pub(super) fn inside(&self, place: usize) -> usize {
-        self.below(place, self.before + self.size) - self.below(place, self.before)
+    /// Counts the kernel elements at `position` that lie inside the input.
+    pub(super) fn inside(&self, position: usize) -> usize {
+        self.below(position, self.before + self.size) - self.below(position, self.before)
     }
 
-    /// Counts the kernel elements at `place` that lie inside the input or its padding.
-    pub(super) fn inside_padded(&self, place: usize) -> usize {
-        self.below(place, self.before + self.size + self.after)
+    /// Counts the kernel elements at `position` that lie inside the input or its padding.
+    pub(super) fn inside_padded(&self, position: usize) -> usize {
+        self.below(position, self.before + self.size + self.after)
     }
 }
 
@@ -278,8 +278,8 @@ pub(super) fn gather<T: Copy, U>(
     output: &mut [U],
     combine: &impl Fn(&mut U, T),
 ) {
-    each_run(axes, element, (0, 0), &mut |first, stride, places| {
-        let (input, output) = (&input[first..], &mut output[places]);
+    each_run(axes, element, (0, 0), &mut |first, stride, positions| {
+        let (input, output) = (&input[first..], &mut output[positions]);
         if stride == 1 {
             output.iter_mut().zip(input).for_each(|(output, input)| combine(output, *input));
         } else {
@@ -299,9 +299,9 @@ pub(super) fn scatter<T: Copy, U>(
     input: &mut [U],
     combine: &impl Fn(&mut U, T),
 ) {
-    each_run(axes, element, (0, 0), &mut |first, stride, places| {
+    each_run(axes, element, (0, 0), &mut |first, stride, positions| {
         let input = input[first..].iter_mut().step_by(stride);
-        input.zip(&output[places]).for_each(|(input, output)| combine(input, *output));
+        input.zip(&output[positions]).for_each(|(input, output)| combine(input, *output));
     });
 }
 
@@ -323,8 +323,8 @@ fn each_run(
         let start = output * axis.out;
         return visit(first, axis.stride, start + reached.start..start + reached.end);
     }
-    for place in reached {
-        let at = (input * axis.size + axis.under(place, *index), output * axis.out + place);
+    for position in reached {
+        let at = (input * axis.size + axis.under(position, *index), output * axis.out + position);
         each_run(axes, element, at, visit);
     }
 }
@@ -346,20 +346,21 @@ mod tests {
 
     #[test]
     fn a_window_counts_what_is_inside_and_what_is_padding() {
-        let counts: Vec<_> = (0..3).map(|place| (AXIS.inside(place), AXIS.inside_padded(place))).collect();
+        let counts: Vec<_> =
+            (0..3).map(|position| (AXIS.inside(position), AXIS.inside_padded(position))).collect();
         assert_eq!(counts, [(2, 3), (3, 3), (2, 3)]);
         let ceil = Axis { kernel: 4, after: 0, ..AXIS };
         assert_eq!((ceil.inside(2), ceil.inside_padded(2)), (2, 2));
     }
 
     #[test]
-    fn odd_padding_is_where_it_is_asked_for() {
+    fn odd_padding_goes_to_the_requested_end() {
         assert_eq!(halves(3, true), (1, 2));
         assert_eq!(halves(3, false), (2, 1));
     }
 
     #[test]
-    fn each_place_meets_what_is_under_it() {
+    fn gather_and_scatter_pair_inputs_with_outputs() {
         let mut sums = [0; 3];
         each_element(&[AXIS], |element| {
             gather(&[AXIS], element, &[1, 2, 3, 4, 5], &mut sums, &|sum, value| *sum += value);

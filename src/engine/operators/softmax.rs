@@ -32,21 +32,21 @@ pub(super) fn clip_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 pub(super) struct SoftmaxAxis {
     at: i64,
     /// Before opset 13, all axes from `axis` on are flattened into one.
-    together: bool,
+    flattens: bool,
 }
 
 impl SoftmaxAxis {
     pub(super) fn new(spec: &Spec<'_>) -> Result<SoftmaxAxis, Refusal> {
-        let together = spec.version() < 13;
-        Ok(SoftmaxAxis { at: spec.int("axis", if together { 1 } else { -1 })?, together })
+        let flattens = spec.version() < 13;
+        Ok(SoftmaxAxis { at: spec.int("axis", if flattens { 1 } else { -1 })?, flattens })
     }
 
     /// Returns the size of the axis, and the product of the sizes after it.
     pub(super) fn split(self, shape: &[usize]) -> Result<(usize, usize), Reason> {
-        let SoftmaxAxis { at, together } = self;
+        let SoftmaxAxis { at, flattens } = self;
         let at =
-            if together && at == shape.len() as i64 { shape.len() } else { axis(at, shape.len().max(1))? };
-        Ok(match (together, shape.is_empty()) {
+            if flattens && at == shape.len() as i64 { shape.len() } else { axis(at, shape.len().max(1))? };
+        Ok(match (flattens, shape.is_empty()) {
             (_, true) => (1, 1),
             (true, _) => (shape[at..].iter().product(), 1),
             (false, _) => (shape[at], shape[at + 1..].iter().product()),
@@ -91,7 +91,7 @@ pub(super) fn each<T: Number>(data: &mut [T], along: usize, after: usize, f: imp
 }
 
 /// The number of elements per batch of groups. A batch stays in the L1 cache between passes.
-const TOGETHER: usize = 1024;
+const BATCH_ELEMENTS: usize = 1024;
 
 macro_rules! softmax {
     ($softmax:ident, $log_softmax:ident, $type:ty, $exp:expr) => {
@@ -99,8 +99,8 @@ macro_rules! softmax {
         /// vectors, so the exponentials of several groups are computed together.
         pub(super) fn $softmax(groups: &mut [$type], along: usize) {
             let along = along.max(1);
-            for groups in groups.chunks_mut(along * TOGETHER.div_ceil(along)) {
-                groups.chunks_exact_mut(along).for_each(less_greatest);
+            for groups in groups.chunks_mut(along * BATCH_ELEMENTS.div_ceil(along)) {
+                groups.chunks_exact_mut(along).for_each(subtract_max);
                 $exp(groups);
                 for group in groups.chunks_exact_mut(along) {
                     let sum = folded(group, 0.0, |sum, value| sum + value);
@@ -111,7 +111,7 @@ macro_rules! softmax {
 
         /// Log-softmax of one group, in place.
         pub(super) fn $log_softmax(group: &mut [$type]) {
-            less_greatest(group);
+            subtract_max(group);
             let mut sum = 0.0;
             let mut exponentials = [0.0; 64];
             for part in group.chunks(exponentials.len()) {
@@ -132,7 +132,7 @@ softmax!(softmax_f64, log_softmax_f64, f64, |values: &mut [f64]| {
 });
 
 /// Subtracts the group's maximum from each element, so that no exponential overflows.
-fn less_greatest<T: Float>(group: &mut [T]) {
+fn subtract_max<T: Float>(group: &mut [T]) {
     let greatest = folded(group, T::neg_infinity(), |most, value| if value > most { value } else { most });
     group.iter_mut().for_each(|value| *value = *value - greatest);
 }
@@ -229,9 +229,9 @@ mod tests {
 
     #[test]
     fn softmax_of_groups_longer_than_the_lanes_and_of_more_than_are_computed_together() {
-        for along in [1, 3, 8, 19, TOGETHER + 1] {
+        for along in [1, 3, 8, 19, BATCH_ELEMENTS + 1] {
             let values = |group: usize| (0..along).map(move |at| ((at * 7 + group * 3) % 11) as f64 - 900.0);
-            let groups = 2 * TOGETHER / along + 1;
+            let groups = 2 * BATCH_ELEMENTS / along + 1;
             let mut data: Vec<f64> = (0..groups).flat_map(values).collect();
             softmax_f64(&mut data, along);
             for (number, group) in data.chunks_exact(along).enumerate() {

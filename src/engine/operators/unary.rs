@@ -91,7 +91,7 @@ pub(super) fn test_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
 
 impl Loops {
     pub(crate) fn of(spec: &Spec<'_>) -> Result<Loops, Refusal> {
-        Loops::named(&spec.op().name).map_or_else(|| shaped(spec), Ok)
+        Loops::named(&spec.op().name).map_or_else(|| with_attributes(spec), Ok)
     }
 
     fn vector(single: Elementary, double: Double) -> Loops {
@@ -140,7 +140,7 @@ fn softplus(x: f64) -> f64 {
 }
 
 /// Builds the loops of an operator that has attributes.
-fn shaped(spec: &Spec<'_>) -> Result<Loops, Refusal> {
+fn with_attributes(spec: &Spec<'_>) -> Result<Loops, Refusal> {
     let alpha = |default| spec.float("alpha", default);
     Ok(match spec.op().name.as_str() {
         "Elu" => {

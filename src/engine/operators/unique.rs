@@ -32,8 +32,8 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             (Element::data(pick(data, layout, &groups.firsts)), groups)
         });
         shape[at] = groups.firsts.len();
-        let list = |places: Vec<usize>| {
-            Tensor::i64([places.len()], places.into_iter().map(|place| place as i64).collect())
+        let list = |indices: Vec<usize>| {
+            Tensor::i64([indices.len()], indices.into_iter().map(|index| index as i64).collect())
         };
         let lists = [list(groups.firsts), list(groups.members), list(groups.counts)];
         Ok(std::iter::once(Tensor { shape, data }).chain(lists).collect())
@@ -47,9 +47,9 @@ fn compare<T: PartialOrd>(
     a: usize,
     b: usize,
 ) -> Ordering {
-    let slice = |place: usize| {
+    let slice = |index: usize| {
         (0..before).flat_map(move |block| {
-            let start = (block * along + place) * after;
+            let start = (block * along + index) * after;
             data[start..start + after].iter()
         })
     };
@@ -80,21 +80,21 @@ impl Groups {
         let mut order: Vec<usize> = (0..count).collect();
         order.sort_by(|&a, &b| compare(a, b));
         let mut groups = Groups { firsts: Vec::new(), members: vec![0; count], counts: Vec::new() };
-        for place in order {
+        for index in order {
             match (groups.firsts.last(), groups.counts.last_mut()) {
-                (Some(first), Some(held)) if compare(*first, place).is_eq() => *held += 1,
+                (Some(first), Some(held)) if compare(*first, index).is_eq() => *held += 1,
                 _ => {
-                    groups.firsts.push(place);
+                    groups.firsts.push(index);
                     groups.counts.push(1);
                 }
             }
-            groups.members[place] = groups.firsts.len() - 1;
+            groups.members[index] = groups.firsts.len() - 1;
         }
-        if sorted { groups } else { groups.by_place() }
+        if sorted { groups } else { groups.by_first_occurrence() }
     }
 
     /// Reorders the groups by first occurrence.
-    fn by_place(mut self) -> Groups {
+    fn by_first_occurrence(mut self) -> Groups {
         let mut order: Vec<usize> = (0..self.firsts.len()).collect();
         order.sort_by_key(|&group| self.firsts[group]);
         let mut numbers = vec![0; order.len()];
@@ -113,13 +113,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_in_order_of_values_or_of_places() {
+    fn groups_are_ordered_by_value_or_first_occurrence() {
         let values = [2.0, 1.0, f64::NAN, 1.0, f64::NAN];
         let groups = |sorted| Groups::new(5, sorted, |a, b| compare(&values, (1, 5, 1), a, b));
         let sorted = Groups { firsts: vec![1, 0, 2], members: vec![1, 0, 2, 0, 2], counts: vec![2, 1, 2] };
         assert_eq!(groups(true), sorted);
-        let placed = Groups { firsts: vec![0, 1, 2], members: vec![0, 1, 2, 1, 2], counts: vec![1, 2, 2] };
-        assert_eq!(groups(false), placed);
+        let unsorted = Groups { firsts: vec![0, 1, 2], members: vec![0, 1, 2, 1, 2], counts: vec![1, 2, 2] };
+        assert_eq!(groups(false), unsorted);
     }
 
     #[test]

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tensor_is_packed_for_the_first_who_asks() {
+    fn each_tensor_is_packed_once() {
         let (cache, packed) = (WeightCache::default(), std::cell::Cell::new(0));
         let pack = || {
             packed.set(packed.get() + 1);

@@ -52,8 +52,8 @@ pub(super) fn window(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         if period == 0 && count > 0 {
             return Err("a symmetric window (`periodic` = 0) of `size` 1 is undefined".to_owned());
         }
-        let value = |place: usize| {
-            let angle = 2.0 * PI * place as f64 / period as f64;
+        let value = |index: usize| {
+            let angle = 2.0 * PI * index as f64 / period as f64;
             weights[0] + weights[1] * angle.cos() + weights[2] * (2.0 * angle).cos()
         };
         Ok(Tensor::new([count], of_f64((0..count).map(value).collect(), dtype)?))

@@ -7,7 +7,7 @@ use crate::{
     operators::{
         Refusal, Spec, axis,
         broadcast::bounded,
-        pick::{indices, ints, places_along},
+        pick::{element_offsets, indices, ints},
         scatter::slices,
     },
 };
@@ -27,7 +27,7 @@ pub(in crate::operators) fn gather_elements(spec: &Spec<'_>) -> Built {
     let at = spec.int("axis", 0)?;
     kernel(move |operands| {
         let (x, chosen) = (operands.get(0)?, operands.on_host(1..)?.view(1)?);
-        let offsets = places_along(x.shape(), chosen, axis(at, x.shape().len())?)?;
+        let offsets = element_offsets(x.shape(), chosen, axis(at, x.shape().len())?)?;
         x.reshape(&[x.len()])?.select(0, &offsets)?.reshape(chosen.shape())
     })
 }
@@ -68,7 +68,7 @@ pub(in crate::operators) fn scatter_elements(spec: &Spec<'_>) -> Built {
         if updates.shape() != chosen.shape() {
             return Err(MISMATCH);
         }
-        x.scatter(op, &places_along(x.shape(), chosen, axis(at, x.shape().len())?)?, &updates)
+        x.scatter(op, &element_offsets(x.shape(), chosen, axis(at, x.shape().len())?)?, &updates)
     })
 }
 

@@ -5,19 +5,20 @@ use crate::{
     Limits, budget,
     device::{DeviceTensor, Fault},
     operators::{
-        Spec, arrange, axis,
+        Spec, axis,
         broadcast::{bounded, broadcast, limited},
         constants::filler,
+        depth_to_space::{self, Shuffle},
         pad::{self, Edges, Mode},
         pick::{around, ints},
-        rearrange::{self, Shuffle},
+        reshape,
         select::{self, Ranges},
     },
 };
 
 /// Reshape, Flatten, Squeeze and Unsqueeze.
 pub(in crate::operators) fn reshape(spec: &Spec<'_>) -> Built {
-    let new_shape = arrange::new_shape(spec)?;
+    let new_shape = reshape::new_shape(spec)?;
     kernel(move |operands| {
         let shape = new_shape(operands.on_host(1..)?)?;
         operands.get(0)?.reshape(&shape)
@@ -112,7 +113,7 @@ pub(in crate::operators) fn tile(spec: &Spec<'_>) -> Built {
 
 /// DepthToSpace and SpaceToDepth.
 pub(in crate::operators) fn move_blocks(spec: &Spec<'_>) -> Built {
-    let shuffle = rearrange::shuffle(spec)?;
+    let shuffle = depth_to_space::shuffle(spec)?;
     map(move |x| {
         let Shuffle { split, order, shape } = shuffle(x.shape())?;
         x.reshape(&split)?.permute(&order)?.reshape(&shape)

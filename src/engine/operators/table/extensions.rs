@@ -3,7 +3,7 @@
 use super::{Operator, row};
 use crate::{
     columnar::lower,
-    operators::{align, conv, distance, float, join, linear, link, ml, select, text, trees},
+    operators::{align, cdist, conv, float, join, linear, link, ml, select, text, trees},
 };
 
 /// `ai.onnx.ml`.
@@ -41,7 +41,7 @@ pub(super) const ML: &[Operator] = &[
 
 /// ONNX Runtime's own operators.
 pub(super) const MICROSOFT: &[Operator] = &[
-    row(&["CDist"], distance::types, distance::kernel).columnar(lower::product::distances),
+    row(&["CDist"], cdist::types, cdist::kernel).columnar(lower::product::distances),
     row(&["MurmurHash3"], text::hash::types, text::hash::kernel),
     row(&["Tokenizer"], text::tokenize::types, text::tokenize::kernel),
 ];

@@ -3,7 +3,9 @@
 use super::{ALL, Compile, FLOATS, InferTypes, Operator, row};
 use crate::operators::Refusal;
 #[cfg(feature = "media")]
-use crate::operators::{attention, conv, float, fourier, loss, pool, resize, sample, suppression, windows};
+use crate::operators::{
+    attention, conv, float, fourier, loss, non_max_suppression, pool, resize, sample, windows,
+};
 
 /// A function that exists only with the feature. The rows exist without it, so that refusals and the reference know them.
 macro_rules! gated {
@@ -48,7 +50,7 @@ pub(super) const OPERATORS: &[Operator] = &[
     media(&["GridSample"], gated!(float::shared_types), gated!(sample::grid::sample)).burn(FLOATS, gated!(sample::grid::on_burn))
 .note("modes other than `linear`; other than two spatial dimensions"),
     media(&["RoiAlign"], gated!(sample::region::types), gated!(sample::region::align)),
-    media(&["NonMaxSuppression"], gated!(suppression::types), gated!(suppression::kernel)),
+    media(&["NonMaxSuppression"], gated!(non_max_suppression::types), gated!(non_max_suppression::kernel)),
     media(&["BlackmanWindow", "HammingWindow", "HannWindow"], gated!(windows::types), gated!(windows::window)),
     media(&["MelWeightMatrix"], gated!(windows::types), gated!(windows::mel)),
 ];

@@ -5,30 +5,30 @@ use crate::{
     DType::{Bool, I8, I16, I32, I64, U8, U16, U32},
     columnar::lower,
     operators::{
-        arrange, binary, bits, cast, constants, conv, cumulative, einsum, float, flow, gated, hardmax,
-        indicate, linear, matrix, norm, on_burn, pad, pool, prelu, quant, rearrange, recurrent, reduce,
-        scatter, select, softmax, text, unary, unique,
+        binary, bitwise, cast, compress, constants, conv, cumulative, depth_to_space, einsum, float, flow,
+        hardmax, linear, matrix, non_zero, norm, on_burn, one_hot, pad, pool, prelu, quant, recurrent,
+        reduce, reshape, reverse_sequence, scatter, select, softmax, swiglu, text, unary, unique,
     },
 };
 
-/// Ordered by the module of the native kernel.
+/// Grouped by the module of the native kernel.
 pub(super) const OPERATORS: &[Operator] = &[
-    row(&["Dropout"], arrange::dropout_types, arrange::dropout).note("nothing is computed"),
-    row(&["Flatten"], arrange::same_types, arrange::reshape)
+    row(&["Dropout"], reshape::dropout_types, reshape::dropout).note("nothing is computed"),
+    row(&["Flatten"], reshape::same_types, reshape::reshape)
         .columnar(lower::reshape::flatten)
         .burn(ALL, on_burn::movement::reshape),
-    row(&["Identity"], arrange::same_types, arrange::identity).note("nothing is computed"),
-    row(&["Reshape"], arrange::same_types, arrange::reshape)
+    row(&["Identity"], reshape::same_types, reshape::identity).note("nothing is computed"),
+    row(&["Reshape"], reshape::same_types, reshape::reshape)
         .columnar(lower::reshape::reshape)
         .burn(ALL, on_burn::movement::reshape),
-    row(&["Shape"], arrange::index_types, arrange::shape)
+    row(&["Shape"], reshape::index_types, reshape::shape)
         .columnar(lower::reshape::shape)
         .note("nothing is computed"),
-    row(&["Size"], arrange::index_types, arrange::size).note("nothing is computed"),
-    row(&["Squeeze"], arrange::same_types, arrange::reshape)
+    row(&["Size"], reshape::index_types, reshape::size).note("nothing is computed"),
+    row(&["Squeeze"], reshape::same_types, reshape::reshape)
         .columnar(lower::reshape::squeeze)
         .burn(ALL, on_burn::movement::reshape),
-    row(&["Unsqueeze"], arrange::same_types, arrange::reshape)
+    row(&["Unsqueeze"], reshape::same_types, reshape::reshape)
         .columnar(lower::reshape::unsqueeze)
         .burn(ALL, on_burn::movement::reshape),
     row(&["Add", "Mul", "Sub", "Sum"], binary::number_types, binary::arithmetic)
@@ -61,12 +61,12 @@ pub(super) const OPERATORS: &[Operator] = &[
         .columnar(lower::elementwise::variadic)
         .burn(FLOATS, on_burn::elementwise::pow)
         .note("an integer base: burn panics on overflow and on negative exponents"),
-    row(&["BitCast"], bits::bit_cast_types, bits::bit_cast),
-    row(&["BitShift"], bits::pair_types, bits::pair).note("burn panics when bits are shifted out"),
-    row(&["BitwiseAnd", "BitwiseOr", "BitwiseXor"], bits::pair_types, bits::pair)
+    row(&["BitCast"], bitwise::bit_cast_types, bitwise::bit_cast),
+    row(&["BitShift"], bitwise::pair_types, bitwise::pair).note("burn panics when bits are shifted out"),
+    row(&["BitwiseAnd", "BitwiseOr", "BitwiseXor"], bitwise::pair_types, bitwise::pair)
         .burn(&[I64, I32, I16, I8, U32, U16, U8], on_burn::elementwise::binary)
         .note("u64: burn computes in i64"),
-    row(&["BitwiseNot"], bits::not_types, bits::not)
+    row(&["BitwiseNot"], bitwise::not_types, bitwise::not)
         .burn(&[I64, I32, I16, I8], on_burn::activation::primitive)
         .note("unsigned integers: burn panics on their complement"),
     row(&["Cast"], cast::cast_types, cast::cast)
@@ -98,13 +98,13 @@ pub(super) const OPERATORS: &[Operator] = &[
     row(&["Scan"], flow::scan::types, flow::scan::kernel)
         .unrolled()
         .note("control flow; the operators of its body run on burn"),
-    row(&["SwiGLU"], float::shared_types, gated::swiglu).burn(FLOATS, on_burn::activation::swiglu),
+    row(&["SwiGLU"], float::shared_types, swiglu::swiglu).burn(FLOATS, on_burn::activation::swiglu),
     row(&["Hardmax"], hardmax::types, hardmax::kernel),
-    row(&["Compress"], select::first_type, indicate::compress)
+    row(&["Compress"], select::first_type, compress::kernel)
         .note("burn too would build the result or its indices on the host"),
-    row(&["NonZero"], indicate::non_zero_types, indicate::non_zero)
+    row(&["NonZero"], non_zero::types, non_zero::kernel)
         .note("burn too would build the result or its indices on the host"),
-    row(&["OneHot"], indicate::one_hot_types, indicate::one_hot)
+    row(&["OneHot"], one_hot::types, one_hot::kernel)
         .columnar(lower::index::one_hot)
         .note("burn too would build the result or its indices on the host"),
     row(&["Gemm"], linear::float_types, linear::gemm)
@@ -170,11 +170,11 @@ pub(super) const OPERATORS: &[Operator] = &[
         .note("burn's quantisation has no zero points"),
     row(&["QuantizeLinear"], quant::linear::quantized_types, quant::linear::quantize)
         .note("burn's quantisation has no zero points"),
-    row(&["DepthToSpace", "SpaceToDepth"], select::first_type, rearrange::move_blocks)
+    row(&["DepthToSpace", "SpaceToDepth"], select::first_type, depth_to_space::move_blocks)
         .burn(ALL, on_burn::movement::move_blocks),
-    row(&["ReverseSequence"], select::first_type, rearrange::reverse),
+    row(&["ReverseSequence"], select::first_type, reverse_sequence::kernel),
     row(&["GRU", "LSTM", "RNN"], recurrent::types, recurrent::layer::layer),
-    row(&["ArgMax", "ArgMin"], reduce::place_types, reduce::extreme)
+    row(&["ArgMax", "ArgMin"], reduce::index_types, reduce::extreme)
         .columnar(lower::reduce::best_index)
         .burn(WIDE, on_burn::reduce::arg_extreme)
         .note("`select_last_index`; other integers: burn stores the index in the element type"),

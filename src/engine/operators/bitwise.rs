@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shifted_out_is_lost_and_the_sign_fills_up() {
+    fn shifts_discard_bits_and_extend_the_sign() {
         assert_eq!((1_u8.left(7), 1_u8.left(8), 200_u8.right(200)), (128, 0, 0));
         assert_eq!(((-5_i32).right(1), (-5_i32).right(40), 5_i32.right(-1)), (-3, -1, 0));
         assert_eq!(((-1_i8).left(7), 1_i8.left(-1)), (-128, 0));

@@ -19,12 +19,12 @@ pub(super) fn swiglu(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             return Err(format!("expected inputs of the same shape, got {gate:?} and {shape:?}"));
         }
         each_float!(args.dtype(0)?, F => {
-            Ok(Tensor { data: F::data(gated::<F>(args, alpha)?), shape: shape.to_vec() })
+            Ok(Tensor { data: F::data(apply::<F>(args, alpha)?), shape: shape.to_vec() })
         })
     }))
 }
 
-fn gated<T: Float>(args: &Args<'_, '_>, alpha: f32) -> Result<Vec<T>, Reason> {
+fn apply<T: Float>(args: &Args<'_, '_>, alpha: f32) -> Result<Vec<T>, Reason> {
     let alpha = T::nearest(alpha.into());
     let pairs = args.elements::<T>(0)?.iter().zip(args.elements::<T>(1)?);
     Ok(pairs.map(|(&gate, &value)| gate / (T::one() + (-alpha * gate).exp()) * value).collect())

@@ -43,22 +43,22 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                 "expected `scores` for {batch} batches of {count} boxes, got {entries} of {candidates}"
             ));
         }
-        let most = if args.has(2) { one(args.i64(2)?)?.max(0) } else { 0 };
+        let max_boxes = if args.has(2) { one(args.i64(2)?)?.max(0) } else { 0 };
         let rules = Rules {
-            most: usize::try_from(most).unwrap_or(usize::MAX),
+            max_boxes: usize::try_from(max_boxes).unwrap_or(usize::MAX),
             overlap: number(args, 3)?.unwrap_or(0.0),
-            least: number(args, 4)?,
+            score_threshold: number(args, 4)?,
         };
         budget::sort(scores.len(), count)?;
-        let boxes: Vec<Area> =
-            data.as_chunks().0.iter().map(|corners| Area::new(*corners, centred)).collect();
+        let boxes: Vec<BoundingBox> =
+            data.as_chunks().0.iter().map(|corners| BoundingBox::new(*corners, centred)).collect();
         let mut chosen = Vec::new();
         for entry in 0..batch {
             let boxes = &boxes[entry * count..(entry + 1) * count];
             for class in 0..classes {
                 let first = (entry * classes + class) * count;
-                for place in rules.choose(boxes, &scores[first..first + count])? {
-                    chosen.extend([entry as i64, class as i64, place as i64]);
+                for index in rules.choose(boxes, &scores[first..first + count])? {
+                    chosen.extend([entry as i64, class as i64, index as i64]);
                 }
                 limited(&[chosen.len()], limit)?;
                 budget::room(size_of_val(&chosen[..]))?;
@@ -85,68 +85,70 @@ fn number(args: &Args<'_, '_>, input: usize) -> Result<Option<f32>, Reason> {
 
 /// An axis-aligned box.
 #[derive(Clone, Copy, Debug)]
-struct Area {
+struct BoundingBox {
     low: [f32; 2],
     high: [f32; 2],
 }
 
-impl Area {
+impl BoundingBox {
     /// Builds a box from two opposite corners or, if `centred` is set, from its centre, width and height.
-    fn new([a, b, c, d]: [f32; 4], centred: bool) -> Area {
+    fn new([a, b, c, d]: [f32; 4], centred: bool) -> BoundingBox {
         if centred {
             let (width, height) = (c / 2.0, d / 2.0);
-            Area { low: [a - width, b - height], high: [a + width, b + height] }
+            BoundingBox { low: [a - width, b - height], high: [a + width, b + height] }
         } else {
-            Area { low: [a.min(c), b.min(d)], high: [a.max(c), b.max(d)] }
+            BoundingBox { low: [a.min(c), b.min(d)], high: [a.max(c), b.max(d)] }
         }
     }
 
-    fn size(self) -> f32 {
+    fn area(self) -> f32 {
         (self.high[0] - self.low[0]) * (self.high[1] - self.low[1])
     }
 
     /// Intersection over union (IoU).
-    fn overlap(self, other: Area) -> f32 {
-        let common = Area {
+    fn overlap(self, other: BoundingBox) -> f32 {
+        let common = BoundingBox {
             low: [self.low[0].max(other.low[0]), self.low[1].max(other.low[1])],
             high: [self.high[0].min(other.high[0]), self.high[1].min(other.high[1])],
         };
         if common.high[0] <= common.low[0] || common.high[1] <= common.low[1] {
             return 0.0;
         }
-        let both = self.size() + other.size() - common.size();
-        if self.size() <= 0.0 || other.size() <= 0.0 || both <= 0.0 {
+        let both = self.area() + other.area() - common.area();
+        if self.area() <= 0.0 || other.area() <= 0.0 || both <= 0.0 {
             return 0.0;
         }
-        common.size() / both
+        common.area() / both
     }
 }
 
 /// The criteria for selecting the boxes of one class.
 struct Rules {
-    most: usize,
+    max_boxes: usize,
     /// The largest allowed IoU with a selected box (`iou_threshold`).
     overlap: f32,
     /// The score that a box must exceed (`score_threshold`).
-    least: Option<f32>,
+    score_threshold: Option<f32>,
 }
 
 impl Rules {
     /// Selects boxes greedily by descending score, skipping those that overlap a selected one. Returns their
     /// indices.
-    fn choose(&self, boxes: &[Area], scores: &[f32]) -> Result<Vec<usize>, Reason> {
-        let good = |place: &usize| self.least.is_none_or(|least| scores[*place] > least);
+    fn choose(&self, boxes: &[BoundingBox], scores: &[f32]) -> Result<Vec<usize>, Reason> {
+        let good = |index: &usize| {
+            self.score_threshold.is_none_or(|score_threshold| scores[*index] > score_threshold)
+        };
         let mut order: Vec<usize> = (0..boxes.len()).filter(good).collect();
         order.sort_by(|&a, &b| scores[b].partial_cmp(&scores[a]).unwrap_or(Ordering::Equal));
         let mut chosen: Vec<usize> = Vec::new();
-        for place in order {
-            if chosen.len() >= self.most {
+        for index in order {
+            if chosen.len() >= self.max_boxes {
                 break;
             }
             budget::work(chosen.len())?;
-            let overlaps = |&better: &usize| boxes[place].overlap(boxes[better]) > self.overlap;
+            let overlaps = |&better: &usize| boxes[index].overlap(boxes[better]) > self.overlap;
             if !chosen.iter().any(overlaps) {
-                chosen.push(place);
+                chosen.push(index);
             }
         }
         Ok(chosen)
@@ -159,19 +161,20 @@ mod tests {
 
     #[test]
     fn corners_may_be_given_in_any_order() {
-        let (one, other) = (Area::new([0.0, 0.0, 1.0, 1.0], false), Area::new([1.0, 1.0, 0.0, 0.0], false));
+        let (one, other) =
+            (BoundingBox::new([0.0, 0.0, 1.0, 1.0], false), BoundingBox::new([1.0, 1.0, 0.0, 0.0], false));
         assert_eq!(one.overlap(other), 1.0);
-        assert_eq!(one.overlap(Area::new([1.0, 0.0, 2.0, 1.0], false)), 0.0);
-        assert_eq!(one.overlap(Area::new([0.5, 0.5, 1.0, 1.0], true)), 1.0);
+        assert_eq!(one.overlap(BoundingBox::new([1.0, 0.0, 2.0, 1.0], false)), 0.0);
+        assert_eq!(one.overlap(BoundingBox::new([0.5, 0.5, 1.0, 1.0], true)), 1.0);
     }
 
     #[test]
     fn the_best_stay_and_ties_go_to_the_first() {
         let boxes = [[0.0, 0.0, 1.0, 1.0], [0.0, 0.0, 1.0, 0.9], [5.0, 5.0, 6.0, 6.0]];
-        let boxes = boxes.map(|corners| Area::new(corners, false));
-        let rules = Rules { most: 10, overlap: 0.5, least: None };
+        let boxes = boxes.map(|corners| BoundingBox::new(corners, false));
+        let rules = Rules { max_boxes: 10, overlap: 0.5, score_threshold: None };
         assert_eq!(rules.choose(&boxes, &[0.5, 0.9, 0.5]).unwrap(), [1, 2]);
         assert_eq!(rules.choose(&boxes, &[0.5, 0.5, 0.5]).unwrap(), [0, 2]);
-        assert_eq!(Rules { most: 1, ..rules }.choose(&boxes, &[0.1, 0.2, 0.3]).unwrap(), [2]);
+        assert_eq!(Rules { max_boxes: 1, ..rules }.choose(&boxes, &[0.1, 0.2, 0.3]).unwrap(), [2]);
     }
 }
