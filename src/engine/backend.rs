@@ -1,4 +1,4 @@
-//! The backends, and the description of what executes a model.
+//! The backends, and a description of how a loaded model is executed.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use crate::{
     device::{self, Device},
 };
 
-/// The implementation of the tensor operators. The reference of operators says what each backend runs.
+/// An implementation of the tensor operators. The operator reference lists the operators of each backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Backend {
     /// The engine's own kernels and columnar programs. Uses burn-ndarray for the few operators that have no native kernel.
@@ -48,7 +48,7 @@ impl Backend {
         self.device().map(|_| ())
     }
 
-    /// The backend for a model that names none.
+    /// The backend for a model that does not specify one.
     pub(crate) fn default_for(format: Format) -> Backend {
         if format == Format::Burn { Backend::Ndarray } else { Backend::Native }
     }
@@ -112,7 +112,7 @@ pub struct Execution {
 /// The part of the engine that runs a model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Executor {
-    /// One program over tiles of rows. It leaves unusual batches to the plan.
+    /// One program over tiles of rows. Batches that it cannot handle fall back to the plan.
     Columnar,
     /// The interpreter, operator by operator.
     Plan {

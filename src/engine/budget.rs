@@ -1,12 +1,15 @@
-//! The budget of a run, and of loading a model: how much memory may be taken at a time, and how much work it may be.
+//! Memory and work budgets for running and loading a model.
 //!
-//! It belongs to the thread, as tokio's cooperative budget does: what allocates lies deep below the interpreter, and asks
-//! before it begins. Outside of a budget everything is allowed.
+//! The budget is thread-local, like tokio's cooperative budget, because allocations happen far below the
+//! interpreter. Code charges the budget before it allocates or computes. Without an active budget there is no
+//! limit.
 //!
-//! What is alive is not followed exactly, which would cost an operator on one row a few percent. What operators give is
-//! added up, and only when the sum is a quarter of the memory is it counted what of that is left.
+//! Live memory is tracked as an upper bound, since exact tracking would slow down an operator on one row by a
+//! few percent. The sizes of operator outputs are added up, and the live tensors are recounted only when the
+//! sum exceeds a quarter of the granted memory.
 //!
-//! Threads share memory in two steps: each may take [`Limits::small_memory`], and more only with one of a few permits.
+//! Memory is shared between threads in two tiers: each may use [`Limits::small_memory`], and needs one of a
+//! few permits for more.
 
 mod permit;
 #[cfg(test)]
@@ -16,32 +19,33 @@ use std::cell::Cell;
 
 use super::{Error, Limits, TensorView, plan::Reason};
 
-/// Bytes that a number takes at most, also on its way through an operator.
+/// The maximum size of a numeric element in bytes, including intermediate values inside an operator.
 const NUMBER: usize = 8;
-/// What calling an operator is worth, in units of work.
+/// The cost of calling an operator, in units of work.
 const CALL: usize = 64;
-/// Numbers that an operator reads in one unit of work. Those that do more with each than most ask for it by themselves.
+/// Elements that an operator reads per unit of work. Operators that do more per element charge the extra work
+/// themselves.
 const READ: usize = 16;
-/// What computing a number is worth: functions such as the exponential take a few nanoseconds.
+/// The cost of computing one element: functions such as `exp` take a few nanoseconds.
 pub(crate) const COMPUTED: usize = 4;
-/// Products that are summed in one unit of work, several in each register.
+/// Multiply-adds per unit of work; a SIMD instruction does several.
 pub(crate) const PRODUCTS: usize = 16;
 
 #[derive(Clone, Copy)]
 struct State {
-    /// Bytes that may be alive at a time, and those of them that need no further permit.
+    /// The limit on live bytes, and the part of it that is available without acquiring a permit.
     memory: usize,
     granted: usize,
-    /// The number of permits; none outside of a budget.
+    /// The number of permits; `None` without an active budget.
     permits: Option<usize>,
-    /// Bytes that are alive, and some that no longer are.
+    /// An upper bound on the live bytes.
     alive: usize,
-    /// Units of work in all, each about a nanosecond, and those that are left.
+    /// The total and the remaining units of work. A unit is about a nanosecond.
     work: usize,
     left: usize,
-    /// Bytes that an element of a result takes at most.
+    /// The maximum size of an output element in bytes.
     element: usize,
-    /// Whether something was refused.
+    /// Whether a request has been refused.
     is_exceeded: bool,
 }
 
@@ -60,14 +64,14 @@ thread_local! {
     };
 }
 
-/// A budget of the thread that made it, until it is dropped. Then the one before holds again.
+/// A guard that installs a budget on the current thread. Dropping it restores the previous one.
 pub(super) struct Budget {
     before: State,
 }
 
 impl Budget {
-    /// That of reading a file of so many bytes. Its weights may be kept as they are, as they are packed, and as the backend
-    /// holds them.
+    /// The budget for loading a file of size `bytes`. It allows for several copies of the weights: as
+    /// decoded, packed, and on the backend.
     pub(super) fn of_file(bytes: usize, limits: &Limits) -> Budget {
         let memory = limits.memory.saturating_add(bytes.saturating_mul(4));
         Budget::new(&Limits { memory, ..*limits })
@@ -99,21 +103,21 @@ impl Drop for Budget {
     }
 }
 
-/// Asks for a result of so many elements, and for the work to write them.
+/// Checks that an output of `elements` elements fits into memory, and charges the work of writing it.
 #[inline]
 pub(super) fn ask(elements: usize) -> Result<(), Reason> {
     room(elements.saturating_mul(STATE.get().element))?;
     work(elements)
 }
 
-/// Asks for memory for the time of one operator.
+/// Checks that `bytes` of temporary memory are available to the current operator, without reserving them.
 #[inline]
 pub(super) fn room(bytes: usize) -> Result<(), Reason> {
     let State { granted, alive, .. } = STATE.get();
     if bytes <= granted.saturating_sub(alive) { Ok(()) } else { grow(bytes) }
 }
 
-/// Waits for the permit to take all of the memory, if that is enough.
+/// Waits for a permit to use the full memory limit. Fails if `bytes` would exceed that too.
 #[cold]
 fn grow(bytes: usize) -> Result<(), Reason> {
     if bytes > left() {
@@ -125,20 +129,20 @@ fn grow(bytes: usize) -> Result<(), Reason> {
     Ok(())
 }
 
-/// Asks for memory that is kept until the budget ends, or until it is [counted anew](settle).
+/// Reserves memory until the budget ends or the live bytes are [recounted](settle).
 pub(super) fn hold(bytes: usize) -> Result<(), Reason> {
     room(bytes)?;
     add(bytes);
     Ok(())
 }
 
-/// Bytes that may still be taken.
+/// The remaining memory in bytes.
 pub(super) fn left() -> usize {
     let State { memory, alive, .. } = STATE.get();
     memory.saturating_sub(alive)
 }
 
-/// Asks for work, in units of about a nanosecond.
+/// Charges work, in units of about a nanosecond.
 #[inline]
 pub(super) fn work(units: usize) -> Result<(), Reason> {
     let state = STATE.get();
@@ -151,14 +155,14 @@ pub(super) fn work(units: usize) -> Result<(), Reason> {
     }
 }
 
-/// Asks for the work of sums of `inner` products each.
+/// Charges the work of `sums` dot products of length `inner`.
 #[inline]
 pub(super) fn products(sums: usize, inner: usize) -> Result<(), Reason> {
     work(sums.saturating_mul(inner) / PRODUCTS)
 }
 
-/// Asks for the work of one operator, of which `read` is that of reading its arguments. True if so much may be alive that it is
-/// to be counted.
+/// Charges one operator call, plus `read` units for reading its arguments. Returns true if the live bytes
+/// should be recounted.
 #[inline]
 pub(super) fn call(read: usize) -> Result<bool, Reason> {
     work(CALL.saturating_add(read))?;
@@ -166,7 +170,8 @@ pub(super) fn call(read: usize) -> Result<bool, Reason> {
     Ok(state.alive > state.granted / 4)
 }
 
-/// The work of reading a tensor: all of each string, for a search or a look-up.
+/// The work of reading a tensor. Strings count with their full length, as a search or a lookup reads all of
+/// it.
 #[inline]
 pub(super) fn reading(view: TensorView<'_>) -> usize {
     match view {
@@ -175,35 +180,35 @@ pub(super) fn reading(view: TensorView<'_>) -> usize {
     }
 }
 
-/// Asks for the work of computing so many numbers. That of what operators give is asked for them.
+/// Charges the work of computing `numbers` elements. The interpreter already does this for operator outputs.
 #[inline]
 pub(super) fn computed(numbers: usize) -> Result<(), Reason> {
     work(numbers.saturating_mul(COMPUTED))
 }
 
-/// Asks for the work of sorting lines of so many elements, of which there are `elements` in all.
+/// Charges the work of sorting `elements` elements in slices of length `along`.
 pub(super) fn sort(elements: usize, along: usize) -> Result<(), Reason> {
     computed(elements.saturating_mul(along.max(1).ilog2() as usize + 1))
 }
 
-/// Bytes that are alive, and some that no longer are.
+/// An upper bound on the live bytes.
 pub(super) fn alive() -> usize {
     STATE.get().alive
 }
 
-/// Says what is alive, after it was counted.
+/// Sets the live bytes after a recount.
 pub(super) fn settle(alive: usize) {
     STATE.set(State { alive, ..STATE.get() });
 }
 
-/// Adds what was given.
+/// Adds `bytes` to the live bytes, without checking the limit.
 #[inline]
 pub(super) fn add(bytes: usize) {
     let state = STATE.get();
     STATE.set(State { alive: state.alive.saturating_add(bytes), ..state });
 }
 
-/// Calls what gives strings of at most so many bytes.
+/// Runs `call` with each output element counted as a string of `longest` bytes.
 pub(super) fn with_texts<T>(longest: usize, call: impl FnOnce() -> T) -> T {
     let element = size_of::<String>().saturating_add(longest);
     let before = STATE.replace(State { element, ..STATE.get() });
@@ -212,7 +217,8 @@ pub(super) fn with_texts<T>(longest: usize, call: impl FnOnce() -> T) -> T {
     given
 }
 
-/// Calls what may be left out; none if the budget is not enough for it. What it had taken by then is free again.
+/// Runs an optional computation. If it exceeds the budget, releases the memory that it reserved and returns
+/// `None`.
 pub(super) fn attempt<T, E>(call: impl FnOnce() -> Result<T, E>) -> Result<Option<T>, E> {
     let before = alive();
     STATE.set(State { is_exceeded: false, ..STATE.get() });

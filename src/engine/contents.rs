@@ -1,4 +1,4 @@
-//! What a model file holds, whether or not the engine computes it.
+//! Inspection of a model file, whether or not the engine can run it.
 
 use std::collections::BTreeMap;
 
@@ -9,41 +9,42 @@ use super::{
 
 use embergrid_base::types::Categories;
 
-/// What a model is made of.
+/// A summary of a model's structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Operators of the file as `domain:Op`, its layers as `burn:kind`, or booster and objective as `library:name`, with
-    /// their number.
+    /// Counts of the file's operators (`domain:Op`), layers (`burn:kind`), or booster and objective
+    /// (`library:name`).
     pub operators: BTreeMap<String, usize>,
-    /// What the file calls the columns of its one input; nothing if it does not.
+    /// The column names of the model's single input; empty if the file has none.
     pub features: Vec<String>,
-    /// What the codes of each column of its one input stand for, if the file says it.
+    /// For each column of the single input, the categories that its codes stand for, if the file records
+    /// them.
     pub categories: Vec<Option<Categories>>,
-    /// By input: the value that it takes for a missing one, if the graph shows that there is one.
+    /// For each input, the value that represents a missing value, if the graph reveals one.
     pub missing: Vec<Option<Missing>>,
-    /// Operators that are executed, after all passes; none before a model is loaded.
+    /// The operators that are executed after optimisation; empty until the model is loaded.
     pub steps: Vec<String>,
-    /// Elements of all weights.
+    /// The total number of elements of all weights.
     pub parameters: u64,
-    /// Bytes of the file.
+    /// The size of the file in bytes.
     pub bytes: u64,
 }
 
-/// What the room of a format makes of a file.
+/// The result of decoding a file of any format.
 pub(super) struct Decoded {
-    /// Sorted, its types not yet inferred.
+    /// Topologically sorted; types are not yet inferred.
     pub(super) graph: Graph,
-    /// As [`Summary::operators`], one by one.
+    /// The keys of [`Summary::operators`], once per occurrence.
     pub(super) operators: Vec<String>,
-    /// As [`Summary::features`].
+    /// See [`Summary::features`].
     pub(super) features: Vec<String>,
-    /// As [`Summary::categories`].
+    /// See [`Summary::categories`].
     pub(super) categories: Vec<Option<Categories>>,
 }
 
 impl Decoded {
     pub(super) fn of(bytes: &[u8], format: Format, limits: &Limits) -> Result<Decoded, Error> {
-        // What burn saves begins with a length, which may look like anything, and goes on with JSON.
+        // A safetensors file starts with a length, which may look like any magic number, followed by JSON.
         if (format != Format::Burn || bytes.get(8) != Some(&b'{'))
             && let Some(what) = foreign::recognize(bytes)
         {
@@ -64,7 +65,7 @@ impl Decoded {
         }
     }
 
-    /// What a file of so many bytes is made of.
+    /// Summarises the model. `bytes` is the size of its file.
     pub(super) fn summary(&self, bytes: usize) -> Summary {
         let mut operators = BTreeMap::new();
         for operator in &self.operators {
@@ -82,22 +83,22 @@ impl Decoded {
     }
 }
 
-/// What a readable file holds, its operators supported or not.
+/// The contents of a readable model file, whether or not its operators are supported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// What it takes.
+    /// The model's inputs.
     pub inputs: Vec<Port>,
-    /// The names of what it gives. Their types are known once it is loaded.
+    /// The names of its outputs. Their types are known only once it is loaded.
     pub outputs: Vec<String>,
-    /// What it is made of.
+    /// Its structure.
     pub summary: Summary,
 }
 
 impl Contents {
-    /// Reads a file without asking whether it could be executed.
+    /// Reads a file without checking that the engine can run it.
     ///
     /// # Errors
-    /// If it is no model of this format, contradicts itself, or is over a limit.
+    /// If the file is not a model of this format, is inconsistent, or exceeds a limit.
     pub fn read(bytes: &[u8], format: Format, limits: &Limits) -> Result<Contents, Error> {
         let _budget = Budget::of_file(bytes.len(), limits);
         let decoded = Decoded::of(bytes, format, limits)?;

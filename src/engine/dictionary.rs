@@ -29,7 +29,7 @@ fn pack(text: &str) -> Option<Packed> {
 }
 
 impl Dictionary {
-    /// Of equal keys the last counts.
+    /// Among duplicate keys the last wins.
     pub(crate) fn new(keys: &[String]) -> Dictionary {
         let mut dictionary = Dictionary::default();
         for (key, position) in keys.iter().zip(0..) {

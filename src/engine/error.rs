@@ -1,89 +1,89 @@
-//! Why a model is refused, or a run of it fails.
+//! The engine's error type.
 
 use super::Format;
 use embergrid_base::types;
 
-/// Why a model is refused, or a run of it fails.
+/// An error from loading or running a model.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The bytes are no model.
+    /// The bytes cannot be decoded as a model.
     #[error("not a readable {format} model: {reason}")]
     Decode {
-        /// What they were taken for.
+        /// The expected format.
         format: Format,
-        /// What is wrong with them.
+        /// The cause.
         reason: String,
     },
-    /// The model uses operators that the engine does not compute exactly. Every one is named.
+    /// The model uses operators that the engine cannot compute exactly. All of them are listed.
     #[error("unsupported operators: {}", .reasons.join("; "))]
     Unsupported {
         /// Each operator once, as `domain:Op`.
         operators: Vec<String>,
-        /// Each operator with the reason, where it is not merely unknown.
+        /// Each operator with the reason why it is unsupported.
         reasons: Vec<String>,
     },
-    /// The model is larger than allowed.
+    /// The model exceeds a limit.
     #[error("{what} is {given}, over the limit of {limit}")]
     Limit {
-        /// What is too large.
+        /// The quantity that is limited.
         what: String,
-        /// How large it is.
+        /// Its actual value.
         given: u64,
-        /// How large it may be.
+        /// Its maximum allowed value.
         limit: u64,
     },
-    /// The model contradicts itself or the ONNX specification.
+    /// The model is inconsistent or violates the ONNX specification.
     #[error("invalid model: {place}: {reason}")]
     Invalid {
         /// The node, tensor or port.
         place: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
-    /// A tensor given to a run does not fit the model.
+    /// An input tensor does not match the model's declaration.
     #[error("input `{name}`: expected {expected}, given {given}")]
     Input {
-        /// The input.
+        /// The input's name.
         name: String,
-        /// What the model takes.
+        /// The declared type and shape.
         expected: String,
-        /// What was given.
+        /// The actual type and shape.
         given: String,
     },
-    /// An operator could not compute its result from these values.
+    /// An operator failed on the values of this run.
     #[error("node {node}: {reason}")]
     Run {
         /// The operator and its name in the graph.
         node: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// The backend `wgpu` was asked of a build without the cargo feature `gpu`.
+    /// The backend `wgpu` was requested in a build without the cargo feature `gpu`.
     #[error("backend `wgpu` is not built into this binary")]
     NoGpuSupport,
-    /// The backend's device is not there.
+    /// The backend's device is unavailable.
     #[error("backend `wgpu` has no device: {reason}")]
     Device {
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// A backend broke off inside an operator.
+    /// A backend panicked inside an operator.
     #[error("node {node}: the backend panicked: {reason}")]
     Panic {
         /// The operator and its name in the graph.
         node: String,
-        /// What it said.
+        /// The panic message.
         reason: String,
     },
 }
 
 impl Error {
-    /// The bytes are no model.
+    /// Creates an [`Error::Decode`].
     pub(super) fn decode(format: Format, reason: impl Into<String>) -> Error {
         Error::Decode { format, reason: reason.into() }
     }
 
-    /// The model contradicts itself.
+    /// Creates an [`Error::Invalid`].
     pub(super) fn invalid(place: impl Into<String>, reason: impl Into<String>) -> Error {
         Error::Invalid { place: place.into(), reason: reason.into() }
     }
@@ -95,7 +95,7 @@ impl Error {
         Error::Panic { node, reason: reason.unwrap_or("no message").to_owned() }
     }
 
-    /// Refuses what is over a limit.
+    /// Fails with [`Error::Limit`] if `given` exceeds `limit`.
     pub(super) fn limit(what: impl Into<String>, given: usize, limit: usize) -> Result<(), Error> {
         if given <= limit {
             return Ok(());

@@ -1,6 +1,6 @@
-//! Files that are handed over in the place of a model, told by how they begin.
+//! Recognises, by their magic bytes, files that are often mistaken for a supported model.
 
-/// What the file is, and what to do about it; none if it may be a model.
+/// Describes the file and suggests a remedy; `None` if it may be a supported model.
 pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
     let head = bytes.get(..512).unwrap_or(bytes).trim_ascii_start();
     let begins = |with: &[u8]| head.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with));

@@ -11,9 +11,9 @@ pub enum Format {
     Onnx,
     /// The weights of a burn module as safetensors, with a description of its layers.
     Burn,
-    /// Trees as XGBoost's `save_model` writes them: JSON or UBJSON, told apart by content.
+    /// XGBoost's `save_model` output: JSON or UBJSON, distinguished by content.
     Xgboost,
-    /// Trees as LightGBM's `save_model` writes them: text.
+    /// LightGBM's `save_model` output: text.
     Lightgbm,
 }
 
@@ -21,7 +21,7 @@ impl Format {
     /// Every format.
     pub const ALL: [Format; 4] = [Format::Onnx, Format::Burn, Format::Xgboost, Format::Lightgbm];
 
-    /// What a model of this format may be called in a folder of its own.
+    /// The file names that a model of this format may have in its directory.
     pub fn files(self) -> &'static [&'static str] {
         match self {
             Format::Onnx => &["model.onnx"],
@@ -31,7 +31,7 @@ impl Format {
         }
     }
 
-    /// What a model of this format and content is called there.
+    /// The file name for a model of this format with this content.
     pub fn file(self, bytes: &[u8]) -> &'static str {
         match self {
             Format::Xgboost if xgboost::is_ubjson(bytes) => "model.ubj",
@@ -39,7 +39,8 @@ impl Format {
         }
     }
 
-    /// The format of a file: by its content where that is certain, since boosters are saved under any name; else by its name.
+    /// Detects the format from the content if that is unambiguous, since boosters are saved under any name;
+    /// otherwise from the file name.
     pub fn detect(file: &Path, bytes: &[u8]) -> Format {
         let head = &bytes[..bytes.len().min(32)];
         if head.starts_with(b"tree\n") || head.starts_with(b"tree\r\n") {
@@ -51,7 +52,7 @@ impl Format {
         }
     }
 
-    /// The format that a file's name promises: ONNX, unless it says otherwise.
+    /// The format that a file's extension implies; ONNX by default.
     pub fn of(file: &Path) -> Format {
         match file.extension().and_then(|extension| extension.to_str()) {
             Some("safetensors") => Format::Burn,

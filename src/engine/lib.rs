@@ -1,10 +1,11 @@
-//! A trained model: formats, graph, plan, and execution on native kernels or on burn.
+//! The inference engine: model formats, graph, plan, and execution on native kernels or on burn.
 //!
-//! A file (ONNX, a burn module's weights, or trees as XGBoost and LightGBM save them) is decoded within [`Limits`] into a
-//! graph of our own, which passes simplify and check: every operator that is not supported is named at load. The graph
-//! becomes a plan of kernels over slots; the [`Backend`] decides whether a kernel is native or runs on burn. Trees run as a
-//! [`forest`]. On the native backend, a graph that treats each row separately, as nearly all models over tables do, is also
-//! compiled to one *columnar* program, which runs instead of the plan.
+//! A file (ONNX, a burn module's weights, or an XGBoost or LightGBM model) is decoded within [`Limits`] into
+//! the engine's own graph, which passes then validate and simplify. All unsupported operators are reported at
+//! load. The graph becomes a plan of kernels over slots; the [`Backend`] decides whether a kernel is native
+//! or runs on burn. Trees run as a [`forest`]. On the native backend, a graph that treats each row
+//! separately, as nearly all tabular models do, is also compiled to one *columnar* program, which runs
+//! instead of the plan.
 
 mod backend;
 mod boosted;
@@ -65,7 +66,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Loads a model. Everything that could not be executed exactly is refused here, never at the first row.
+    /// Loads a model. Anything that cannot be executed exactly is rejected here, not at the first row.
     pub fn load(bytes: &[u8], format: Format, options: &Options) -> Result<Model, Error> {
         let backend = options.backend.unwrap_or(Backend::default_for(format));
         backend.ready()?;
@@ -77,7 +78,7 @@ impl Model {
         budget::settle(graph.bytes());
         passes::run(&mut graph, options)?;
         summary.steps = graph.operators().into_iter().map(|op| op.name.clone()).collect();
-        // The passes leave weights behind that nobody reads any more.
+        // The passes have dropped unused weights.
         budget::settle(graph.bytes());
         // The plan and the columnar program share their packed weights.
         let cache = operators::WeightCache::default();
@@ -104,22 +105,23 @@ impl Model {
         Execution { backend: self.backend, executor, burn_operators, native_operators }
     }
 
-    /// What it takes, in the order of [`Model::run`]'s arguments.
+    /// The inputs, in the order of [`Model::run`]'s arguments.
     pub fn inputs(&self) -> &[Port] {
         &self.inputs
     }
 
-    /// What it gives, in the order of [`Model::run`]'s results.
+    /// The outputs, in the order of [`Model::run`]'s results.
     pub fn outputs(&self) -> &[Port] {
         &self.outputs
     }
 
-    /// What it is made of.
+    /// A summary of the model's structure.
     pub fn summary(&self) -> &Summary {
         &self.summary
     }
 
-    /// Computes the outputs from the inputs. A model that was exported for one row is given any number of them.
+    /// Computes the outputs from the inputs. A model that was exported with a batch size of 1 accepts any
+    /// number of rows.
     pub fn run(&self, inputs: &[TensorView<'_>]) -> Result<Vec<Tensor>, Error> {
         self.run_traced(inputs, &mut |_, _| {})
     }
@@ -172,7 +174,7 @@ fn ports(graph: &Graph) -> (Vec<Port>, Vec<Port>) {
         name: output.name.clone(),
         dtype: match graph.value(output.value).kind {
             Type::Tensor(dtype) => dtype,
-            // Refused where types were inferred.
+            // Type inference has rejected these.
             Type::Unknown | Type::Foreign(_) => DType::F32,
         },
         shape: output.shape.clone(),

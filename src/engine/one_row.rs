@@ -1,11 +1,11 @@
-//! Models that were exported for one row: more of them run one after the other.
+//! Runs a model that was exported with a batch size of 1 on several rows, one at a time.
 
 use super::{
     Dim, Error, Port, Tensor, TensorView, budget,
     tensor::{Element, each_data, each_view},
 };
 
-/// How many rows are given to a model whose inputs are all declared for one; none if it is not such a model, or there is one.
+/// The number of rows, if all inputs declare a batch size of 1 and more rows are given.
 pub(super) fn rows(ports: &[Port], given: &[TensorView<'_>]) -> Option<usize> {
     let rows = *given.first()?.shape().first()?;
     let is_for_one = |port: &Port| port.shape.first() == Some(&Dim::Fixed(1));
@@ -14,7 +14,7 @@ pub(super) fn rows(ports: &[Port], given: &[TensorView<'_>]) -> Option<usize> {
     (rows > 1 && ports.iter().all(is_for_one) && given.iter().all(has_all)).then_some(rows)
 }
 
-/// Runs each row, and joins what they give.
+/// Runs each row and concatenates the outputs.
 pub(super) fn run(
     rows: usize,
     given: &[TensorView<'_>],

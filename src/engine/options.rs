@@ -1,8 +1,8 @@
-//! How a model is loaded: which backend computes, and how large a file may be.
+//! Options for loading a model: the backend and the resource limits.
 
 use crate::Backend;
 
-/// How large a model may be. Everything is checked before memory is taken for it.
+/// Resource limits of a model. Each is checked before the memory is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of the file.
@@ -15,17 +15,18 @@ pub struct Limits {
     pub parameters: usize,
     /// Length of the longest chain of operators.
     pub depth: usize,
-    /// How deep graphs may be inside of operators of other graphs, and functions call each other.
+    /// Nesting depth of subgraphs, and of function calls.
     pub nesting: usize,
-    /// Rounds of all loops together, in one run.
+    /// Total iterations of all loops in one run.
     pub steps: usize,
     /// Dimensions of a tensor.
     pub rank: usize,
-    /// Bytes of all tensors of one run that are alive at a time. A loaded model may take as many, and four times its file.
+    /// Bytes of live tensors in one run. A loaded model may use as much, plus four times the size of its
+    /// file.
     pub memory: usize,
     /// Bytes that a run or a load may take without waiting. One that needs more is *large*.
     pub small_memory: usize,
-    /// Large runs and loads of the process at a time. A further one waits where it becomes large.
+    /// Concurrent large runs and loads in the process. Any further one blocks when it becomes large.
     pub large_runs: usize,
     /// Elementary operations of one run, each about a nanosecond.
     pub work: usize,
@@ -57,18 +58,18 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Those of a run that somebody waits for and can interrupt: it may take all time and memory that there is.
+    /// The limits for an interactive run that the user can interrupt: memory and work are unlimited.
     pub fn attended() -> Self {
         Limits { memory: usize::MAX, work: usize::MAX, ..Limits::default() }
     }
 }
 
-/// How to load a model.
+/// Options for loading a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The backend. `None` means [`Backend::Ndarray`] for burn models and [`Backend::Native`] for all others.
     pub backend: Option<Backend>,
-    /// How large the file may be.
+    /// The resource limits.
     pub limits: Limits,
     /// Whether the native backend compiles a model that treats each row separately to one program over tiles of rows.
     /// Otherwise models run operator by operator.

@@ -1,4 +1,4 @@
-//! What a model takes and gives: named, typed tensors.
+//! A model's inputs and outputs: named, typed tensors.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use super::{
 pub enum Dim {
     /// Always this size.
     Fixed(usize),
-    /// Any size; the same wherever the name recurs. The batch is usually such a one.
+    /// A symbolic size, equal wherever the name recurs. The batch dimension is usually one.
     Named(String),
     /// Any size.
     Unknown,
@@ -67,9 +67,10 @@ pub struct Port {
     pub name: String,
     /// Type of its elements.
     pub dtype: DType,
-    /// Declared shape. Of outputs it is informative only: exporters often declare it wrong.
+    /// The declared shape. For outputs it is only informative, since exporters often get it wrong.
     pub shape: Vec<Dim>,
-    /// Of a classifier's scores: the classes, in column order. Of two classes, a single column is the probability of the second.
+    /// For a classifier's scores: the classes, in column order. With two classes, a single column is the
+    /// probability of the second.
     pub labels: Option<Labels>,
 }
 
@@ -111,7 +112,7 @@ pub(super) fn check(ports: &[Port], given: &[TensorView<'_>]) -> Result<(), Erro
     Ok(())
 }
 
-/// Whether the tensors are any number of rows for ports whose other dimensions are all fixed.
+/// Whether the tensors match the ports in all but the number of rows. All other dimensions must be fixed.
 pub(super) fn fit_in_any_number(ports: &[Port], given: &[TensorView<'_>]) -> bool {
     let fits = |(port, view): (&Port, &TensorView<'_>)| {
         let shape = view.shape();

@@ -1,10 +1,11 @@
-//! Runtime dispatch to the widest registers of the processor.
+//! Runtime dispatch to the widest SIMD instruction set of the CPU.
 
 use pulp::{Arch, WithSimd};
 
-/// Evaluates an expression in a function that is compiled for those registers, so that the compiler vectorises its loops.
+/// Evaluates an expression in a function compiled for that instruction set, so that the compiler vectorises
+/// its loops.
 ///
-/// Only inlined code gets them: mark the functions that it calls `#[inline(always)]`.
+/// This applies only to inlined code: mark the functions that it calls `#[inline(always)]`.
 macro_rules! vectorized {
     ($body:expr) => {
         $crate::simd::dispatch(
@@ -22,7 +23,8 @@ pub(crate) fn dispatch<R>(work: impl FnOnce() -> R) -> R {
     Arch::new().dispatch(work)
 }
 
-/// Dispatches a long chain of dependent operations. With AVX2 each works on two registers, which hides their latency.
+/// Dispatches a long chain of dependent operations. With AVX2 each works on two vectors, which hides their
+/// latency.
 pub(crate) fn dispatch_interleaved<W: WithSimd>(work: W) -> W::Output {
     match Arch::new() {
         #[cfg(target_arch = "x86_64")]
@@ -34,7 +36,7 @@ pub(crate) fn dispatch_interleaved<W: WithSimd>(work: W) -> W::Output {
     }
 }
 
-/// Replaces each register `$x` of a slice, and the elements after the last whole one, by an expression.
+/// Maps a slice in place, one SIMD vector `$x` at a time. The remainder is processed as a zero-padded vector.
 macro_rules! map_registers {
     ($values:expr, $split:path, |$x:ident| $result:expr) => {{
         let (registers, rest) = $split($values);

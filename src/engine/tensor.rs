@@ -4,7 +4,7 @@ use std::fmt;
 
 use half::f16;
 
-/// Says something of every element type: `($with!)` is given each one's variant, its Rust type, its name and what it is.
+/// Invokes the macro `$with` with each element type's variant, Rust type, name and description.
 macro_rules! element_types {
     ($with:ident) => {
         $with! {
@@ -44,7 +44,7 @@ macro_rules! define {
                 }
             }
 
-            /// Bytes an element takes in memory; for strings the header alone.
+            /// The size of an element in bytes; for strings, excluding the heap allocation.
             pub fn size(self) -> usize {
                 match self {
                     $(DType::$kind => size_of::<$element>(),)*
@@ -59,7 +59,7 @@ macro_rules! define {
         }
 
         impl Data {
-            /// No elements of this type.
+            /// Empty data of this type.
             pub fn empty(dtype: DType) -> Data {
                 match dtype {
                     $(DType::$kind => Data::$kind(Vec::new()),)*
@@ -81,7 +81,7 @@ macro_rules! define {
             }
         }
 
-        /// A tensor whose elements belong to someone else.
+        /// A tensor that borrows its shape and elements.
         #[derive(Clone, Copy, Debug, PartialEq)]
         #[allow(missing_docs)]
         pub enum TensorView<'a> {
@@ -134,17 +134,17 @@ pub(super) trait Element: Clone + Default + PartialEq + Send + Sync + 'static {
     /// The elements of a view, if they are of this type.
     fn of<'a>(view: TensorView<'a>) -> Option<&'a [Self]>;
 
-    /// Elements of this type.
+    /// Wraps elements of this type as [`Data`].
     fn data(elements: Vec<Self>) -> Data;
 }
 
 element_types!(define);
 
-/// Runs one expression for whichever type of element data hold.
+/// Evaluates an expression on the elements of [`Data`], whatever their type.
 macro_rules! each_data {
     ($data:expr, $of:ident => $body:expr) => {{
         use $crate::Data;
-        // Of the types, strings alone are no `Copy`.
+        // `String` is the only element type that is not `Copy`.
         #[allow(clippy::clone_on_copy, clippy::let_and_return)]
         let result = match $data {
             Data::F32($of) => $body,
@@ -165,11 +165,11 @@ macro_rules! each_data {
     }};
 }
 
-/// Runs one expression for whichever type of element a view has.
+/// Evaluates an expression on the elements of a view, whatever their type.
 macro_rules! each_view {
     ($view:expr, $of:ident => $body:expr) => {{
         use $crate::TensorView;
-        // Of the types, strings alone are no `Copy`.
+        // `String` is the only element type that is not `Copy`.
         #[allow(clippy::clone_on_copy, clippy::let_and_return)]
         let result = match $view {
             TensorView::F32 { data: $of, .. } => $body,
@@ -190,7 +190,8 @@ macro_rules! each_view {
     }};
 }
 
-/// Runs one expression for whichever type of number a view has; another one, of the view, if it holds none that is computed with.
+/// Evaluates an expression on the elements of a numeric view. For `f16`, booleans and strings, evaluates
+/// `$refuse` on the view instead.
 macro_rules! each_number {
     ($view:expr, $of:ident => $body:expr, $other:ident => $refuse:expr) => {{
         use $crate::TensorView;
@@ -222,13 +223,12 @@ pub struct Tensor {
 }
 
 impl DType {
-    /// Whether it is a type of floats that operators compute with: 16-bit ones are kept and moved, and computed with as
-    /// 32-bit ones.
+    /// Whether it is `f32` or `f64`. `f16` is only a storage type: operators compute with it as `f32`.
     pub fn is_float(self) -> bool {
         matches!(self, DType::F32 | DType::F64)
     }
 
-    /// Whether it is a type of whole numbers.
+    /// Whether it is an integer type.
     pub fn is_integer(self) -> bool {
         !matches!(self, DType::F32 | DType::F64 | DType::F16 | DType::Bool | DType::Str)
     }
@@ -251,13 +251,13 @@ impl Data {
         self.len() == 0
     }
 
-    /// The elements, of which none are left here.
+    /// Takes the elements, leaving this empty.
     pub(super) fn take(&mut self) -> Data {
         let empty = Data::empty(self.dtype());
         std::mem::replace(self, empty)
     }
 
-    /// `len` elements: these, from the first on as often as it takes; none if there are none.
+    /// Repeats the elements cyclically to length `len`. Empty data stays empty.
     pub fn cycled(&self, len: usize) -> Data {
         each_data!(self, data => Element::data(data.iter().cycle().take(len).cloned().collect()))
     }
@@ -288,7 +288,7 @@ impl Tensor {
 }
 
 impl<'a> TensorView<'a> {
-    /// The elements, if they are of the same type as those.
+    /// The elements, if they have the same type as the given slice.
     pub(super) fn like<T: Element>(self, _: &[T]) -> Option<&'a [T]> {
         T::of(self)
     }
@@ -303,7 +303,7 @@ impl<'a> TensorView<'a> {
         self.len() == 0
     }
 
-    /// Bytes that the elements take in memory, those of strings included.
+    /// The size of the elements in bytes, including the contents of strings.
     pub(super) fn bytes(&self) -> usize {
         let texts = match self {
             TensorView::Str { data, .. } => data.iter().map(String::len).sum(),

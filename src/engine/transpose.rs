@@ -1,4 +1,4 @@
-//! Matrix transposition, in blocks of registers where the processor has AVX2.
+//! Matrix transposition, in SIMD blocks if the CPU has AVX2.
 
 use pulp::bytemuck::Pod;
 
@@ -98,7 +98,7 @@ mod avx {
         }
     }
 
-    /// A register of the first 16 bytes of each slice.
+    /// A vector of the first 16 bytes of each slice.
     #[inline(always)]
     fn halves<T: Pod>(simd: V3, low: &[T], high: &[T]) -> __m256 {
         let load = |values: &[T]| pod_read_unaligned::<__m128>(cast_slice(&values[..16 / size_of::<T>()]));

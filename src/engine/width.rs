@@ -4,7 +4,7 @@ use bytemuck::{allocation::cast_vec, cast_slice};
 
 use crate::{DType, Data, TensorView};
 
-/// Generates the conversions between types of numbers and the unsigned integers of the same width.
+/// Generates the conversions between numeric types and the unsigned integers of the same width.
 macro_rules! same_width {
     ($($kind:ident: $unsigned:ident),*) => {
         impl<'a> TensorView<'a> {

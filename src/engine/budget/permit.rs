@@ -1,7 +1,7 @@
-//! A counting semaphore for the large runs and loads of the process.
+//! A process-wide counting semaphore for large runs and loads.
 //!
-//! A thread holds one permit at most, and waits for nothing else while it does, so waiting cannot deadlock. It also makes the
-//! outcome of a run independent of what else runs.
+//! A thread holds at most one permit and waits for nothing else while it does, so waiting cannot deadlock.
+//! Waiting instead of failing makes the outcome of a run independent of concurrent runs.
 
 use std::{
     cell::RefCell,
@@ -24,7 +24,8 @@ impl Drop for Permit {
     }
 }
 
-/// Blocks until fewer than `permits` other threads hold one, unless this thread does.
+/// Acquires one of `permits` permits, blocking until one is free. Does nothing if this thread already holds
+/// one.
 pub(super) fn acquire(permits: usize) {
     HELD.with_borrow_mut(|held| {
         held.get_or_insert_with(|| {

@@ -1,4 +1,4 @@
-//! Budgets, and models that are small files and much work.
+//! Tests of budgets, including small model files that demand much memory or work.
 
 use super::*;
 use crate::{
@@ -70,7 +70,7 @@ fn strings_count_by_their_length() {
     assert_eq!(ask(100), Ok(()));
 }
 
-/// Bytes that the models below may take: six tensors of [`COUNT`] floats do not fit.
+/// The memory limit of the models below: six tensors of [`COUNT`] floats exceed it.
 const MEMORY: usize = 1 << 20;
 const COUNT: i64 = 40_000;
 
@@ -84,7 +84,7 @@ fn ints(name: &str, values: &[i64]) -> TensorProto {
     }
 }
 
-/// What a model gives for one number, or why it does not.
+/// Runs the graph on one number. Returns its outputs or the error message.
 fn run(mut graph: GraphProto, limits: Limits) -> Result<Vec<Tensor>, String> {
     graph.initializer.push(ints("count", &[COUNT]));
     let options = Options { limits, ..Options::default() };
@@ -129,7 +129,7 @@ fn an_output_that_is_listed_again_is_a_tensor_of_its_own() {
     refused_for("the memory in bytes", outputs, limits(MEMORY, usize::MAX));
 }
 
-/// A loop of a hundred rounds, each of which gives what these nodes make of `x`.
+/// A loop of 100 iterations, each of which outputs the result of `nodes` on `x`.
 fn rounds(nodes: Vec<NodeProto>) -> GraphProto {
     let nodes = [nodes, vec![node("Identity", &["c"], "next")]].concat();
     let output = vec![port("next", element::BOOL), port("given", element::FLOAT)];

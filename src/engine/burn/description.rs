@@ -1,4 +1,4 @@
-//! The description of a module's layers, as it stands in the file's metadata.
+//! The description of a module's layers, stored in the file's metadata.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use serde::Deserialize;
 use super::{super::Error, DESCRIPTION, unreadable};
 use embergrid_base::types::{nearest, read_toml};
 
-/// The one format of descriptions so far.
+/// The only version of the description format so far.
 const FORMAT: u32 = 1;
 
-/// Which layers the weights belong to. Each takes what the one before it gives.
+/// The layers that the weights belong to, as a sequential network.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Description {
@@ -18,29 +18,29 @@ pub(super) struct Description {
     pub(super) input: Input,
     pub(super) layers: Vec<Layer>,
     pub(super) output: Output,
-    /// The kinds of the layers as they are written.
+    /// The `kind` of each layer, as written in the file.
     #[serde(skip)]
     pub(super) kinds: Vec<String>,
 }
 
-/// What the first layer takes: a matrix with a row for each row scored.
+/// The input of the first layer: a `[rows, width]` matrix.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Input {
     pub(super) name: String,
-    /// Features a row.
+    /// The number of features.
     pub(super) width: usize,
 }
 
-/// What the last layer gives.
+/// The output of the last layer.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Output {
     pub(super) name: String,
 }
 
-/// One layer. `name` is that of the module's field, or its path: `hidden`, `blocks.0.norm`. Parameters are called, and
-/// default to, what they are in burn's configurations.
+/// One layer. `name` is the name or path of the module's field: `hidden`, `blocks.0.norm`. Parameters have
+/// the same names and defaults as in burn's configs.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 #[expect(clippy::enum_variant_names, reason = "a layer norm is called so")]
@@ -116,7 +116,7 @@ const KINDS: [&str; 20] = [
     "log_softmax",
 ];
 
-/// How a linear layer's weights lie in the file.
+/// The layout of a linear layer's weights in the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Layout {
@@ -139,7 +139,7 @@ fn alpha() -> f32 {
     1.0
 }
 
-/// As much of a description as tells which layers are not known.
+/// A partial description, parsed first in order to report unknown layer kinds.
 #[derive(Deserialize)]
 struct Outline {
     layers: Vec<Kind>,
@@ -151,7 +151,7 @@ struct Kind {
 }
 
 impl Description {
-    /// Reads a description; every layer that is not known is named.
+    /// Parses and validates a description. The error lists all unknown layer kinds.
     pub(super) fn parse(text: &str) -> Result<Description, Error> {
         let place = format!("metadata `{DESCRIPTION}`");
         let unreadable_at = |error: embergrid_base::types::Error| unreadable(error.to_string());
@@ -201,7 +201,7 @@ impl Description {
         Ok(())
     }
 
-    /// How messages name a layer.
+    /// The layer's label in error messages.
     pub(super) fn place(&self, index: usize) -> String {
         let kind = self.kinds.get(index).map_or("", String::as_str);
         match &self.layers[index] {

@@ -1,4 +1,4 @@
-//! Lowers the layers to operators, as they stand in an ONNX file of the same network.
+//! Lowers the layers to the operators that an ONNX export of the same network would contain.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::{
     weights::Weights,
 };
 
-/// The version of `ai.onnx` that the operators are meant in.
+/// The `ai.onnx` opset version of the generated nodes.
 const VERSION: i64 = 17;
 
 /// Builds the graph. Every tensor of the file must belong to a layer.
@@ -41,7 +41,7 @@ pub(super) fn graph(
     Ok(graph)
 }
 
-/// The shape of any number of rows.
+/// The shape `[N, width]`.
 fn matrix(width: usize) -> Vec<Dim> {
     vec![Dim::Named("N".to_owned()), Dim::Fixed(width)]
 }
@@ -50,12 +50,12 @@ fn matrix(width: usize) -> Vec<Dim> {
 struct Stack<'w> {
     weights: &'w Weights<'w>,
     graph: Graph,
-    /// What the last of them gives, and how wide that is.
+    /// The output of the last layer, and its width.
     top: ValueId,
     width: usize,
-    /// The tensors that they read.
+    /// The names of the tensors that the layers have used.
     read: BTreeSet<String>,
-    /// The layer that is being lowered, as messages name it.
+    /// The label of the current layer in error messages.
     place: String,
 }
 
@@ -100,7 +100,7 @@ impl<'w> Stack<'w> {
         Ok(())
     }
 
-    /// Adds an operator; what it gives.
+    /// Adds a node and returns its output.
     fn node(&mut self, op: &str, inputs: &[ValueId], attributes: Vec<(&'static str, Attribute)>) -> ValueId {
         let name = format!("{}, {}", self.place, self.graph.nodes.len());
         let output = ValueId(self.graph.values.len() as u32);
@@ -116,12 +116,12 @@ impl<'w> Stack<'w> {
         output
     }
 
-    /// Puts an operator of one input on top.
+    /// Appends a unary operator.
     fn apply(&mut self, op: &str, attributes: Vec<(&'static str, Attribute)>) {
         self.top = self.node(op, &[self.top], attributes);
     }
 
-    /// Puts an operator of two inputs on top, of which the second never changes.
+    /// Appends a binary operator whose second operand is a constant.
     fn with_constant(&mut self, op: &str, constant: Tensor) {
         let constant = self.graph.add_constant(self.place.clone(), constant);
         self.top = self.node(op, &[self.top, constant], vec![]);
@@ -131,7 +131,7 @@ impl<'w> Stack<'w> {
         self.with_constant(op, Tensor::f32([], vec![number]));
     }
 
-    /// The layer's tensor `name.part`, with one number for each column; none if there is none.
+    /// Reads the tensor `name.part`, which must have one element per column; `None` if the file lacks it.
     fn find_row(&mut self, name: &str, part: &str) -> Result<Option<Vec<f32>>, Error> {
         let full = format!("{name}.{part}");
         let expected = [self.width];
@@ -192,7 +192,7 @@ impl<'w> Stack<'w> {
         Ok(())
     }
 
-    /// With the statistics of the training: a factor and a summand for each column.
+    /// Inference mode: folds the running statistics into a scale and an offset per column.
     fn batch_norm(&mut self, name: &str, epsilon: f64) -> Result<(), Error> {
         let (gamma, beta) = (self.row(name, "gamma")?, self.row(name, "beta")?);
         let (mean, variance) = (self.row(name, "running_mean")?, self.row(name, "running_var")?);

@@ -1,8 +1,8 @@
-//! Models trained with burn: a module's weights as burn-store writes them (safetensors), and in the file's metadata,
-//! under `embergrid`, a description of its layers.
+//! Models trained with burn: a safetensors file as burn-store writes it, with a description of the layers
+//! under the metadata key `embergrid`.
 //!
-//! A burn module's `forward` is Rust code, of which the weights keep nothing. So the file says itself which layers its
-//! weights belong to, and stays one immutable, self-contained thing with one digest. In the program that trains:
+//! A burn module's `forward` is Rust code and is not saved with the weights. Keeping the description in the
+//! same file makes the model one immutable, self-contained artifact with one digest. In the training program:
 //!
 //! ```text
 //! let mut store = SafetensorsStore::from_file("model.safetensors").metadata("embergrid", LAYERS);
@@ -23,9 +23,9 @@
 //! output = { name = "probabilities" }
 //! ```
 //!
-//! Layers follow each other; each is lowered to the operators that the same layer has in an ONNX file, so that the same
-//! passes, plan and backends run it. Weights of 16 bits are widened, those of 64 bits rounded to 32, as burn does where
-//! it reads them into a module of 32-bit floats.
+//! The layers run in sequence. Each is lowered to the operators of its ONNX equivalent, so the same passes,
+//! plan and backends run it. 16-bit and 64-bit weights are converted to `f32`, as burn does when it loads
+//! them into an `f32` module.
 
 mod description;
 mod lower;
@@ -37,10 +37,11 @@ use super::{Error, Format, Limits, graph::Graph};
 use description::Description;
 use weights::Weights;
 
-/// Where in a file's metadata the description stands.
+/// The metadata key of the description.
 const DESCRIPTION: &str = "embergrid";
 
-/// Reads a file: its graph, sorted, types not yet inferred, and the layers that it was made of, as `burn:kind`.
+/// Decodes a file into its graph (sorted, types not yet inferred) and the list of its layers, each as
+/// `burn:kind`.
 pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<(Graph, Vec<String>), Error> {
     let weights = Weights::read(bytes, limits)?;
     let Some(text) = weights.metadata(DESCRIPTION) else {

@@ -1,11 +1,11 @@
-//! Files by hand: what they compute, and how each that contradicts itself is refused.
+//! Tests with handwritten files: their outputs, and the errors for malformed ones.
 
 use super::super::{Backend, Error, Format, Limits, Model, Options, Tensor};
 
 const ENDS: &str = "format = 1\ninput = { name = \"x\", width = 2 }\noutput = { name = \"y\" }\n";
 const LINEAR: &str = "layers = [{ kind = \"linear\", name = \"a\" }]";
 
-/// A file of a header and what follows it.
+/// A safetensors file with this header and data.
 fn container(header: &str, data: &[u8]) -> Vec<u8> {
     [&(header.len() as u64).to_le_bytes(), header.as_bytes(), data].concat()
 }
@@ -36,7 +36,7 @@ fn refusal(bytes: &[u8]) -> String {
     load(bytes).expect_err("it is refused").to_string()
 }
 
-/// What the model of a file gives for one row, on every backend.
+/// Runs the file's model on one row, on every backend.
 fn run(bytes: &[u8], row: [f32; 2]) -> Vec<Tensor> {
     let mut results = Vec::new();
     for &backend in Backend::ALL {
@@ -85,7 +85,7 @@ fn a_name_may_stand_for_the_same_weights_twice() {
 #[test]
 fn other_floats_are_converted() {
     let of = |dtype, bytes: Vec<u8>| file(LINEAR, &[("a.weight", dtype, &[2, 1], bytes)]);
-    // 1.5 and -0.25, each time.
+    // Each encodes 1.5 and -0.25.
     let halves = of("F16", vec![0x00, 0x3e, 0x00, 0xb4]);
     let brains = of("BF16", vec![0xc0, 0x3f, 0x80, 0xbe]);
     let doubles = of("F64", [1.5_f64, -0.25].iter().flat_map(|value| value.to_le_bytes()).collect());

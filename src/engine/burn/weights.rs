@@ -1,5 +1,5 @@
-//! The safetensors container: the length of a header, the header in JSON (names, types, shapes and places of tensors),
-//! then the bytes of all tensors.
+//! The safetensors format: the header's length, a JSON header (the name, type, shape and offsets of each
+//! tensor), then the data of all tensors.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -18,15 +18,16 @@ use super::{
 };
 use embergrid_base::types::nearest;
 
-/// Bytes of the header, which is parsed as a whole: room for some ten thousand tensors.
+/// The maximum size of the header in bytes, since it is parsed at once. Enough for tens of thousands of
+/// tensors.
 const HEADER: usize = 4 << 20;
-/// The header's key that is no tensor.
+/// The only key of the header that does not name a tensor.
 const METADATA: &str = "__metadata__";
 
-/// The tensors of a file, in place, and what its metadata says.
+/// The tensors and metadata of a file. Borrows the tensor data.
 pub(super) struct Weights<'a> {
     header: Header,
-    /// What follows the header.
+    /// The bytes after the header.
     data: &'a [u8],
 }
 
@@ -36,16 +37,16 @@ struct Header {
     tensors: BTreeMap<String, Info>,
 }
 
-/// One tensor, as the header has it.
+/// A tensor's entry in the header.
 #[derive(Deserialize)]
 struct Info {
     dtype: String,
     shape: Vec<usize>,
-    /// Where its bytes begin and end, counted from the header's end.
+    /// The byte range of its data, relative to the end of the header.
     data_offsets: (usize, usize),
 }
 
-/// The types that weights may have.
+/// The supported element types of weights.
 #[derive(Clone, Copy)]
 enum Float {
     F16,
@@ -55,8 +56,8 @@ enum Float {
 }
 
 impl<'a> Weights<'a> {
-    /// Reads the header. Nothing is taken from it on trust: places lie within the file, one behind the other, with
-    /// nothing between and behind them, and each is as long as its tensor's type and shape ask for.
+    /// Parses and validates the header. The tensors' byte ranges must cover the data without gaps or
+    /// overlaps, and each must match its tensor's type and shape.
     pub(super) fn read(bytes: &'a [u8], limits: &Limits) -> Result<Self, Error> {
         if bytes.is_empty() {
             return Err(unreadable("the file is empty"));
@@ -79,7 +80,7 @@ impl<'a> Weights<'a> {
         Ok(Weights { header, data })
     }
 
-    /// What the metadata says under a key.
+    /// The metadata value for a key.
     pub(super) fn metadata(&self, key: &str) -> Option<&str> {
         self.header.metadata.get(key).map(String::as_str)
     }
@@ -99,7 +100,7 @@ impl<'a> Weights<'a> {
         let place = || format!("tensor `{name}`");
         let Some(info) = self.header.tensors.get(name) else { return Err(self.missing(name, &place())) };
         let (start, end) = info.data_offsets;
-        // Within the data, or the header would have been refused.
+        // In bounds: `read` has validated the offsets.
         let bytes = self.data.get(start..end).unwrap_or_default();
         match info.float(place)? {
             Float::F16 => Ok(numbers(bytes, |bytes| f16::from_le_bytes(bytes).to_f32())),
@@ -112,7 +113,7 @@ impl<'a> Weights<'a> {
         }
     }
 
-    /// Says that a layer's tensor is not there, and what may have been meant.
+    /// The error for a missing tensor, with a suggestion if a similar name exists.
     pub(super) fn missing(&self, name: &str, place: &str) -> Error {
         let reason = match nearest(name, self.names()) {
             Some(near) => format!("the file has no tensor `{name}`: did you mean `{near}`?"),
@@ -136,7 +137,7 @@ impl Info {
         })
     }
 
-    /// Saturates: a file has fewer.
+    /// The number of elements. Saturates on overflow, which no valid file reaches.
     fn elements(&self) -> usize {
         self.shape.iter().fold(1, |product: usize, size| product.saturating_mul(*size))
     }
@@ -198,7 +199,7 @@ fn numbers<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> Vec<T> {
     bytes.as_chunks::<N>().0.iter().map(|chunk| read(*chunk)).collect()
 }
 
-/// The nearest 32-bit float.
+/// Rounds to the nearest `f32`. Fails on overflow.
 fn narrow(number: f64, place: impl Fn() -> String) -> Result<f32, Error> {
     let narrow = number as f32;
     if narrow.is_infinite() && number.is_finite() {
@@ -213,7 +214,8 @@ impl<'de> Deserialize<'de> for Header {
     }
 }
 
-/// Reads the header's entries. A derived reader would keep the last of two tensors of one name.
+/// Visits the header's entries. A derived `Deserialize` would silently keep the last of two tensors with the
+/// same name.
 struct Entries;
 
 impl<'de> Visitor<'de> for Entries {

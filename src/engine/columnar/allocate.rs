@@ -1,17 +1,19 @@
 //! Dead code elimination and memory allocation: a result's columns are reused after its last reader.
 //!
-//! A dead instruction takes its checks with it: an invalid index is not reported if no output depends on it.
+//! Removing a dead instruction also removes its checks: an invalid index is not reported if no output depends
+//! on it.
 
 use std::collections::HashMap;
 
 use super::instruction::{Instruction, Span};
 use super::output::Output;
 
-/// Removes unused instructions and places the results of the others. Returns the memory's size in columns of `f64`.
+/// Removes unused instructions and assigns memory to the results of the others. Returns the total size in
+/// `f64` columns.
 pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Output]) -> usize {
     let mut reads = count_reads(instructions, outputs);
     let is_used: Vec<bool> = reads.iter().map(|reads| *reads > 0).collect();
-    // Free places by their size. The most recent one is the most likely to be in the cache.
+    // Free lists by size. The most recently freed block is the most likely to be in the cache.
     let mut free: HashMap<usize, Vec<usize>> = HashMap::new();
     let mut end = 0;
     for index in (0..instructions.len()).filter(|&index| is_used[index]) {
@@ -37,7 +39,7 @@ pub(super) fn allocate(instructions: &mut Vec<Instruction>, outputs: &mut [Outpu
     end
 }
 
-/// How often each result is read, by outputs and by instructions that lead to one.
+/// The use count of each result, counting outputs and live instructions.
 fn count_reads(instructions: &[Instruction], outputs: &[Output]) -> Vec<usize> {
     let mut reads = vec![0; instructions.len()];
     outputs.iter().for_each(|output| reads[output.span.instruction as usize] += 1);

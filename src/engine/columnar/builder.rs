@@ -11,11 +11,11 @@ use super::symbol::{Column, Content, INTEGER_LIMIT, Symbol};
 use super::{BLOCK, Precision, Program, RowCost, Term, constants};
 use crate::{Data, Limits, budget};
 
-/// The most elements of one row in a tensor. Wider tensors fill the registers without tiles.
+/// The maximum number of elements per row in a tensor. Wider tensors fill SIMD vectors without tiling.
 const MAX_WIDTH: usize = 1 << 16;
 /// The operands and the result of one instruction should fit into the L1 cache.
 const CACHE_BYTES: usize = 32 << 10;
-/// The most working memory of a tile.
+/// The maximum working memory of a tile.
 const MAX_MEMORY_BYTES: usize = 4 << 20;
 const MAX_LANES: usize = 256;
 
@@ -23,25 +23,25 @@ const MAX_LANES: usize = 256;
 pub(crate) struct Builder {
     instructions: Vec<Instruction>,
     texts: Vec<Text>,
-    /// Columns that exist in the other precision too.
+    /// Cached conversions of columns to the other precision.
     pub(super) converted: HashMap<Column, Term>,
     /// The operator that is being lowered.
     pub(super) operator: String,
     pub(super) cost: RowCost,
     pub(super) min_rows: usize,
-    /// Some kernel is slow with fewer lanes.
+    /// The minimum tile size, raised by kernels that are slow with few lanes.
     pub(super) min_lanes: usize,
-    /// The most bytes of one row that an instruction touches.
+    /// The maximum number of bytes per row that one instruction touches.
     footprint: usize,
 }
 
-/// A builder of arithmetic in one precision, to which operands are converted.
+/// Emits arithmetic in one precision, converting operands as needed.
 pub(crate) struct Math<'a> {
     pub(super) builder: &'a mut Builder,
     pub(super) precision: Precision,
 }
 
-/// Asks the budget for a tensor of so many terms.
+/// Reserves budget for a tensor of `terms` terms.
 pub(super) fn reserve(terms: usize) -> Option<()> {
     (terms <= MAX_WIDTH).then_some(())?;
     budget::hold(terms * size_of::<Term>()).ok()
@@ -84,7 +84,7 @@ impl Builder {
         Some(Term::Constant((self.texts.len() - 1) as f64))
     }
 
-    /// The element of an input that a string is in every row, if there is one.
+    /// The input element that a string term always refers to, if there is one.
     pub(super) fn text_input(&self, term: Term) -> Option<TextInput> {
         if let Text::Input(source) = self.texts.get(term.constant()? as usize)? {
             Some(*source)

@@ -1,4 +1,4 @@
-//! Instructions at run time: a kernel, and the places of its operands in the working memory.
+//! Instructions at run time: a kernel, and the locations of its operands in the working memory.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use crate::{TensorView, tensor::Element};
 pub(super) type Kernel = Box<dyn Fn(&Tile<'_>, &Layout, &mut [f64]) -> Option<()> + Send + Sync>;
 
 pub(super) struct Instruction {
-    /// The operator that it is a part of, for profilers.
+    /// The operator that it was lowered from, for profilers.
     pub(super) operator: String,
     pub(super) kernel: Kernel,
     pub(super) layout: Layout,
@@ -38,9 +38,9 @@ impl Span {
 
 pub(super) struct Layout {
     pub(super) operands: SmallVec<[Span; 2]>,
-    /// The result's place, in columns of `f64`. It overlaps no operand.
+    /// The result's location, in `f64` columns. It overlaps no operand.
     pub(super) place: Range<usize>,
-    /// The result's columns, and their type.
+    /// The number of result columns, and their precision.
     pub(super) width: usize,
     pub(super) precision: Precision,
 }
@@ -73,7 +73,7 @@ pub(super) enum Text {
     Input(TextInput),
 }
 
-/// Element `index` of the current row of an input that has `width` elements a row.
+/// Element `index` of the current row of an input that has `width` elements per row.
 #[derive(Clone, Copy)]
 pub(super) struct TextInput {
     pub(super) input: usize,
@@ -88,7 +88,8 @@ pub(super) struct Tile<'a> {
     /// The first row's index in the batch.
     pub(super) first: usize,
     pub(super) rows: usize,
-    /// Elements of a column. Lanes beyond `rows` repeat the last row, so they never cause a bail-out of their own.
+    /// The length of a column. Lanes beyond `rows` repeat the last row, so they never cause a bail-out of
+    /// their own.
     pub(super) lanes: usize,
 }
 

@@ -1,9 +1,10 @@
 //! Columnar execution: a model that treats each row separately, compiled to one program over tiles of rows.
 //!
-//! A tile stores a tensor column by column, so a SIMD lane is a row, as in a vectorised query engine (Boncz et al.,
-//! "MonetDB/X100", CIDR 2005). Registers are full however narrow the tensor is, reductions need no shuffles, and the tile stays
-//! in the cache from the first operator to the last. Shapes are resolved at load: reshapes, slices and most casts cost nothing,
-//! and a run allocates only its outputs. A single row is a tile of one lane.
+//! A tile stores a tensor column by column, so a SIMD lane is a row, as in a vectorised query engine (Boncz
+//! et al., "MonetDB/X100", CIDR 2005). Vectors are full however narrow the tensor is, reductions need no
+//! shuffles, and the tile stays in the cache from the first operator to the last. Shapes are resolved at
+//! load: reshapes, slices and most casts cost nothing, and a run allocates only its outputs. A single row is
+//! a tile of one lane.
 //!
 //! The [plan](crate::plan) remains the definition of every operator. A graph that cannot be [lowered](lower) has no program,
 //! and a program that meets an unusual value (an index out of range, a huge integer) *bails out*: the plan runs the batch and
@@ -32,7 +33,7 @@ use crate::{
 use instruction::{Instruction, Text, Tile};
 use output::Output;
 
-/// The lanes of a tile are one, or a multiple of this.
+/// A tile has one lane, or a multiple of this many.
 const BLOCK: usize = 16;
 /// Fewer rows run one by one.
 const MIN_TILE_ROWS: usize = 4;
@@ -114,7 +115,7 @@ impl Program {
     fn pads_too_much(&self, rows: usize) -> bool {
         /// A step of the plan has the overhead of this many multiplications, and this many more for each row.
         const OVERHEAD: (usize, usize) = (5_000, 500);
-        // A row by itself takes about twice its share of a tile.
+        // Running a row on its own costs about twice as much as a lane of a tile.
         let wasted = match rows % BLOCK {
             single @ ..MIN_TILE_ROWS => single.saturating_sub(1),
             used => BLOCK - used,
@@ -122,7 +123,7 @@ impl Program {
         wasted * self.cost.products > self.instructions.len().saturating_mul(OVERHEAD.0 + rows * OVERHEAD.1)
     }
 
-    /// The memory of a run; none if the run is over a limit.
+    /// The bytes that a run needs; `None` if it would exceed a limit.
     fn bytes_within_limits(&self, rows: usize, inputs: &[TensorView<'_>]) -> Option<usize> {
         let RowCost { widest, work, output_bytes, texts, longest_text, .. } = self.cost;
         let text_bytes =

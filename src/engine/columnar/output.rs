@@ -16,12 +16,12 @@ pub(super) struct Output {
     dtype: DType,
     /// The shape for one row.
     shape: Vec<usize>,
-    /// The dimension that grows with the batch. None: several rows are stacked along a new first one.
+    /// The batch axis. If `None`, several rows are stacked along a new first axis.
     axis: Option<usize>,
 }
 
 impl Output {
-    /// None unless the tensor holds one row after the other.
+    /// Returns `None` unless each row's elements are contiguous in the tensor.
     pub(super) fn new(builder: &mut Builder, symbol: &Symbol) -> Option<Output> {
         if symbol.row_run() != symbol.len() {
             return None;
@@ -39,7 +39,7 @@ impl Output {
         })
     }
 
-    /// A tensor with capacity for so many rows, which [`Output::store`] appends.
+    /// An empty tensor with capacity for `rows` rows, which [`Output::store`] appends.
     pub(super) fn allocate(&self, rows: usize) -> Tensor {
         let mut shape = self.shape.clone();
         match self.axis {

@@ -1,10 +1,11 @@
-//! Tensors at compile time: for each element of one row, where its value will be.
+//! Symbolic tensors: for each element of one row, the column or constant that will hold its value.
 
 use std::sync::Arc;
 
 use crate::{DType, Tensor, budget};
 
-/// The type of a column. Integers, booleans and the numbers of strings are stored as floats that hold them exactly.
+/// The element type of a column. Integers, booleans and string indices are stored as floats that represent
+/// them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Precision {
     Single,
@@ -53,7 +54,7 @@ impl Precision {
         terms.into_iter().map(of).max().unwrap_or(Precision::Single)
     }
 
-    /// How many columns fit into one of `f64`.
+    /// The number of columns of this precision that fit into one `f64` column.
     pub(super) fn density(self) -> usize {
         each_precision!(self, T => size_of::<f64>() / size_of::<T>())
     }
@@ -61,7 +62,8 @@ impl Precision {
 
 /// Integers are smaller than this in magnitude, so that `f64` computes their sums, quotients and remainders exactly.
 pub(super) const INTEGER_LIMIT: i64 = 1 << 51;
-/// The sum of this and an integer within the limit has the integer in its low bits: a conversion that AVX2 can vectorise.
+/// Adding this to an integer within the limit moves the integer into the low bits: a conversion that AVX2 can
+/// vectorise.
 pub(super) const INTEGER_BIAS: f64 = (3 * INTEGER_LIMIT) as f64;
 
 /// One column of an instruction's result.
@@ -101,11 +103,11 @@ pub(crate) fn repeat_each(terms: &[Term], times: usize) -> Vec<Term> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchAxis {
     pub(super) axis: usize,
-    /// How many consecutive indices along it belong to one row: `heads` in the example.
+    /// The number of consecutive indices along the axis that belong to one row: `heads` in the example.
     pub(super) stride: usize,
 }
 
-/// A tensor.
+/// A tensor at compile time.
 #[derive(Clone)]
 pub(super) struct Symbol {
     pub(super) dtype: DType,
@@ -147,7 +149,7 @@ impl Symbol {
         self.shape.iter().product()
     }
 
-    /// How many consecutive elements of the batch's tensor belong to one row.
+    /// The number of consecutive elements of the batched tensor that belong to one row.
     pub(super) fn row_run(&self) -> usize {
         self.batch
             .map_or(self.len(), |batch| batch.stride * self.shape[batch.axis + 1..].iter().product::<usize>())
@@ -157,7 +159,7 @@ impl Symbol {
         self.batch.is_some_and(|batch| batch.axis == axis)
     }
 
-    /// The batch axis after it has moved.
+    /// The batch axis, with its position mapped by `moved`.
     pub(super) fn batch_at(&self, moved: impl FnOnce(usize) -> usize) -> Option<BatchAxis> {
         self.batch.map(|batch| BatchAxis { axis: moved(batch.axis), ..batch })
     }

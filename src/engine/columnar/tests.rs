@@ -1,4 +1,4 @@
-//! Programs against the plan, which defines the results.
+//! Differential tests of columnar programs against the plan, which is the reference.
 
 use std::path::{Path, PathBuf};
 
@@ -90,7 +90,7 @@ fn exports_give_the_results_of_the_plan_in_batches_of_any_size() {
     );
 }
 
-/// A node from `Op input .. [1,2] .. attribute=1`. A list is a constant of integers.
+/// Parses a node from `Op input .. [1,2] .. attribute=1`. A list is an integer constant.
 fn parse(text: &str, output: &str, constants: &mut Vec<TensorProto>) -> NodeProto {
     let ints = |list: &str| {
         list.trim_matches(['[', ']']).split(',').map(|int| int.parse().unwrap()).collect::<Vec<i64>>()
@@ -123,7 +123,8 @@ fn parse(text: &str, output: &str, constants: &mut Vec<TensorProto>) -> NodeProt
     }
 }
 
-/// A model of nodes that are separated by `; ` and give `a`, `b` and so on. Its input `x` is `[rows, 6]`.
+/// Parses a model of nodes separated by `; `, whose outputs are `a`, `b` and so on. Its input `x` is
+/// `[rows, 6]`.
 fn model(text: &str, rows: Option<i64>, limits: Limits) -> Pair {
     let mut graph = graph(Vec::new());
     for (text, output) in text.split("; ").zip('a'..) {

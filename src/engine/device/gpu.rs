@@ -16,11 +16,11 @@ use crate::{DType, Error};
 /// The backend's own name for a device.
 type BurnDevice = <Wgpu as BackendTypes>::Device;
 
-/// The device that all models run on: a discrete GPU before an integrated one, and a driver that computes on the CPU
-/// where there is no GPU.
+/// The device that all models run on. Prefers a discrete GPU to an integrated one, and falls back to a
+/// software driver.
 ///
-/// It is named, and not left to the backend's default: that one passes over drivers for the CPU, and would try other
-/// interfaces than Vulkan.
+/// The device is selected explicitly, because the backend's default skips software drivers and would try
+/// other APIs than Vulkan.
 pub(crate) fn device() -> Result<&'static dyn Device, Error> {
     static DEVICE: OnceLock<Result<Burn<Wgpu>, String>> = OnceLock::new();
     let device = DEVICE.get_or_init(|| match catch_unwind(AssertUnwindSafe(open)) {
@@ -42,7 +42,7 @@ fn open() -> Result<Burn<Wgpu>, String> {
         other => other.to_string(),
     })?;
     let info = setup.adapter.get_info();
-    // GPUs have few functions of 64-bit floats.
+    // GPUs implement few functions for 64-bit floats.
     let device = Burn::<Wgpu>::new(BurnDevice::Wgpu(named), &[DType::F64]);
     if !device.supports(DType::F32) {
         return Err(format!("{} does not compute with 32-bit floats", info.name));

@@ -24,7 +24,7 @@ pub(crate) use tensor::DeviceTensor;
 
 use crate::{DType, Data, plan::Reason};
 
-/// The most dimensions that burn-ndarray supports.
+/// The maximum rank that burn-ndarray supports.
 pub(crate) const MAX_RANK: usize = 6;
 
 /// burn-ndarray's device.

@@ -220,7 +220,7 @@ impl DeviceTensor {
         let is_test =
             matches!(op, Unary::IsNan | Unary::EqualTo(_) | Unary::LessThan(_) | Unary::GreaterThan(_));
         let dtype = if is_test { DType::Bool } else { self.dtype };
-        // burn composes activations of several primitives.
+        // burn builds activations from several primitives, which need temporaries.
         self.compute((&self.shape, dtype), 2 * self.bytes(), &|device| device.unary(op, &self.handle))
     }
 

@@ -1,4 +1,5 @@
-//! Rows through all trees: one row through eight trees at a time, or a tile of rows through one tree after the other.
+//! Batch evaluation: either one row through eight trees at a time, or a tile of rows through one tree at a
+//! time.
 
 use smallvec::SmallVec;
 
@@ -11,17 +12,17 @@ use super::scalar::Scalar;
 use super::{Forest, LANES, TILE};
 use crate::{scratch, simd::vectorized};
 
-/// Fewer rows go one by one.
+/// Fewer rows are evaluated one by one.
 const MIN_TILE_ROWS: usize = 6;
 
-/// The distances between two rows and between two columns of a matrix.
+/// The row and column strides of a matrix.
 #[derive(Clone, Copy)]
 pub(super) struct Strides {
     pub(super) row: usize,
     pub(super) column: usize,
 }
 
-/// Features, and the place for their results.
+/// A feature matrix and the buffer for its results.
 pub(super) struct Batch<'a, X> {
     pub(super) rows: usize,
     pub(super) x: (&'a [X], Strides),
@@ -106,7 +107,8 @@ fn fold_tile<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X,
     });
 }
 
-/// Calls `reached` with the number of each tree and the leaves that the rows reach in it, found by the fastest method.
+/// Calls `reached` with each tree's index and the payloads of the leaves that the rows reach, using the
+/// fastest method for the tree.
 fn each_tree<X: Scalar, I: Index>(
     flat: &Flat<X, I>,
     tile: &[[X; TILE]],

@@ -1,9 +1,10 @@
-//! Trees evaluated bottom-up on one byte a row, without gathers.
+//! Trees evaluated bottom-up on one byte per row, without gathers.
 //!
-//! Each feature of a tile is replaced by its bin: the number of the forest's thresholds below it. A split is then a comparison and
-//! a blend of 64 bytes, which picks for each row the leaf that its left or its right child has picked. Children may be shared, so
-//! a set of categories costs its edges and no more. The time grows with the number of splits, that of a descent with the depth:
-//! each tree gets the cheaper method.
+//! Each feature of a tile is replaced by its bin: the number of the forest's thresholds below it. A split is
+//! then a comparison and a blend of 64 bytes, which selects for each row the leaf that its left or right
+//! child has selected. Children may be shared, so a category set costs only one split per edge. The cost
+//! grows with the number of splits, whereas a descent's grows with the depth: each tree uses the cheaper
+//! method.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +15,29 @@ use super::compile::Root;
 use super::layout::{Cell, Index, index};
 use super::scalar::Scalar;
 
-/// A byte for each row of a tile.
+/// A virtual register: one byte for each row of a tile.
 type Register = [u8; TILE];
 
-/// The values of a byte: the most distinct leaves of a tree, and the most bins of a column.
+/// The number of byte values, which limits the distinct leaves of a tree and the bins of a column.
 const BYTE: usize = 256;
 /// One level of descent for a tile takes as long as this many splits.
 const SPLITS_PER_LEVEL: usize = 22;
-/// Fewer rows are descended even through stumps: the leaves are looked up for a whole tile.
+/// With fewer rows a descent is faster even for stumps, because leaves are looked up for a full tile.
 const MIN_ROWS: usize = 17;
-/// The registers of larger trees would leave the cache.
+/// The registers of larger trees would not fit into the cache.
 const MAX_SPLITS: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub(super) struct Binned<X> {
-    /// A slot and ascending thresholds. A slot with more than a byte can count has several columns.
+    /// A slot and its ascending thresholds. A slot with more bins than fit into a byte has several columns.
     columns: Vec<(usize, Vec<X>)>,
-    /// For each tree of the forest; none if it is descended.
+    /// One entry per tree of the forest; `None` if the tree uses another method.
     trees: Vec<Option<Tree<X>>>,
-    /// The most leaves and splits of a tree. The registers are the columns, the leaves' numbers, then the splits' results.
+    /// The maximum numbers of leaves and splits per tree. The registers hold the columns, then the leaf
+    /// indices, then the splits' results.
     leaves: usize,
     splits: usize,
-    /// Fewer rows are descended. None without trees.
+    /// The minimum number of rows for which binning beats a descent. `None` if no tree is binned.
     min_rows: Option<usize>,
 }
 
@@ -51,7 +53,7 @@ struct Split {
     column: u16,
     /// Rows in higher bins go right.
     bin: u8,
-    /// Registers, counted from the first leaf's.
+    /// Register indices, relative to the first leaf register.
     children: [u16; 2],
 }
 
@@ -95,7 +97,7 @@ impl<X: Scalar> Draft<X> {
     }
 }
 
-/// The time of a descent, in splits.
+/// The cost of a descent, measured in splits.
 fn descent(root: &Root) -> usize {
     SPLITS_PER_LEVEL * (root.crowded + root.depth + 2) as usize / 2
 }
@@ -183,7 +185,8 @@ impl<X: Scalar> Binned<X> {
         }
     }
 
-    /// Writes what the leaves keep that the rows reach. False if this tree has to be descended.
+    /// Writes the payload of the leaf that each row reaches. Returns false if this tree must be descended
+    /// instead.
     #[inline(always)]
     pub(super) fn reach(&self, tree: usize, registers: &mut [Register], reached: &mut [X; TILE]) -> bool {
         let Some(tree) = &self.trees[tree] else { return false };

@@ -1,4 +1,5 @@
-//! Chains of equality tests, which is how older ONNX operators write a set of categories, become sets again.
+//! Merges chains of equality tests into set membership tests. Older ONNX operators encode categorical splits
+//! as such chains.
 
 use std::borrow::Cow;
 
@@ -25,7 +26,8 @@ fn link(tree: &Tree, at: u32) -> Option<Link> {
     }
 }
 
-/// The same function with each chain as one node. `order` has the reachable nodes, children first.
+/// An equivalent tree with each chain merged into one node. `order` lists the reachable nodes, children
+/// first.
 pub(super) fn merged<'t>(tree: &'t Tree, order: &[u32]) -> Cow<'t, Tree> {
     let mut merged = Cow::Borrowed(tree);
     let mut parents = vec![0_u32; tree.nodes.len()];

@@ -1,4 +1,4 @@
-//! From an [`Ensemble`] to a [`Forest`]: checked, lowered, laid out.
+//! Compiles an [`Ensemble`] to a [`Forest`]: validation, lowering and layout.
 
 use super::LANES;
 use super::binned::Binned;
@@ -10,30 +10,30 @@ use super::quickscorer::SmallTrees;
 use super::scalar::Scalar;
 use embergrid_base::types::{Error, Result};
 
-/// The compiled trees at one width of index.
+/// The compiled trees, with indices of type `I`.
 #[derive(Clone, Debug)]
 pub(super) struct Flat<X, I> {
     pub(super) cells: Vec<Cell<X, I>>,
-    /// In the order in which they are added: of the file where that decides the sum, else deepest first, so that
-    /// neighbours take about as many steps.
+    /// In summation order: file order if that affects the result, otherwise deepest first, so that adjacent
+    /// trees have similar depths.
     pub(super) trees: Vec<Root>,
-    /// The steps that each eight neighbours take together.
+    /// The maximum depth in each group of eight adjacent trees.
     pub(super) depths: Vec<u32>,
     pub(super) leaves: Leaves,
     pub(super) small: SmallTrees,
     pub(super) binned: Binned<X>,
 }
 
-/// Where a tree starts among the cells, and how many steps every row takes in it.
+/// The index of a tree's first cell, and the tree's depth.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Root {
     pub(super) cell: u32,
     pub(super) depth: u32,
-    /// Steps after which many rows have ended.
+    /// The number of steps after which many rows are expected to have reached a leaf.
     pub(super) crowded: u32,
 }
 
-/// Refuses what is too large or inconsistent; gives the number of columns that the splits need.
+/// Validates the ensemble and checks its limits. Returns the number of columns that the splits need.
 pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
     let features = ensemble.trees.iter().flat_map(|tree| &tree.nodes).map(last_column).max().unwrap_or(0);
     let nodes = ensemble.trees.iter().map(size).fold(0, usize::saturating_add);
@@ -65,7 +65,7 @@ pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
     Ok(features)
 }
 
-/// The nodes of a tree once its sets have become comparisons.
+/// The number of nodes of a tree after its sets are lowered to comparisons.
 fn size(tree: &Tree) -> usize {
     let edges = |node: &Node| match node {
         Node::Member { set, .. } => tree.sets.get(*set as usize).map_or(0, |set| set.edges.len()),
@@ -82,7 +82,7 @@ fn last_column(node: &Node) -> usize {
     }
 }
 
-/// Every tree lowered, with its position in the ensemble: in the order in which they are added.
+/// Lowers every tree. Returns them in summation order, each with its index in the ensemble.
 pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<Vec<(usize, Lowered<X>)>> {
     let mut trees = Vec::with_capacity(ensemble.trees.len());
     for (number, tree) in ensemble.trees.iter().enumerate() {
@@ -138,9 +138,9 @@ impl<X: Scalar, I: Index> Flat<X, I> {
     }
 }
 
-/// How many steps a row takes on average, if as many go left as right at each split.
+/// The expected path length, if each split sends half of its rows either way.
 fn mean_steps<X: Scalar, I: Index>(cells: &[Cell<X, I>]) -> f64 {
-    // Of the rows that reach a cell: their share, and how many steps they have taken together.
+    // For each cell: the probability of reaching it, and the probability-weighted path length to it.
     let mut reach = vec![(0.0, 0.0); cells.len()];
     reach[0].0 = 1.0;
     let mut mean = 0.0;

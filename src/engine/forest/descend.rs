@@ -1,4 +1,4 @@
-//! The way down a tree, for several rows or trees side by side.
+//! Branchless tree traversal, interleaving several rows or trees.
 
 use super::LANES;
 use super::compile::Root;
@@ -6,12 +6,13 @@ use super::layout::{Cell, Index, index};
 use super::quickscorer::ROWS;
 use super::scalar::Scalar;
 
-/// Steps after which it is first seen which descents have ended, and then again: few of a deep tree's leaves are as deep as it is.
+/// The steps before the first check for finished descents, and between later checks. Few leaves of a deep
+/// tree are at its full depth.
 const SURE: u32 = 6;
 const MORE: u32 = 3;
 
-/// Through trees of at most `depth` levels, of which each lane has its own or its own row; gives what the leaves keep. `value` is
-/// that of a lane's row in a slot.
+/// Descends `N` lanes through trees of at most `depth` levels and returns the leaf payloads. Each lane has
+/// its own tree or its own row; `value(lane, slot)` reads the lane's row.
 #[inline(always)]
 pub(super) fn descend<X: Scalar, I: Index, const N: usize>(
     cells: &[Cell<X, I>],
@@ -31,8 +32,8 @@ pub(super) fn descend<X: Scalar, I: Index, const N: usize>(
     kept(cells, at)
 }
 
-/// The first `rows` rows of a tile through one tree, whose cells these are. Those that have reached their leaves leave their lanes to
-/// others.
+/// Descends the first `rows` rows of a tile through the tree in `cells`. Rows that have reached a leaf free
+/// their lanes for others.
 pub(super) fn descend_tile<X: Scalar, I: Index>(
     cells: &[Cell<X, I>],
     root: Root,
@@ -52,7 +53,8 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
             break;
         }
         let steps = MORE.min(root.depth - taken);
-        // The last eight may hold rows that have ended, or go on elsewhere: a step more does no harm to them.
+        // The last group of eight may include finished or duplicate rows; extra steps do not change their
+        // results.
         for lanes in under_way[..count.next_multiple_of(LANES)].as_chunks::<LANES>().0 {
             let from: [usize; LANES] = std::array::from_fn(|lane| at[lanes[lane] % ROWS]);
             let to = walk(cells, from, steps, |lane, slot| tile[slot][lanes[lane] % ROWS]);
@@ -63,7 +65,7 @@ pub(super) fn descend_tile<X: Scalar, I: Index>(
     kept(cells, at)
 }
 
-/// The same for too few rows to refill lanes from: eight at a time, each eight to its end.
+/// Like [`descend_tile`], for too few rows to refill lanes: runs each group of eight to completion.
 #[inline(never)]
 pub(super) fn descend_eights<X: Scalar, I: Index>(
     cells: &[Cell<X, I>],
@@ -78,7 +80,7 @@ pub(super) fn descend_eights<X: Scalar, I: Index>(
     }
 }
 
-/// Moves those of the first `count` rows to the front that have not reached a leaf; how many there are.
+/// Moves the unfinished rows among the first `count` to the front, and returns their number.
 fn keep_under_way<X: Scalar, I: Index>(
     cells: &[Cell<X, I>],
     at: &[usize; ROWS],
@@ -94,7 +96,7 @@ fn keep_under_way<X: Scalar, I: Index>(
     kept
 }
 
-/// So many steps; who has reached a leaf stays there.
+/// Advances each lane by `steps` steps. A lane that has reached a leaf stays there.
 #[inline(always)]
 fn walk<X: Scalar, I: Index, const N: usize>(
     cells: &[Cell<X, I>],
@@ -112,7 +114,7 @@ fn walk<X: Scalar, I: Index, const N: usize>(
     at
 }
 
-/// What the leaves keep.
+/// The payloads of the leaves at these indices.
 #[inline(always)]
 fn kept<X: Scalar, I: Index, const N: usize>(cells: &[Cell<X, I>], at: [usize; N]) -> [X; N] {
     let mut kept = [X::LEAST; N];

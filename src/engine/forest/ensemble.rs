@@ -1,31 +1,33 @@
-//! A tree ensemble as its file states it: what the formats decode into and [`Forest`](super::Forest) compiles.
+//! The uncompiled tree ensemble that all formats decode into, and that [`Forest`](super::Forest) compiles.
 
 /// An ensemble of decision trees over rows of numbers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ensemble {
     /// The trees, in the order of the file.
     pub trees: Vec<Tree>,
-    /// How many numbers a row's result has.
+    /// The number of outputs per row.
     pub targets: usize,
-    /// How a target's weights, one or more from each tree, become one number.
+    /// The function that combines a target's leaf weights across trees.
     pub aggregate: Aggregate,
-    /// Added to each target after aggregation ([`Aggregate::Running`]: before): empty (nothing), or one value a target.
+    /// The base values: empty, or one per target. Added after aggregation, or before it for
+    /// [`Aggregate::Running`].
     pub base: Vec<f64>,
 }
 
-/// How the weights of all trees become one number a target. A target that no reached leaf names is 0.
+/// The function that combines the leaf weights of all trees for each target. A target without a weight in any
+/// reached leaf is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
     /// Their sum.
     Sum,
-    /// Their sum in the order of the trees, beginning with the base value and rounded at each step to the width in
-    /// which the rows are compared.
+    /// Their sum in tree order, starting from the base value and rounded at each step to the precision of the
+    /// features.
     Running,
     /// Their sum divided by the number of trees.
     Average,
-    /// The least of them.
+    /// Their minimum.
     Min,
-    /// The greatest of them.
+    /// Their maximum.
     Max,
 }
 
@@ -34,56 +36,58 @@ pub enum Aggregate {
 pub struct Tree {
     /// Splits and leaves, in any order.
     pub nodes: Vec<Node>,
-    /// Where every row starts: an index of `nodes`.
+    /// The index of the root in `nodes`.
     pub root: u32,
-    /// What the leaves hold; each leaf names a range of it.
+    /// The leaf weights; each leaf refers to a range of them.
     pub weights: Vec<Weight>,
-    /// What splits by membership ask for; each names one.
+    /// The sets that [`Node::Member`] splits refer to.
     pub sets: Vec<Set>,
 }
 
 /// A node of a [`Tree`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Node {
-    /// Where to go next: `on_true` if `mode(x[feature], threshold)`, or if `x[feature]` is NaN and `missing_true`.
+    /// A numerical split: takes `on_true` if `mode(x[feature], threshold)`, or if `x[feature]` is NaN and
+    /// `missing_true`.
     Split {
-        /// The column compared.
+        /// The feature's column index.
         feature: u32,
-        /// The number it is compared with.
+        /// The value that the feature is compared with.
         threshold: f64,
-        /// How.
+        /// The comparison.
         mode: Mode,
         /// The node taken when the comparison holds.
         on_true: u32,
         /// The node taken when it doesn't.
         on_false: u32,
-        /// Whether NaN takes `on_true` even where the comparison says no.
+        /// Whether NaN takes `on_true` even if the comparison is false.
         missing_true: bool,
     },
-    /// Where to go next: `on_true` if `x[feature]` belongs to the set, or if it is NaN and `missing_true`.
+    /// A categorical split: takes `on_true` if `x[feature]` is in the set, or if it is NaN and
+    /// `missing_true`.
     Member {
-        /// The column looked at.
+        /// The feature's column index.
         feature: u32,
-        /// An index of the tree's `sets`.
+        /// An index into the tree's `sets`.
         set: u32,
-        /// The node taken by what belongs.
+        /// The node taken by values in the set.
         on_true: u32,
-        /// The node taken by what doesn't.
+        /// The node taken by all other values.
         on_false: u32,
-        /// Whether NaN, which belongs to no set, takes `on_true` all the same.
+        /// Whether NaN takes `on_true`, although it is in no set.
         missing_true: bool,
     },
-    /// The end: `count` weights from `first` on.
+    /// A leaf with the weights `first..first + count`.
     Leaf {
-        /// The first of its weights.
+        /// The index of its first weight.
         first: u32,
-        /// How many.
+        /// The number of its weights.
         count: u32,
     },
 }
 
 impl Node {
-    /// The nodes that follow a split: of those for whom it holds, and of the others.
+    /// A split's children as `[on_true, on_false]`; `None` for a leaf.
     pub(super) fn children(&self) -> Option<[u32; 2]> {
         match *self {
             Node::Split { on_true, on_false, .. } | Node::Member { on_true, on_false, .. } => {
@@ -107,20 +111,20 @@ pub enum Mode {
     Gte,
     /// `x == t`
     Eq,
-    /// `x != t`, which NaN always meets.
+    /// `x != t`, which is always true for NaN.
     Neq,
 }
 
-/// A set of numbers.
+/// A set of numbers, as a union of half-open intervals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Set {
-    /// Where membership begins and ends, in turn and strictly increasing: `[1, 3, 7]` holds 1 up to below 3, and 7 and
-    /// what is above it.
+    /// The alternating starts and ends of the intervals, strictly increasing: `[1, 3, 7]` means
+    /// `1 <= x < 3 || x >= 7`.
     pub edges: Vec<f64>,
 }
 
 impl Set {
-    /// The numbers whose whole part is one of these, which are strictly increasing.
+    /// The numbers whose floor is one of `categories`, which must be strictly increasing.
     pub fn of_categories(categories: impl IntoIterator<Item = u32>) -> Set {
         Set::of_intervals(
             categories.into_iter().map(|category| (f64::from(category), f64::from(category) + 1.0)),
@@ -139,27 +143,27 @@ impl Set {
         Set { edges }
     }
 
-    /// Whether a number belongs. NaN never does.
+    /// Whether the set contains a value. Always false for NaN.
     pub fn contains(&self, value: f64) -> bool {
         self.edges.partition_point(|edge| *edge <= value) % 2 == 1
     }
 }
 
-/// What a leaf gives to one target.
+/// A leaf's contribution to one target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Weight {
-    /// Which of the ensemble's targets.
+    /// The target's index.
     pub target: u32,
-    /// How much.
+    /// The leaf value.
     pub value: f64,
 }
 
-/// How large an ensemble may be; beyond it, it is refused before memory is taken.
+/// Size limits of an ensemble, checked before memory is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Trees in the ensemble.
     pub trees: usize,
-    /// Nodes of all trees together, with one for each edge of the set that a node asks for.
+    /// Nodes of all trees together, plus one for each edge of a categorical split's set.
     pub nodes: usize,
     /// Comparisons on the longest path of a tree.
     pub depth: usize,

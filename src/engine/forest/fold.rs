@@ -1,21 +1,21 @@
-//! How the weights of the leaves that a row reaches become one number a target.
+//! Aggregation of the leaf weights that a row reaches into one value per target.
 
 use pulp::bytemuck::Pod;
 
 use super::scalar::Scalar;
 
-/// One way to do it. What is decided here is decided once for all rows, not for each weight.
+/// An aggregate function. As a type parameter it is dispatched once per batch, not once per weight.
 pub(super) trait Fold<X> {
-    /// What a target is between two trees.
+    /// The accumulator of one target.
     type Sum: Pod;
 
-    /// What it is before the first one.
+    /// The initial accumulator.
     fn start(base: f64) -> Self::Sum;
 
-    /// What it is after one weight more.
+    /// Accumulates one weight.
     fn add(sum: Self::Sum, weight: f64) -> Self::Sum;
 
-    /// The number, after all trees.
+    /// The final value, after all trees.
     fn end(sum: Self::Sum, base: f64, trees: usize) -> X;
 }
 
@@ -79,7 +79,7 @@ impl<X: Scalar> Fold<X> for Average {
     }
 }
 
-/// The least and the greatest so far are NaN before the first weight.
+/// Maps NaN, which `Min` and `Max` hold before the first weight, to 0.
 fn known(sum: f64) -> f64 {
     if sum.is_nan() { 0.0 } else { sum }
 }

@@ -1,8 +1,9 @@
-//! The compiled form: one array of small nodes for all trees, children adjacent and after their parents.
+//! The compiled form: one array of small nodes for all trees, with siblings adjacent and after their parents.
 //!
-//! A descent is `at += step + !(x[slot] <= threshold)`, as often as the tree is deep. A leaf steps by zero: its slot
-//! is the constant [`Scalar::LEAST`], which is `<=` whatever the leaf keeps in its threshold, so that no input,
-//! NaN included, moves a row off it. NaN that goes left is a slot of its own, in which NaN has become that constant.
+//! A descent repeats `at += step + !(x[slot] <= threshold)` once per level. A leaf's step is zero, and its
+//! slot holds the constant [`Scalar::LEAST`], which is `<=` any payload stored in the leaf's threshold. So no
+//! input, not even NaN, moves a row off a leaf. Splits that send NaN left read a separate slot, in which NaN
+//! is replaced by that constant.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -14,15 +15,15 @@ use super::scalar::Scalar;
 /// A node: 8 bytes with `f32` and `u16`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Cell<X, I> {
-    /// The bound of a split; what a leaf keeps for the caller (a weight, or its number).
+    /// A split's threshold, or a leaf's payload: its weight, or an index of its weights.
     pub(super) threshold: X,
-    /// Which of the expanded row's values is compared.
+    /// The index of the compared value in the expanded row; see [`Slots`].
     pub(super) slot: I,
-    /// How far on the left child is; the right child is one further. Zero in a leaf.
+    /// The offset to the left child; the right child follows it. Zero in a leaf.
     pub(super) step: I,
 }
 
-/// An unsigned number wide enough for slots and steps: `u16` or `u32`.
+/// An unsigned integer type wide enough for slots and steps: `u16` or `u32`.
 pub(super) trait Index: Copy + Default + Into<u32> + TryFrom<usize> + Send + Sync + 'static {}
 impl Index for u16 {}
 impl Index for u32 {}
@@ -39,17 +40,17 @@ impl<X, I: Index> Cell<X, I> {
         index(self.step) == 0
     }
 
-    /// Where the left child is of the cell at `at`; none of a leaf.
+    /// The index of the left child, given this cell's index; `None` for a leaf.
     pub(super) fn left(&self, at: usize) -> Option<usize> {
         (!self.is_leaf()).then(|| at + index(self.step))
     }
 }
 
-/// How a row is laid out before the descent: the columns that splits compare, then the constant.
+/// The layout of an expanded row: the columns that splits compare, then the constant.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Slots {
     pub(super) features: usize,
-    /// Sorted: whether NaN becomes the constant, and the column.
+    /// For each slot: whether NaN is replaced by the constant, and the source column. Sorted.
     sources: Vec<(bool, u32)>,
 }
 
@@ -98,7 +99,7 @@ impl Slots {
     }
 }
 
-/// Appends a lowered tree to `cells`; false, with `cells` left unfit for use, if `I` is too narrow for it.
+/// Appends a lowered tree to `cells`. Returns false and leaves `cells` invalid if `I` is too narrow.
 pub(super) fn append<X: Scalar, I: Index>(
     tree: &Lowered<X>,
     slots: &Slots,
@@ -128,8 +129,8 @@ pub(super) fn append<X: Scalar, I: Index>(
         })
 }
 
-/// The distinct pairs of children and where each stands in its tree. A node that is a child in several pairs is
-/// repeated, but never what lies below it.
+/// The distinct sibling pairs of a tree, and the cell index of each. A node that occurs in several pairs is
+/// duplicated, but its descendants are not.
 struct Pairs {
     at: HashMap<(u32, u32), Pair>,
     order: Vec<(u32, u32)>,

@@ -10,12 +10,12 @@ use super::lower;
 use super::scalar::Scalar;
 use crate::simd::vectorized;
 
-/// Weights that are added as one register.
+/// The number of weights that are added as one SIMD vector.
 const CHUNK: usize = 4;
-/// With more targets, the weights of a leaf are listed.
+/// With more targets, leaf weights are stored sparsely.
 const MAX_DENSE_TARGETS: usize = 32;
 
-/// The meaning of the number that a leaf's cell keeps.
+/// The storage of leaf weights, which determines the meaning of a leaf cell's payload.
 #[derive(Clone, Debug)]
 pub(super) enum Leaves {
     /// The weight itself, for the one target that each tree has.
@@ -31,14 +31,14 @@ pub(super) struct LeavesBuilder<'e> {
     leaves: Leaves,
     /// The weights of the current tree.
     current: &'e [Weight],
-    /// The weight that changes no sum.
+    /// The identity element of the aggregate function.
     neutral: f64,
-    /// The start of each row of the dense table, by its bits.
+    /// The start of each row of the dense table, keyed by the row's bits.
     starts: HashMap<Vec<u64>, usize>,
 }
 
 impl<'e> LeavesBuilder<'e> {
-    /// `trees` are those of the ensemble, in the order in which they are added.
+    /// `trees` are the ensemble's trees in summation order.
     pub(super) fn new<X: Scalar>(ensemble: &'e Ensemble, trees: impl Iterator<Item = &'e Tree>) -> Self {
         let leaves = match trees.map(lone_target::<X>).collect() {
             Some(targets) => Leaves::Scalar { targets },
@@ -59,7 +59,7 @@ impl<'e> LeavesBuilder<'e> {
         }
     }
 
-    /// The number to keep for the leaf with these weights; none if `X` cannot hold it.
+    /// The payload for the leaf with these weights; `None` if `X` cannot represent it.
     pub(super) fn keep<X: Scalar>(&mut self, first: u32, count: u32) -> Option<X> {
         let own = &self.current[first as usize..][..count as usize];
         X::exact(match &mut self.leaves {
@@ -93,7 +93,7 @@ impl<'e> LeavesBuilder<'e> {
     }
 }
 
-/// The weights of each leaf; none for one that names weights which the tree does not have.
+/// The weights of each leaf; `None` for a leaf whose range is out of bounds.
 fn leaves_of(tree: &Tree) -> impl Iterator<Item = Option<&[Weight]>> {
     tree.nodes.iter().filter_map(|node| match *node {
         Node::Leaf { first, count } => Some(lower::weights(tree, first, count)),
@@ -101,7 +101,7 @@ fn leaves_of(tree: &Tree) -> impl Iterator<Item = Option<&[Weight]>> {
     })
 }
 
-/// The target of a tree whose every leaf holds exactly one weight, all for the same target, that `X` holds exactly.
+/// The tree's only target, if every leaf has exactly one weight, for that target and exact in `X`.
 fn lone_target<X: Scalar>(tree: &Tree) -> Option<u32> {
     let target = leaves_of(tree).next()??.first()?.target;
     let is_lone = |leaf: Option<&[Weight]>| matches!(leaf, Some([weight]) if weight.target == target && X::exact(weight.value).is_some());
@@ -118,12 +118,12 @@ fn is_dense(ensemble: &Ensemble) -> bool {
 }
 
 impl Leaves {
-    /// How many sums a row has, padding included.
+    /// The number of accumulators per row, including padding.
     pub(super) fn width(&self, targets: usize) -> usize {
         if let Leaves::Dense { chunks, .. } = self { chunks * CHUNK } else { targets }
     }
 
-    /// The layout of a tile's sums: those that are added to together are adjacent.
+    /// The layout of a tile's accumulators: those that are updated together are adjacent.
     pub(super) fn strides(&self, width: usize) -> Strides {
         if let Leaves::Scalar { .. } = self {
             Strides { row: 1, column: TILE }
@@ -182,7 +182,7 @@ impl Leaves {
         }
     }
 
-    /// The most steps that adding one leaf takes.
+    /// The maximum number of steps needed to add one leaf.
     pub(super) fn steps(&self) -> usize {
         match self {
             Leaves::Scalar { .. } => 1,
@@ -202,7 +202,8 @@ impl Leaves {
     }
 }
 
-/// A whole number as an index: the addition moves it to the low bits, which is faster than a saturating cast.
+/// Converts an integer-valued float to an index. The addition moves it to the low bits, which is faster than
+/// a saturating cast.
 #[inline(always)]
 fn position<X: Scalar>(leaf: X) -> usize {
     (leaf.into() + (1_u64 << 52) as f64).to_bits() as u32 as usize

@@ -1,13 +1,13 @@
-//! From every mode of comparison to one: `x <= t`, true sends left, with NaN sent where it belongs.
+//! Lowers every kind of split to one: go left if `x <= t`, with a flag for the direction of NaN.
 //!
-//! The result is the same function of the row, NaN and infinities included. What always decides the same way
-//! disappears; what remains is ordered so that a node comes after all that lead to it.
+//! The lowered tree is equivalent for all inputs, including NaN and infinities. Splits with a constant
+//! outcome are removed, and the remaining nodes are in topological order.
 //!
-//! Leaves that keep the same one weight are one: where two splits lead to the same two leaves, they share them, and a forest that
-//! was grown until its leaves were pure has a third fewer nodes.
+//! Leaves with the same single weight are merged, so splits that lead to the same two leaves share them. This
+//! removes a third of the nodes of a forest that was grown until its leaves were pure.
 //!
-//! Membership in a set becomes a balanced tree of comparisons with the set's edges. It is as deep as the logarithm of
-//! their number, and its many ends share the two nodes that they lead to.
+//! Set membership becomes a balanced binary search over the set's edges. Its depth is logarithmic in their
+//! number, and all its branches share the split's two children.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ pub(super) enum Lean<X> {
     Leaf { first: u32, count: u32 },
 }
 
-/// A tree of one kind of comparison, children before parents.
+/// A tree with only `<=` splits, children before parents.
 #[derive(Debug, PartialEq)]
 pub(super) struct Lowered<X> {
     pub(super) nodes: Vec<Lean<X>>,
@@ -56,7 +56,8 @@ impl<X: Scalar> Lowered<X> {
                     let mut push = || lowered.push(Lean::Leaf { first, count }, 0);
                     match weights {
                         [lone] => *leaves.entry((lone.target, lone.value.to_bits())).or_insert_with(push),
-                        // To compare them could take as long as all leaves have weights together: many may name the same.
+                        // Not deduplicated: many leaves may refer to the same long range, so comparing them
+                        // could take quadratic time.
                         _ => push(),
                     }
                 }
@@ -97,7 +98,7 @@ impl<X: Scalar> Lowered<X> {
         }
     }
 
-    /// `x <= bound`; with no bound, no number is that small.
+    /// Lowers `x <= bound`. Without a bound the comparison is false for every number.
     fn at_most(&mut self, fork: Fork, bound: Option<X>) -> u32 {
         let Fork { feature, yes, no, nan_yes } = fork;
         match bound {
@@ -109,7 +110,7 @@ impl<X: Scalar> Lowered<X> {
         }
     }
 
-    /// `x == t` is `x <= t` and not `x <= the number below t`.
+    /// Lowers `x == t` to `x <= t && !(x <= predecessor(t))`.
     fn equal(&mut self, fork: Fork, threshold: f64) -> u32 {
         let (upper, lower) = (X::floor(threshold), X::floor_below(threshold));
         if upper == lower {
@@ -120,9 +121,10 @@ impl<X: Scalar> Lowered<X> {
         self.at_most(Fork { yes: above, ..fork }, upper)
     }
 
-    /// Whether `x` belongs to the set with these edges.
+    /// Lowers a test for membership in the set with these edges.
     fn member(&mut self, fork: Fork, edges: &[f64]) -> u32 {
-        // Taken for less than every edge, NaN does not belong; taken for greater, it does where the last one begins.
+        // NaN is outside the set if treated as below all edges. Treated as above them, it is inside if the
+        // last interval is unbounded.
         let endless = edges.len() % 2 == 1;
         let number = self.between(Fork { nan_yes: endless && !fork.nan_yes, ..fork }, edges, false);
         if fork.nan_yes && !endless {
@@ -132,8 +134,8 @@ impl<X: Scalar> Lowered<X> {
         number
     }
 
-    /// Finds the place of `x` among edges: `inside` says whether what is less than all of them belongs. NaN is taken for
-    /// less than all if `nan_yes`, else for greater.
+    /// Emits a binary search for `x` among `edges`. `inside` tells whether values below all of them are in
+    /// the set. NaN is treated as below all edges if `nan_yes`, otherwise as above.
     fn between(&mut self, fork: Fork, edges: &[f64], inside: bool) -> u32 {
         let (below, rest) = edges.split_at(edges.len() / 2);
         let Some((edge, above)) = rest.split_first() else {
@@ -150,7 +152,7 @@ impl<X: Scalar> Lowered<X> {
     }
 }
 
-/// A question about to be lowered: where its yes and its no lead, and which of them NaN takes.
+/// A split to be lowered: its feature, its two children, and the one that NaN takes.
 #[derive(Clone, Copy)]
 struct Fork {
     feature: u32,
@@ -165,17 +167,17 @@ impl Fork {
     }
 }
 
-/// The weights that a leaf names, if there are so many.
+/// A leaf's weights; `None` if the range is out of bounds.
 pub(super) fn weights(tree: &Tree, first: u32, count: u32) -> Option<&[Weight]> {
     tree.weights.get(first as usize..first.checked_add(count)? as usize)
 }
 
-/// The edges of a set that a node names.
+/// The validated edges of the set with this index.
 fn edges(tree: &Tree, set: u32) -> Result<&[f64]> {
     let Some(Set { edges }) = tree.sets.get(set as usize) else {
         return Err(Error::invalid(format!("set {set} doesn't exist (the tree has {})", tree.sets.len())));
     };
-    // Also false where either is NaN.
+    // `<` is also false if either edge is NaN.
     if !edges.is_sorted_by(|edge, next| edge < next) || edges.first().is_some_and(|edge| edge.is_nan()) {
         return Err(Error::invalid(format!("the edges of set {set} are not increasing")));
     }

@@ -1,8 +1,8 @@
-//! Tree ensembles, compiled to one flat forest that is descended without branches.
+//! Tree ensembles, compiled to one flat forest with branchless traversal.
 //!
-//! [`Ensemble`] is what a file states; [`Forest`] is what runs. The forest gives each row the same leaves as the
-//! ensemble does, for every number, NaN and infinities included. Weights are added in one order, whatever the batch: a
-//! row's result does not depend on the rows it came with. They are added in `f64`, unless the ensemble says otherwise.
+//! [`Ensemble`] is the decoded form and [`Forest`] the executable one. Both send each row to the same leaves
+//! for all values, including NaN and infinities. Weights are summed in a fixed order, so a row's result does
+//! not depend on the rest of its batch. Sums are in `f64`, except with [`Aggregate::Running`].
 
 mod batch;
 mod binned;
@@ -27,12 +27,12 @@ use compile::Flat;
 use embergrid_base::types::{Error, Result};
 use layout::Slots;
 
-/// Descents that run side by side, hiding each other's latency.
+/// The number of descents that are interleaved to hide latency.
 const LANES: usize = 8;
-/// Rows that pass through one tree before the next, while its nodes are in the nearest cache.
+/// The number of rows that pass through one tree before the next, while its nodes are in the L1 cache.
 pub(crate) const TILE: usize = quickscorer::ROWS;
 
-/// A compiled ensemble over rows of `X`, the width in which values and thresholds are compared.
+/// A compiled ensemble. Features and thresholds are compared as `X`.
 #[derive(Clone, Debug)]
 pub struct Forest<X> {
     trees: Trees<X>,
@@ -43,7 +43,7 @@ pub struct Forest<X> {
     steps: usize,
 }
 
-/// Almost every forest is narrow; wide are those whose trees or rows `u16` can't address.
+/// Nearly all forests use `u16` indices; `u32` is for those whose trees or rows are too large for that.
 #[derive(Clone, Debug)]
 enum Trees<X> {
     Narrow(Flat<X, u16>),
@@ -76,11 +76,12 @@ impl<X: Scalar> Forest<X> {
         Ok(Forest { trees, slots, targets: ensemble.targets, aggregate: ensemble.aggregate, base, steps })
     }
 
-    /// The numbers of each of `rows` rows of `x`, which holds row after row of `columns` columns, into `out`, which
-    /// has [`targets`](Self::targets) places a row.
+    /// Evaluates the row-major `[rows, columns]` matrix `x` into the row-major `[rows, targets]` matrix
+    /// `out`.
     ///
     /// # Panics
-    /// If the lengths of `x` and `out` are not those, or a row has fewer columns than [`features`](Self::features).
+    /// If the length of `x` or `out` does not match its shape, or `columns` is less than
+    /// [`features`](Self::features).
     pub fn sum(&self, x: &[X], rows: usize, columns: usize, out: &mut [X]) {
         assert!(columns >= self.slots.features, "a row has the columns that the trees compare");
         assert_eq!(x.len(), rows * columns, "whole rows");
@@ -89,7 +90,7 @@ impl<X: Scalar> Forest<X> {
         self.run(Batch { rows, x: (x, strides(columns)), out: (out, strides(self.targets)) });
     }
 
-    /// Like [`Forest::sum`] for column-major matrices, whose columns have `lanes` places.
+    /// Like [`Forest::sum`], for column-major matrices with a column stride of `lanes`.
     pub(crate) fn sum_columns(&self, x: &[X], rows: usize, lanes: usize, out: &mut [X]) {
         let strides = Strides { row: 1, column: lanes };
         self.run(Batch { rows, x: (x, strides), out: (out, strides) });
@@ -102,22 +103,23 @@ impl<X: Scalar> Forest<X> {
         }
     }
 
-    /// How many numbers a row's result has.
+    /// The number of outputs per row.
     pub fn targets(&self) -> usize {
         self.targets
     }
 
-    /// How many columns a row must have: one more than the last that a split compares.
+    /// The minimum number of columns: the highest feature index of any split, plus one.
     pub fn features(&self) -> usize {
         self.slots.features
     }
 
-    /// How many steps a row takes through all trees, with one for each weight that it may reach.
+    /// An upper bound on the steps per row: one per level of each tree, plus those for adding its leaf's
+    /// weights.
     pub fn steps(&self) -> usize {
         self.steps
     }
 
-    /// How many nodes there are, leaves included.
+    /// The number of nodes, including leaves.
     pub fn nodes(&self) -> usize {
         match &self.trees {
             Trees::Narrow(flat) => flat.cells.len(),
@@ -125,7 +127,7 @@ impl<X: Scalar> Forest<X> {
         }
     }
 
-    /// How much memory the trees take.
+    /// The size of the compiled trees in bytes.
     pub fn bytes(&self) -> usize {
         match &self.trees {
             Trees::Narrow(flat) => flat.bytes(),

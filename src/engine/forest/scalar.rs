@@ -1,4 +1,4 @@
-//! The two widths of number that trees compare: what a threshold becomes in each, exactly.
+//! The two float types that trees compare in, and exact conversions of thresholds to them.
 
 use std::ops::Add;
 
@@ -11,28 +11,28 @@ pub trait Scalar:
     /// Greater than or equal to every number.
     const GREATEST: Self;
 
-    /// The largest number of this width that is `<= value`; none for NaN.
+    /// The largest value of this type that is `<= value`; `None` for NaN.
     fn floor(value: f64) -> Option<Self>;
 
     /// The next smaller number; none below negative infinity.
     fn below(self) -> Option<Self>;
 
-    /// The nearest number of this width.
+    /// The nearest value of this type.
     fn nearest(value: f64) -> Self;
 
     /// Whether it is NaN.
     fn is_nan(self) -> bool;
 
-    /// The same rows, if they are of `f32`.
+    /// The rows as `f32`, if that is this type.
     fn as_f32<const N: usize>(rows: &[[Self; N]]) -> Option<&[[f32; N]]>;
 
-    /// The largest number of this width that is `< value`; none for NaN and negative infinity.
+    /// The largest value of this type that is `< value`; `None` for NaN and negative infinity.
     fn floor_below(value: f64) -> Option<Self> {
         let floor = Self::floor(value)?;
         if floor.into() == value { floor.below() } else { Some(floor) }
     }
 
-    /// The number itself, if this width holds it without loss and it isn't NaN.
+    /// Converts without loss; `None` if that is impossible or the value is NaN.
     fn exact(value: f64) -> Option<Self> {
         let nearest = Self::nearest(value);
         (nearest.into().to_bits() == value.to_bits() && !nearest.is_nan()).then_some(nearest)

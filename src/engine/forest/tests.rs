@@ -1,4 +1,4 @@
-//! The forest against the plainest reading of the ensemble.
+//! Tests of the compiled forest against a naive evaluation of the ensemble.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -53,7 +53,7 @@ const MODES: [Mode; 6] = [Mode::Leq, Mode::Lt, Mode::Gt, Mode::Gte, Mode::Eq, Mo
 const AGGREGATES: [Aggregate; 5] =
     [Aggregate::Sum, Aggregate::Running, Aggregate::Average, Aggregate::Min, Aggregate::Max];
 
-/// Numbers at which comparisons go wrong, with their neighbours.
+/// Edge cases of comparisons, with their neighbours.
 const EDGES: [f64; 20] = [
     f64::NAN,
     f64::INFINITY,
@@ -81,7 +81,7 @@ fn number() -> impl Strategy<Value = f64> {
     prop_oneof![3 => select(&EDGES[..]).boxed(), 1 => (-4i32..4).prop_map(f64::from)]
 }
 
-/// Sixty-fourths: their sums are exact in every order.
+/// Multiples of 1/64, whose sums are exact in any order.
 fn weight(targets: usize) -> impl Strategy<Value = Weight> {
     (0..targets as u32, -4096i32..4096)
         .prop_map(|(target, parts)| Weight { target, value: f64::from(parts) / 64.0 })
@@ -96,7 +96,7 @@ fn set() -> impl Strategy<Value = Set> {
     })
 }
 
-/// What a split asks.
+/// The test of a split.
 #[derive(Clone, Debug)]
 enum Question {
     Compare(f64, Mode),
@@ -110,7 +110,7 @@ fn question() -> impl Strategy<Value = Question> {
     ]
 }
 
-/// A graph whose nodes lead only to later ones, many of them to the same.
+/// A DAG whose nodes point only to later ones, with many shared children.
 fn tree(targets: usize) -> impl Strategy<Value = Tree> {
     let split = (0..FEATURES as u32, question(), any::<bool>(), any::<(u8, u8)>());
     (vec(split, 0..12), vec(vec(weight(targets), 0..3), 1..5)).prop_map(|(splits, leaves)| {
@@ -138,7 +138,7 @@ fn tree(targets: usize) -> impl Strategy<Value = Tree> {
     })
 }
 
-/// Trees with one weight a leaf, for which leaves need no table.
+/// Trees with one weight per leaf, which need no leaf table.
 fn lone(mut tree: Tree) -> Tree {
     let target = tree.weights.first().map_or(0, |weight| weight.target);
     tree.weights.push(Weight { target, value: 0.25 });
@@ -167,7 +167,7 @@ fn ensemble() -> impl Strategy<Value = Ensemble> {
     )
 }
 
-/// Rows with a column more than the trees know.
+/// Rows with one more column than the trees use.
 fn rows() -> impl Strategy<Value = Vec<f64>> {
     (0usize..80).prop_flat_map(|rows| vec(number(), rows * (FEATURES + 1)))
 }
@@ -238,7 +238,7 @@ fn broken_trees_are_refused() {
     );
 }
 
-/// Fibonacci's graph: about 1.6^length paths through `length` nodes, ending in 1 or 2.
+/// A Fibonacci DAG: about 1.6^length paths through `length` nodes, ending in 1 or 2.
 fn fibonacci(length: u32) -> Tree {
     let mut nodes: Vec<Node> = (0..length).map(|at| split(at % 3, at + 1, at + 2)).collect();
     nodes.extend([Node::Leaf { first: 0, count: 1 }, Node::Leaf { first: 1, count: 1 }]);
@@ -256,7 +256,8 @@ fn shared_children_are_not_copied() {
     assert_eq!(out.map(f64::from), rows.map(|row| reached(&fibonacci(4000), &row)[0].value));
 }
 
-/// Each split has a leaf and what is below it; a row leaves at the step that its first column says.
+/// A degenerate tree in which each split has one leaf child. A row's first column decides the depth at which
+/// it exits.
 fn stairs(depth: u32, leaf_on_true: bool) -> Tree {
     let leaf = |number| Node::Leaf { first: number, count: 1 };
     let step = |at: u32| {
@@ -290,7 +291,7 @@ fn trees_of_few_and_of_many_leaves_go_together() {
 
 #[test]
 fn rows_that_fill_no_tile_are_alone_in_it() {
-    // With several weights a leaf keeps its number; what an inner node keeps is none.
+    // With several weights a leaf's payload is an index; an inner node's threshold is not a valid one.
     let mut tree = stairs(70, true);
     tree.weights = tree.weights.iter().flat_map(|weight| [*weight; 2]).collect();
     for node in &mut tree.nodes {
@@ -331,7 +332,7 @@ fn a_running_sum_is_rounded_at_each_step() {
         weights: vec![Weight { target: 0, value }],
         ..Tree::default()
     };
-    // In 32 bits each of the small ones is lost in the large one, unless they come first.
+    // In `f32` each small weight is absorbed by the large one, unless the small ones come first.
     let small = f64::from(f32::EPSILON) / 2.0;
     let given = |values: &[f64], rows: usize| {
         let trees = values.iter().copied().map(of).collect();
@@ -397,7 +398,7 @@ fn a_column_may_have_more_thresholds_than_a_byte_counts() {
     agrees::<f32>(&Ensemble { trees: (0..6).map(shifted).collect(), ..of_one(Tree::default()) }, &rows);
 }
 
-/// `x == a || x == b || ..`; each test says where NaN goes.
+/// `x == a || x == b || ..`; each test has its own direction for NaN.
 fn chain(tests: &[(f64, bool)]) -> Tree {
     let on_true = tests.len() as u32 + 1;
     let test = |(&(threshold, missing_true), on_false)| Node::Split {

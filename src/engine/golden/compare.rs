@@ -1,13 +1,13 @@
-//! Whether two tensors are equal, as far as floats are.
+//! Comparison of tensors, with a tolerance for floats.
 
 use super::super::{Data, Tensor, tensor::each_data};
 
-/// How far floats may differ: `|given - expected| <= atol + rtol * |expected|`.
+/// The tolerance for floats: `|given - expected| <= atol + rtol * |expected|`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Tolerance {
-    /// In proportion to what is expected.
+    /// The relative tolerance.
     pub rtol: f64,
-    /// In any case.
+    /// The absolute tolerance.
     pub atol: f64,
 }
 
@@ -17,13 +17,14 @@ impl Default for Tolerance {
     }
 }
 
-/// The first difference between two tensors, in words.
+/// A description of the first difference between two tensors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mismatch(pub String);
 
-/// Compares a result with what is expected; the largest difference of floats, or why they are not equal.
+/// Compares a result with the expected tensor. Returns the largest absolute difference of floats, and the
+/// first mismatch.
 ///
-/// NaN equals NaN; types and shapes are equal, and so is everything that is not float.
+/// Types, shapes and non-float elements must be equal. NaN equals NaN.
 pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
     if given.dtype() != expected.dtype() || given.shape != expected.shape {
         let text = |tensor: &Tensor| format!("{} {:?}", tensor.dtype(), tensor.shape);

@@ -1,6 +1,7 @@
-//! Golden samples: inputs and expected outputs beside a model, in ONNX's own test layout.
+//! Golden samples: inputs and expected outputs stored next to a model, in ONNX's test data layout.
 //!
-//! `model.onnx` (or what [`Format::files`](super::Format::files) names), and for each sample a folder `test_data_set_*` with `input_*.pb` and `output_*.pb`.
+//! The layout is `model.onnx` (or another of [`Format::files`](super::Format::files)), and for each sample a
+//! directory `test_data_set_*` with `input_*.pb` and `output_*.pb`.
 
 mod compare;
 mod verify;
@@ -31,11 +32,11 @@ pub use verify::{Case, Report, Verdict, verify, verify_dirs, verify_dirs_with};
 /// One sample: tensors in the order of the model's ports.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// The folder it was read from.
+    /// The name of the directory that it was read from.
     pub name: String,
-    /// What the model is given.
+    /// The model's inputs.
     pub inputs: Vec<Tensor>,
-    /// What it is to give.
+    /// The expected outputs.
     pub outputs: Vec<Tensor>,
 }
 
@@ -51,12 +52,12 @@ pub fn read_file(path: &Path, limit: usize) -> types::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The folders `test_data_set_*` in a folder, in order of their numbers.
+/// The subdirectories `test_data_set_*` of `dir`, in numerical order.
 pub fn sample_dirs(dir: &Path) -> types::Result<Vec<PathBuf>> {
     numbered(dir, "test_data_set_", "")
 }
 
-/// What is named `prefix`, a number and `suffix`, in order of the number.
+/// The entries of `dir` named `{prefix}{number}{suffix}`, in numerical order.
 fn numbered(dir: &Path, prefix: &str, suffix: &str) -> types::Result<Vec<PathBuf>> {
     let fail = |error: std::io::Error| types::Error::invalid(format!("{}: {error}", dir.display()));
     let mut found = Vec::new();
@@ -73,7 +74,7 @@ fn numbered(dir: &Path, prefix: &str, suffix: &str) -> types::Result<Vec<PathBuf
 }
 
 impl Sample {
-    /// Reads the sample in a folder, for a model with these ports.
+    /// Reads a sample for `model` from a directory.
     pub fn read(dir: &Path, model: &Model, limits: &Limits) -> types::Result<Sample> {
         let files = |prefix| -> types::Result<Vec<(String, Vec<u8>)>> {
             let read = |path: PathBuf| {
@@ -99,7 +100,7 @@ impl Sample {
         let read = |files: &[(String, Vec<u8>)], ports: &[Port], what: &str| {
             let mut tensors = Vec::with_capacity(ports.len());
             for (file, bytes) in files {
-                // One too many is told below.
+                // Surplus tensors are reported below.
                 let labels = ports.get(tensors.len()).and_then(|port| port.labels.as_ref());
                 tensors.extend(values(bytes, labels, limits, file)?);
             }
@@ -119,13 +120,14 @@ impl Sample {
     }
 }
 
-/// The number by which a `SequenceProto` says that it holds maps.
+/// The `SequenceProto.elem_type` of a sequence of maps.
 const MAPS: i32 = 4;
 
-/// A tensor, those of a sequence, or the maps of a ZipMap as the matrix that they were made of.
+/// Decodes a file that holds a tensor, a sequence of tensors, or ZipMap output, which is converted back to a
+/// matrix.
 fn values(bytes: &[u8], labels: Option<&Labels>, limits: &Limits, file: &str) -> Result<Vec<Tensor>, Error> {
     match scan_sequence(bytes, limits) {
-        // What holds a tensor has none of the fields by which a sequence is known.
+        // A `TensorProto` has none of the fields that identify a sequence.
         Ok(()) => {
             let sequence = SequenceProto::decode(bytes).unwrap_or_default();
             if let Some(labels) = labels
@@ -138,7 +140,7 @@ fn values(bytes: &[u8], labels: Option<&Labels>, limits: &Limits, file: &str) ->
             }
         }
         Err(error @ Error::Limit { .. }) if labels.is_some() => return Err(error),
-        // It is no sequence, then.
+        // Not a sequence; try a tensor.
         Err(_) => {}
     }
     scan_tensor(bytes, limits).map_err(|error| match error {
@@ -173,7 +175,7 @@ fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Re
     Ok(Tensor::f32([maps.len(), labels.len()], data))
 }
 
-/// Where each label stands among a map's keys: first, if it does more than once.
+/// The index of each label's first occurrence in `keys`.
 fn places<K: Eq + Hash>(
     keys: impl IntoIterator<Item = K>,
     labels: impl IntoIterator<Item = K>,
@@ -185,7 +187,7 @@ fn places<K: Eq + Hash>(
     labels.into_iter().map(|label| places.get(&label).copied()).collect()
 }
 
-/// A map's values: of one tensor each, or all in one.
+/// A map's values, stored as one tensor each or all in one tensor.
 fn probabilities(map: &MapProto, place: &str, limits: &Limits) -> Result<Vec<f32>, Error> {
     let tensors = map.values.as_ref().map_or(&[][..], |values| &values.tensor_values);
     let mut all = Vec::with_capacity(tensors.len());

@@ -10,7 +10,7 @@ use super::{
 };
 use embergrid_base::types;
 
-/// How a model did.
+/// The outcome of verifying a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -27,17 +27,17 @@ pub enum Verdict {
 /// One model with its samples.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Case {
-    /// Path of its folder.
+    /// The path of its directory.
     pub name: String,
     /// The backend that ran it; `None` if it was not loaded.
     pub backend: Option<String>,
-    /// How it did.
+    /// The outcome.
     pub verdict: Verdict,
     /// The largest difference between floats, in any sample.
     pub max_abs_err: f64,
     /// Operators that the engine does not have, as `domain:Op`.
     pub unsupported: Vec<String>,
-    /// Why it is not ok; empty if it is.
+    /// The reason for the failure; empty if the verdict is ok.
     pub message: String,
 }
 
@@ -54,18 +54,18 @@ impl Case {
     }
 }
 
-/// All cases and how many there are of each verdict.
+/// All cases, and the count of each verdict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Report {
-    /// One entry a model.
+    /// One entry per model.
     pub cases: Vec<Case>,
-    /// How many are ok.
+    /// The number of cases that passed.
     pub ok: usize,
-    /// How many differ.
+    /// The number of cases with a mismatch.
     pub mismatch: usize,
-    /// How many are not supported.
+    /// The number of unsupported models.
     pub unsupported: usize,
-    /// How many failed.
+    /// The number of cases that ended with an error.
     pub error: usize,
 }
 
@@ -86,10 +86,10 @@ impl Report {
     }
 }
 
-/// How deep folders are searched.
+/// The maximum depth of the directory search.
 const DEPTH: usize = 16;
 
-/// Verifies every model in the folders, if the backend's device is there.
+/// Verifies every model in the directories. Fails if the backend's device is unavailable.
 pub fn verify_dirs(dirs: &[PathBuf], tolerance: Tolerance, options: &Options) -> types::Result<Report> {
     // Without it every model would fail for the same reason.
     options.backend.unwrap_or_default().ready()?;
@@ -128,7 +128,7 @@ pub fn verify_dirs_with(
     Ok(report)
 }
 
-/// Finds folders with a model in them, and the file of that model.
+/// Finds the directories that contain a model, each with the model's file name.
 fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) -> types::Result<()> {
     let fail = |error: std::io::Error| types::Error::invalid(format!("{}: {error}", dir.display()));
     let mut inner = Vec::new();

@@ -1,26 +1,27 @@
-//! Graphs inside of nodes: what a branch, or a round of a loop, computes.
+//! Subgraphs: the branches of `If` and the bodies of loops.
 
 use super::{Attribute, Graph, Node, Type};
 
-/// A graph inside of a node. It has values of its own; those that it reads from the graph around it are inputs of the
-/// node, after its own, and the body's last inputs.
+/// A subgraph with its own values. Values that it captures from the enclosing graph are appended to the
+/// inputs of both the node and the subgraph.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Body {
     pub(crate) graph: Graph,
-    /// How many inputs the node has of its own.
+    /// The number of the node's inputs, excluding captures.
     pub(crate) own: usize,
-    /// For each input that is captured, the input of the node that it is.
+    /// For each captured input, its index among the node's inputs.
     pub(crate) captures: Vec<usize>,
 }
 
 impl Body {
-    /// How many inputs the node's operator gives it: all but those that are captured.
+    /// The number of formal inputs, which the operator supplies: all except the captures.
     pub(crate) fn formals(&self) -> usize {
         self.graph.inputs.len() - self.captures.len()
     }
 }
 
-/// Hands the types and constants of what bodies read to them: `formals` are the types of what the operator gives.
+/// Sets the input types of a node's subgraphs. Formal inputs take `formals`; captures take the outer value's
+/// type and constant.
 pub(super) fn bind(graph: &Graph, node: &mut Node, formals: &[Type]) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
@@ -39,7 +40,7 @@ pub(super) fn bind(graph: &Graph, node: &mut Node, formals: &[Type]) {
     }
 }
 
-/// Hands constants that bodies capture to them.
+/// Propagates captured constants into a node's subgraphs.
 pub(super) fn bind_constants(graph: &Graph, node: &mut Node) {
     let Node { inputs, attributes, .. } = node;
     for body in attributes.values_mut().filter_map(Attribute::body_mut) {
@@ -51,7 +52,7 @@ pub(super) fn bind_constants(graph: &Graph, node: &mut Node) {
     }
 }
 
-/// Forgets captures that nobody reads, or that are the same in every run: those the body holds itself.
+/// Removes captures that are unused or constant. The subgraph holds its own reference to a constant.
 pub(super) fn prune(node: &mut Node) {
     let Some(own) = node.bodies().next().map(|body| body.own) else { return };
     let captured = node.inputs.split_off(own.min(node.inputs.len()));

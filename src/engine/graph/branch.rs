@@ -1,5 +1,5 @@
-//! An `If` whose condition is the same in every run is replaced by the branch that it takes, before the types of what it
-//! gives are inferred: what the other branch holds need not be supported.
+//! Inlines the taken branch of an `If` with a constant condition. This happens before its output types are
+//! inferred, so the other branch may contain unsupported operators.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -12,12 +12,12 @@ use super::{
     compute::compute,
 };
 
-/// What is known of the values of one graph, while its nodes are gone through in order.
+/// Lazy constant evaluation for one graph, while its nodes are visited in order.
 pub(super) struct Fixed<'o> {
     options: &'o Options,
-    /// Values that depend on constants alone, and which node gives each.
+    /// The values that depend only on constants, each with the index of its producer.
     givers: HashMap<ValueId, usize>,
-    /// Those of them that were asked for; none where computing them failed.
+    /// The values computed so far; `None` if computing one failed.
     known: HashMap<ValueId, Option<Arc<Tensor>>>,
 }
 
@@ -26,7 +26,7 @@ impl<'o> Fixed<'o> {
         Fixed { options, givers: HashMap::new(), known: HashMap::new() }
     }
 
-    /// Notes the last of the graph's nodes.
+    /// Records the graph's last node.
     pub(super) fn note(&mut self, graph: &Graph) {
         let Some(node) = graph.nodes.last() else { return };
         let fixed = |input: &ValueId| graph.constant(*input).is_some() || self.givers.contains_key(input);
@@ -36,7 +36,7 @@ impl<'o> Fixed<'o> {
         }
     }
 
-    /// The branch that a node always takes; none if it is no `If`, or its condition is not the same in every run.
+    /// The branch that a node always takes; `None` unless it is an `If` with a constant condition.
     pub(super) fn branch<'n>(&mut self, graph: &Graph, node: &'n Node) -> Option<&'n Body> {
         if node.op.parts() != ("ai.onnx", "If") {
             return None;
@@ -58,7 +58,7 @@ impl<'o> Fixed<'o> {
         }
     }
 
-    /// A value that depends on constants alone.
+    /// Computes a value, if it depends only on constants.
     pub(super) fn value(&mut self, graph: &Graph, id: ValueId) -> Option<Arc<Tensor>> {
         if let Some(tensor) = graph.constant(id) {
             return Some(Arc::clone(tensor));
@@ -93,7 +93,7 @@ impl<'o> Fixed<'o> {
         };
         let inputs: Vec<_> = node.inputs.iter().map(|input| input.and_then(value)).collect();
         let complete = node.inputs.iter().zip(&inputs).all(|(id, input)| id.is_some() == input.is_some());
-        // Whatever is wrong with it is said where constants are folded.
+        // Errors are reported later, by constant folding.
         let tensors = match complete {
             true => compute(graph, node, &inputs, self.options).ok().flatten().unwrap_or_default(),
             false => Vec::new(),
@@ -108,7 +108,7 @@ impl<'o> Fixed<'o> {
     }
 }
 
-/// The nodes of a branch, made part of the graph in place of the node that always takes it.
+/// Moves a branch's values into the graph, and returns the nodes that replace the `If`.
 pub(super) fn inline(graph: &mut Graph, node: &Node, body: &Body) -> Vec<Node> {
     let mut values: Vec<Option<ValueId>> = vec![None; body.graph.values.len()];
     for ((inner, _), at) in body.graph.inputs.iter().zip(&body.captures) {

@@ -1,4 +1,4 @@
-//! Computes a node at load, from constants.
+//! Evaluates a node with constant inputs at load time.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -14,7 +14,7 @@ use super::{
     Graph, Node,
 };
 
-/// What a node gives for these inputs; none if there is no memory or time for it.
+/// Computes a node's outputs; `None` if that would exceed the budget.
 pub(super) fn compute(
     graph: &Graph,
     node: &Node,

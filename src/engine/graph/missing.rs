@@ -1,13 +1,13 @@
-//! How each input takes a missing value, told by the first operators that look at it.
+//! Infers how each input represents a missing value, from the first operators that read it.
 
 use std::collections::BTreeSet;
 
 use super::{Attribute, Graph, Node, ValueId};
 use crate::{DType, operators::TREES};
 
-/// What exporters write for pandas' missing values, the likeliest first.
+/// The strings that exporters write for pandas' missing values, most likely first.
 const WORDS: [&str; 6] = ["", "nan", "NaN", "None", "<NA>", "missing"];
-/// Operators that hand a missing value on as it is.
+/// Operators that pass a missing value through unchanged.
 const TRANSPARENT: [&str; 12] = [
     "ArrayFeatureExtractor",
     "Cast",
@@ -22,20 +22,20 @@ const TRANSPARENT: [&str; 12] = [
     "Squeeze",
     "Unsqueeze",
 ];
-/// Inputs beyond so many are not traced, which bounds the work.
+/// Further inputs are not traced, which bounds the work.
 const MAX_INPUTS: usize = 256;
 
-/// The value that an input takes for a missing one.
+/// The representation of a missing value in an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// NaN: an imputer replaces it, or trees have learnt where it goes.
+    /// NaN: an imputer replaces it, or trees have a default direction for it.
     Nan,
     /// This text.
     Text(&'static str),
 }
 
 impl Graph {
-    /// By input: the value for a missing one, if the graph shows that there is one. The nodes must be sorted.
+    /// For each input, its missing value, if the graph reveals one. The nodes must be sorted.
     pub(crate) fn missing_values(&self) -> Vec<Option<Missing>> {
         let words: Vec<_> = self.nodes.iter().map(word).collect();
         let takes_nan: Vec<_> = self.nodes.iter().map(takes_nan).collect();
@@ -70,7 +70,7 @@ impl Graph {
     }
 }
 
-/// The word for a missing text among the keys or categories of a node. Of free text it is the empty one.
+/// The string for a missing value among a node's keys or categories. For free text it is the empty string.
 fn word(node: &Node) -> Option<&'static str> {
     match ["keys_strings", "cats_strings"].into_iter().find_map(|name| node.attributes.get(name)) {
         Some(Attribute::Texts(texts)) => WORDS.into_iter().find(|word| texts.iter().any(|text| text == word)),

@@ -32,14 +32,14 @@ impl ValueId {
     }
 }
 
-/// What is known of a value's type before it is computed.
+/// The static type of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     /// Not inferred yet.
     Unknown,
-    /// A tensor of a type that the engine has.
+    /// A tensor of a supported element type.
     Tensor(DType),
-    /// Anything else, in words.
+    /// An unsupported type, described for error messages.
     Foreign(String),
 }
 
@@ -47,7 +47,7 @@ pub(super) enum Type {
 pub(super) struct Value {
     pub(super) name: String,
     pub(super) kind: Type,
-    /// The tensor itself, where it is the same in every run.
+    /// The tensor, if the value is a constant.
     pub(super) constant: Option<Arc<Tensor>>,
 }
 
@@ -64,7 +64,7 @@ pub(super) enum Attribute {
     Graph(Box<Body>),
     Ensemble(Arc<Ensemble>),
     Link(Link),
-    /// A kind the engine does not read, in words.
+    /// An unsupported kind of attribute, described for error messages.
     Foreign(String),
 }
 
@@ -86,7 +86,7 @@ pub(super) struct OpName {
 }
 
 impl OpName {
-    /// Domain and name as a pattern can match them.
+    /// The domain and name, for pattern matching.
     pub(super) fn parts(&self) -> (&str, &str) {
         (&self.domain, &self.name)
     }
@@ -95,7 +95,7 @@ impl OpName {
 impl fmt::Display for OpName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.domain.trim() {
-            // An operator of the engine's own.
+            // An internal operator.
             "" => f.write_str(&self.name),
             domain => write!(f, "{domain}:{}", self.name),
         }
@@ -114,7 +114,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// One that gives what it takes.
+    /// An `Identity` node.
     pub(super) fn identity(input: ValueId, output: ValueId, name: String) -> Node {
         Node {
             name,
@@ -126,7 +126,7 @@ impl Node {
         }
     }
 
-    /// The graphs inside of it.
+    /// The node's subgraphs.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &Body> {
         self.attributes.values().filter_map(|attribute| match attribute {
             Attribute::Graph(body) => Some(&**body),
@@ -138,7 +138,7 @@ impl Node {
         self.attributes.values_mut().filter_map(Attribute::body_mut)
     }
 
-    /// How messages name it.
+    /// The node's label in error messages.
     pub(super) fn place(&self) -> String {
         format!("`{}` ({})", self.name, self.op)
     }
@@ -148,7 +148,7 @@ impl Node {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Output {
     pub(super) value: ValueId,
-    /// As the file declares it. Its type is what the value turns out to have.
+    /// The name and shape are those that the file declares. The element type is inferred from the value.
     pub(super) name: String,
     pub(super) shape: Vec<Dim>,
     pub(super) labels: Option<Labels>,
@@ -157,7 +157,7 @@ pub(super) struct Output {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Graph {
     pub(super) values: Vec<Value>,
-    /// In an order in which each node comes after those it reads from.
+    /// In topological order.
     pub(super) nodes: Vec<Node>,
     pub(super) inputs: Vec<(ValueId, Port)>,
     pub(super) outputs: Vec<Output>,
@@ -172,27 +172,27 @@ impl Graph {
         self.values[id.index()].constant.as_ref()
     }
 
-    /// Adds a value that something gives.
+    /// Adds a non-constant value.
     pub(super) fn add_value(&mut self, name: String, kind: Type) -> ValueId {
         self.values.push(Value { name, kind, constant: None });
         ValueId(self.values.len() as u32 - 1)
     }
 
-    /// Adds a value that is the same in every run.
+    /// Adds a constant.
     pub(super) fn add_constant(&mut self, name: String, tensor: Tensor) -> ValueId {
         let id = self.add_value(name, Type::Unknown);
         self.set_constant(id, Arc::new(tensor));
         id
     }
 
-    /// Makes a value the same in every run.
+    /// Turns a value into a constant.
     pub(super) fn set_constant(&mut self, id: ValueId, tensor: Arc<Tensor>) {
         let value = &mut self.values[id.index()];
         value.kind = Type::Tensor(tensor.dtype());
         value.constant = Some(tensor);
     }
 
-    /// How often each value is read, by nodes and as an output.
+    /// The use count of each value, counting node inputs and graph outputs.
     pub(super) fn uses(&self) -> Vec<usize> {
         let mut uses = vec![0; self.values.len()];
         for input in self.nodes.iter().flat_map(|node| &node.inputs).flatten() {
@@ -204,7 +204,7 @@ impl Graph {
         uses
     }
 
-    /// For each value, the node that gives it.
+    /// For each value, the index of the node that produces it.
     pub(super) fn givers(&self) -> Vec<Option<usize>> {
         let mut givers = vec![None; self.values.len()];
         for (index, node) in self.nodes.iter().enumerate() {
@@ -215,7 +215,7 @@ impl Graph {
         givers
     }
 
-    /// The operators, each before those of the graphs inside of it.
+    /// All operators, including those of subgraphs, in pre-order.
     pub(super) fn operators(&self) -> Vec<&OpName> {
         let mut operators = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {
@@ -225,12 +225,12 @@ impl Graph {
         operators
     }
 
-    /// Elements of all constants together, those of graphs inside of nodes included.
+    /// The total number of elements of all constants, including those of subgraphs.
     pub(super) fn parameters(&self) -> u64 {
         self.sum_constants(|tensor| tensor.data.len(), &mut BTreeSet::new()) as u64
     }
 
-    /// Bytes of the same.
+    /// The total size of all constants in bytes, including those of subgraphs.
     pub(super) fn bytes(&self) -> usize {
         self.sum_constants(|tensor| tensor.view().bytes(), &mut BTreeSet::new())
     }

@@ -1,7 +1,8 @@
-//! Sequences, resolved while types are inferred: at run time there are tensors alone.
+//! Eliminates sequences during type inference, so that only tensors exist at run time.
 //!
-//! Of a sequence is known what it holds, so that reading an element reads the tensor that was put there. Where a loop puts
-//! one more tensor into it in each round, it holds what the loop collects. All others are refused.
+//! The contents of each sequence are tracked statically, and reading an element becomes a read of the
+//! inserted tensor. A sequence to which a Loop appends one tensor per iteration becomes a scan output. Other
+//! sequences are unsupported.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -17,7 +18,7 @@ use super::{
     branch::Fixed,
 };
 
-/// What a sequence holds.
+/// The contents of a sequence.
 #[derive(Clone)]
 enum Sequence {
     /// These tensors.
@@ -29,16 +30,17 @@ enum Sequence {
 /// The sequences of one graph.
 pub(super) struct Sequences {
     known: HashMap<ValueId, Sequence>,
-    /// How many tensors they may still hold; one that several hold counts for each.
+    /// The number of further tensors that they may hold. A tensor counts once for each sequence that holds
+    /// it.
     budget: usize,
 }
 
-/// The nodes that take the place of one.
+/// The nodes that replace a node; `None` if it stays.
 type Replaced = Result<Option<Vec<Node>>, Refusal>;
 
-/// The version of the operators that are put in place of those of sequences.
+/// The opset version of the replacement nodes.
 const VERSION: i64 = 13;
-/// Inputs of a loop before the values that it carries.
+/// The number of Loop inputs before the loop-carried values: `M` and `cond`.
 const FIRST: usize = 2;
 
 impl Sequences {
@@ -46,7 +48,7 @@ impl Sequences {
         Sequences { known: HashMap::new(), budget }
     }
 
-    /// What computes the same as a node without any sequence; none if the node has to do with none.
+    /// Returns equivalent nodes that use no sequence; `None` if the node stays.
     pub(super) fn resolve(&mut self, graph: &mut Graph, node: &mut Node, fixed: &mut Fixed<'_>) -> Replaced {
         let ("ai.onnx", name) = node.op.parts() else { return Ok(None) };
         match name {
@@ -66,7 +68,7 @@ impl Sequences {
                 match self.known.get(&input).cloned() {
                     Some(sequence) => self.read(graph, node, sequence, fixed),
                     None if name == "Identity" => Ok(None),
-                    // Because of an operator refused before.
+                    // An earlier operator was unsupported, and is already reported.
                     None if graph.value(input).kind == Type::Unknown => Ok(Some(Vec::new())),
                     None => Err(Refusal::unsupported(format!(
                         "what `{}` holds is not known before the run",
@@ -125,7 +127,7 @@ impl Sequences {
         }
     }
 
-    /// Reads what a loop has collected.
+    /// Resolves an operator on a sequence that a Loop has built.
     fn read_slices(&mut self, graph: &mut Graph, node: &Node, tensor: ValueId) -> Replaced {
         let nodes = match node.op.name.as_str() {
             "SequenceAt" => {
@@ -147,7 +149,7 @@ impl Sequences {
         Ok(Some(nodes))
     }
 
-    /// Lets the node's output be a sequence of these tensors.
+    /// Records the node's output as a sequence of these tensors.
     fn hold(&mut self, graph: &mut Graph, node: &Node, tensors: Vec<ValueId>) -> Replaced {
         self.count(tensors.len())?;
         self.know(graph, node, Sequence::Tensors(tensors.into()));
@@ -161,7 +163,7 @@ impl Sequences {
         }
     }
 
-    /// Few nodes can name many tensors again and again.
+    /// Charges for `tensors` more elements. A few nodes could otherwise repeat many tensors without bound.
     fn count(&mut self, tensors: usize) -> Result<(), Refusal> {
         match self.budget.checked_sub(tensors) {
             Some(left) => self.budget = left,
@@ -208,16 +210,17 @@ impl Sequences {
         Ok(nodes)
     }
 
-    /// Where a loop is given an empty sequence, and each round puts one tensor at its end, it collects these instead.
+    /// Turns each loop-carried sequence that starts empty and grows by one tensor per iteration into a scan
+    /// output.
     fn collect(&mut self, graph: &mut Graph, node: &mut Node) -> Result<(), Refusal> {
         let Node { name, inputs, outputs, attributes, .. } = node;
         let Some(Attribute::Graph(body)) = attributes.get_mut("body") else { return Ok(()) };
         if body.graph.outputs.len() < body.own.saturating_sub(FIRST) + 1 || body.formals() < body.own {
             return Ok(());
         }
-        // All of the body is looked through for each value that it carries.
+        // The whole body is searched once per loop-carried value.
         budget::work(body.own.saturating_mul(body.graph.values.len())).map_err(Refusal::invalid)?;
-        // The loop may leave out the last of what it gives.
+        // The node may omit trailing outputs.
         outputs.resize(outputs.len().max(body.graph.outputs.len() - 1), None);
         let mut at = FIRST;
         while at < body.own {
@@ -238,7 +241,7 @@ impl Sequences {
         Ok(())
     }
 
-    /// Lets the graph give the tensors of a sequence instead of it.
+    /// Replaces each graph output that is a sequence by its tensors.
     pub(super) fn spread(&self, graph: &mut Graph) -> Result<(), Error> {
         for output in std::mem::take(&mut graph.outputs) {
             match self.known.get(&output.value) {
@@ -259,7 +262,7 @@ impl Sequences {
     }
 }
 
-/// A node that gives what another did.
+/// A replacement for `node`, with the same outputs.
 fn made(node: &Node, op: &str, inputs: Vec<ValueId>, attributes: BTreeMap<String, Attribute>) -> Node {
     Node {
         name: node.name.clone(),
@@ -271,7 +274,7 @@ fn made(node: &Node, op: &str, inputs: Vec<ValueId>, attributes: BTreeMap<String
     }
 }
 
-/// A position that is the same in every run; none where none is given.
+/// The constant `position` input; `None` if it is absent.
 fn position(graph: &Graph, node: &Node, input: usize, fixed: &mut Fixed<'_>) -> Result<Option<i64>, Refusal> {
     let Some(id) = node.inputs.get(input).copied().flatten() else { return Ok(None) };
     match fixed.value(graph, id).as_deref().map(|tensor| &tensor.data) {
@@ -281,7 +284,7 @@ fn position(graph: &Graph, node: &Node, input: usize, fixed: &mut Fixed<'_>) -> 
     }
 }
 
-/// The place before `end` that a position says, which may count from the last of `count` tensors.
+/// Resolves a position, which counts back from `count` if negative, to an index below `end`.
 fn placed(at: Option<i64>, count: usize, default: usize, end: usize) -> Result<usize, Refusal> {
     let at = at.unwrap_or(default as i64);
     let from_first = if at < 0 { at.saturating_add(count as i64) } else { at };
@@ -289,8 +292,8 @@ fn placed(at: Option<i64>, count: usize, default: usize, end: usize) -> Result<u
     found.ok_or_else(|| Refusal::invalid(format!("its sequence has no position {at}")))
 }
 
-/// Whether a round does nothing with what it carries as input `at` but put a tensor at its end. If so, it gives that tensor to
-/// be collected, and no longer carries the sequence.
+/// If the body only appends one tensor to its loop-carried input `at`, replaces that sequence by a scan
+/// output of the tensor and returns true.
 fn appends(body: &mut Body, at: usize) -> bool {
     let (carried, given) = (body.graph.inputs[at].0, body.graph.outputs[at - 1].value);
     let uses = body.graph.uses();
@@ -333,7 +336,7 @@ mod tests {
         node
     }
 
-    /// A model from `x` to `y` that may read some numbers by their digits.
+    /// A model from `x` to `y`, with a few integer constants that are named by their values.
     fn load(nodes: Vec<NodeProto>, limits: Limits) -> Result<Model, Error> {
         let mut graph = graph(nodes);
         let ints = |(name, values): (&str, &[i64])| TensorProto {
@@ -377,7 +380,7 @@ mod tests {
         let stacked = with(node("ConcatFromSequence", &["s"], "y"), "axis", 1);
         let stacked = run(on_pair(with(stacked, "new_axis", 1)));
         assert_eq!(stacked, [Tensor::f32([3, 2], vec![-1.0, 1.0, -2.0, 2.0, -3.0, 3.0])]);
-        // Put before the last, not behind it.
+        // Inserts before the last element, not after it.
         let mut between = on_pair(node("SequenceInsert", &["s", "negative", "-1"], "t"));
         between.push(node("SequenceAt", &["t", "-1"], "y"));
         assert_eq!(run(between), [Tensor::f32([3], vec![1.0, 2.0, 3.0])]);
@@ -395,7 +398,7 @@ mod tests {
         assert_eq!(run(nodes)[1], Tensor::f32([3], vec![1.0, 2.0, 3.0]));
     }
 
-    /// Three rounds that put `x` times the number of the round into a sequence.
+    /// A loop of three iterations, each of which appends `x` times the iteration number to a sequence.
     fn rounds(last: NodeProto) -> Vec<NodeProto> {
         let nodes = vec![
             node("CastLike", &["i", "x"], "number"),

@@ -1,4 +1,4 @@
-//! Puts the nodes in an order in which each comes after those it reads from, or says why there is none.
+//! Topological sort of a graph's nodes.
 
 use super::{
     super::{Error, Limits},

@@ -1,4 +1,4 @@
-//! Infers the type of every value, and in doing so finds every operator that is not supported.
+//! Type inference, which also finds all unsupported operators.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ use super::{
     sequence::Sequences,
 };
 
-/// Infers all types, or names every operator that is not supported.
+/// Infers all types, or fails with the list of all unsupported operators.
 pub(crate) fn infer(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     let mut inference = Inference { options, refused: BTreeMap::new() };
     inference.graph(graph)?.spread(graph)?;
@@ -35,7 +35,7 @@ struct Inference<'o> {
 }
 
 impl Inference<'_> {
-    /// Infers the types of one graph; of those inside of its nodes, before what the nodes give.
+    /// Infers the types of one graph. A node's subgraphs are inferred before its outputs.
     fn graph(&mut self, graph: &mut Graph) -> Result<Sequences, Error> {
         let mut fixed = Fixed::new(self.options);
         let mut sequences = Sequences::new(self.options.limits.nodes);
@@ -51,7 +51,7 @@ impl Inference<'_> {
                 (node.op.parts(), node.outputs.first().copied().flatten())
                 && let Ok(tensor) = held(&Spec::new(graph, &node, self.options))
             {
-                // What reads it may ask for it from here on.
+                // Later nodes may need its value during inference.
                 graph.set_constant(output, tensor);
                 continue;
             }
@@ -78,7 +78,7 @@ impl Inference<'_> {
         Ok(sequences)
     }
 
-    /// The types that a node gives; unknown ones if it is refused.
+    /// A node's output types; unknown if the node is unsupported.
     fn node(&mut self, graph: &Graph, node: &mut Node) -> Result<Vec<Type>, Error> {
         if node.bodies().next().is_some() {
             match formals(&Spec::new(graph, node, self.options)) {
@@ -106,8 +106,8 @@ impl Inference<'_> {
     }
 }
 
-/// The types that a node gives. They are unknown where an input's are, or what a graph inside of it gives, because of an
-/// operator refused before.
+/// A node's output types. They are unknown if an earlier unsupported operator left an input or a subgraph
+/// output unknown.
 fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Refusal> {
     let spec = Spec::new(graph, node, options);
     check_known(&spec)?;
@@ -126,7 +126,7 @@ fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Ref
     Ok(types.into_iter().map(Type::Tensor).collect())
 }
 
-/// Inputs that nobody reads and outputs that nobody computes have passed no operator.
+/// Checks the types of the graph's inputs and outputs, since some may not be connected to any operator.
 fn ports(graph: &Graph) -> Result<(), Error> {
     let inputs = graph.inputs.iter().map(|(value, port)| ("input", &port.name, value));
     let outputs = graph.outputs.iter().map(|output| ("output", &output.name, &output.value));

@@ -1,7 +1,8 @@
-//! What the codes of categories stood for in the data frame that a model was trained on. LightGBM's Python package appends it as the
-//! last line: `pandas_categorical`, a list for each column of categories, in the order of the columns.
+//! The pandas categories that a model's category codes stand for. LightGBM's Python package appends them as
+//! the last line, `pandas_categorical`: one list per categorical column, in column order.
 //!
-//! A line with `null` for each other column says whose the lists are. LightGBM never writes one; our Python package does.
+//! The line may also have `null` for every other column, which makes the assignment explicit. LightGBM never
+//! writes that form; our Python package does.
 
 use serde_json::Value;
 
@@ -10,7 +11,8 @@ use embergrid_base::types::{Categories, CategoryValues};
 
 const KEY: &[u8] = b"pandas_categorical:";
 
-/// The categories of each column, if it has any. `infos` says which columns are of categories.
+/// The categories of each column, if it has any. `infos` is the `feature_infos` entry, which marks
+/// categorical columns.
 pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categories>>, Error> {
     let infos: Vec<&str> = infos.value.split(' ').collect();
     let mut lines = bytes.rsplit(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -43,7 +45,7 @@ fn categories(values: Vec<Value>) -> Result<Categories, String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let integer = |value: &Value| match value {
         Value::Bool(value) => Some(i64::from(*value)),
-        // What pandas reads with gaps are floats, and whole.
+        // pandas stores an integer column with missing values as floats.
         value => value
             .as_i64()
             .or_else(|| value.as_f64().filter(|value| value.fract() == 0.0).map(|value| value as i64)),
@@ -64,7 +66,7 @@ mod tests {
         *,
     };
 
-    /// The categories of a file with these infos and this last line.
+    /// The categories of a file with these `feature_infos` and this last line.
     fn known(infos: &str, last: &str) -> Result<Vec<Option<CategoryValues>>, Error> {
         let file = format!("tree\nfeature_infos={infos}\nend of trees\n\n{last}\n\n");
         let limits = Limits::default();
@@ -82,9 +84,9 @@ mod tests {
         let lists = "pandas_categorical:[[\"a\", \"b\"], [1.0, 7, true]]";
         let integers = Some(CategoryValues::Integers(vec![1, 7, 1]));
         assert_eq!(known("-1:0:1 [0:9] 1:0", lists).unwrap(), [texts(&["a", "b"]), None, integers.clone()]);
-        // Of a constant column nothing says what it holds, but the number of lists.
+        // Only the number of lists reveals that a constant column is categorical.
         assert_eq!(known("-1:0:1 [0:9] none", lists).unwrap(), [texts(&["a", "b"]), None, integers]);
-        // Ordered categories are numbers to LightGBM, and a column of codes may have no list.
+        // LightGBM treats ordered categories as numbers, and a categorical column may have no list.
         let one = "pandas_categorical:[[\"a\", \"b\"]]";
         assert_eq!(known("0:1:2 none [0:1]", one).unwrap(), [None, None, texts(&["a", "b"])]);
         assert!(known("[0:1] [0:1]", one).is_err());
@@ -108,7 +110,7 @@ mod tests {
         };
         let (five, quoted) = ("[1, 2, 3, 4, 5]", r#"["1", "2", "3", "4", "5"]"#);
         assert_eq!(place("-1:0:1:2 [0:1]", "[1, 2, 3]"), Some(0));
-        // Either place gives the same codes.
+        // Either column gives the same codes.
         assert_eq!(place("-1:0:1 [0:1]", "[false, true]"), Some(0));
         // The last category was rare.
         assert_eq!(place("-1:0:1:2:3 [0:1]", five), Some(0));

@@ -1,12 +1,12 @@
-//! Models that LightGBM has saved as text.
+//! LightGBM models in the text format.
 //!
-//! A model gives what `Booster.predict` gives for all trees of the file, computed in 64 bits. What is nearer to zero than
-//! 1e-35 is zero; NaN is zero, or missing, or both are, as each split says. Features of categories hold the categories'
-//! codes, of which the fraction is cut off; what is no code of the split's set, NaN among it, goes right. What the codes of a data
-//! frame's categories stand for is read from the file, too.
+//! The output equals that of `Booster.predict` with all trees of the file, computed in `f64`. Values within
+//! 1e-35 of zero count as zero. Each split specifies whether NaN is treated as zero, NaN as missing, or both
+//! as missing. Categorical features hold category codes, truncated to integers; any value outside the split's
+//! set, including NaN, goes right. The pandas categories that the codes stand for are read from the file too.
 //!
-//! A key that is not known may change what the others mean, so it is an error. Not computed: trees with linear functions at
-//! their leaves.
+//! Unknown keys are errors, since they might change the meaning of the others. Linear trees are not
+//! supported.
 
 mod categories;
 mod objective;
@@ -25,10 +25,11 @@ use embergrid_base::types::Categories;
 use objective::Objective;
 use text::{Block, Lines};
 
-/// The versions of the format that are known. They mean the same; LightGBM 2.3 to 3 wrote the first, 4 the second.
+/// The supported format versions, which are equivalent. LightGBM 2.3 to 3 writes `v3`, and LightGBM 4 writes
+/// `v4`.
 const VERSIONS: [&str; 2] = ["v3", "v4"];
 
-/// The keys of the model.
+/// The keys of the header.
 const KEYS: [&str; 11] = [
     "version",
     "num_class",
@@ -73,16 +74,16 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
     header.boosted(trees).map(Boosted::decoded)
 }
 
-/// What the lines before the trees say.
+/// The header: the lines before the first tree.
 struct Header {
     targets: usize,
     columns: usize,
     names: Vec<String>,
-    /// By column.
+    /// The categories of each column.
     categories: Vec<Option<Categories>>,
     objective: Objective,
     average: bool,
-    /// The number of trees, if it is said.
+    /// The number of trees, if `tree_sizes` is present.
     trees: Option<usize>,
 }
 
@@ -155,7 +156,7 @@ impl Header {
     }
 }
 
-/// Names the part that is not computed, with the reason.
+/// The error for an unsupported feature of the model.
 fn unsupported(part: &str, reason: &str) -> Error {
     let part = format!("lightgbm:{}", text::shown(part));
     Error::Unsupported { reasons: vec![format!("{part}: {reason}")], operators: vec![part] }

@@ -1,23 +1,23 @@
-//! What an objective does when a model predicts.
+//! The effect of each objective on predictions.
 
 use super::{
     super::{Error, operators::Link},
     text::Entry,
 };
 
-/// An objective as far as predictions depend on it: its name and parameters stand in one line.
+/// The parts of an objective that affect predictions. The file has its name and parameters on one line.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Objective {
     pub(super) name: String,
     pub(super) link: Option<Link>,
-    /// How many targets it is for; any number if none.
+    /// The number of targets that it requires; `None` if any number is valid.
     pub(super) targets: Option<usize>,
     /// The number of classes, if it predicts their probabilities.
     pub(super) classes: Option<usize>,
 }
 
 impl Objective {
-    /// That of the caller, of which the file knows nothing: the margins are the predictions.
+    /// A custom objective, which the file does not describe: predictions are the raw margins.
     pub(super) fn custom() -> Objective {
         Objective { name: "custom".to_owned(), link: None, targets: None, classes: None }
     }

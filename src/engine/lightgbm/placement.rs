@@ -1,21 +1,22 @@
-//! Sequence alignment of the lists in `pandas_categorical` with the columns, which the file does not name.
+//! Assigns the lists in `pandas_categorical` to columns by sequence alignment, since the file does not name
+//! their columns.
 //!
-//! Lists are in the order of their columns. But an ordered category is a number to LightGBM, a column of codes may be
-//! categorical without a list, and of a constant column nothing is recorded. So the codes that training saw decide, and
-//! where they leave a doubt the file is refused.
+//! The lists are in column order. But LightGBM treats an ordered category as a number, a column of codes may
+//! be categorical without a list, and nothing is recorded about a constant column. So the codes seen in
+//! training decide, and the file is rejected if they are ambiguous.
 
 use std::{cmp::Ordering, collections::BTreeSet};
 
 use embergrid_base::types::{Categories, CategoryValues};
 
-/// The most cells of the alignment's table.
+/// The maximum size of the alignment table.
 const MAX_CELLS: usize = 1 << 22;
 
 pub(super) const MISFIT: &str = "its lists do not fit the columns";
 const AMBIGUOUS: &str = "a list fits several columns: deploy the model from Python, or edit this last line of the file so that it \
     has an entry for every column, `null` for those without categories";
 
-/// What `feature_infos` says of a column.
+/// A column's entry in `feature_infos`.
 #[derive(Clone, Copy)]
 enum Column {
     /// Whole numbers from 0 or more to `highest`.
@@ -41,7 +42,7 @@ impl Column {
         highest.map_or(Column::Numbers, |highest| Column::Codes { highest, is_categorical: range.is_none() })
     }
 
-    /// The number of codes up to the highest that training saw; none if the list cannot be this column's.
+    /// The highest code seen in training, plus one; `None` if the list cannot belong to this column.
     fn seen(self, list: &CategoryValues) -> Option<usize> {
         match self {
             Column::Codes { highest, .. } if highest < list.len() => Some(highest + 1),
@@ -50,7 +51,7 @@ impl Column {
         }
     }
 
-    /// How much speaks for the list being this column's; none if it cannot be.
+    /// A score for assigning the list to this column; `None` if it cannot belong to it.
     fn evidence(self, list: &List<'_>) -> Option<u32> {
         let is_exact = self.seen(list.values)? == list.values.len();
         Some(match self {
@@ -62,26 +63,27 @@ impl Column {
         })
     }
 
-    /// Whether the list may be this column's, although more speaks for `chosen`.
+    /// Whether the list could plausibly belong to this column, although `chosen` scores higher.
     fn rivals(self, chosen: Column, list: &List<'_>) -> bool {
         let all = list.values.len();
         match (self.seen(list.values), chosen.seen(list.values)) {
             (Some(seen), Some(chosen)) if list.has_words => seen == all && chosen < all,
-            // Plain codes beside an ordered category of as many values look like a category beside a count.
+            // Plain codes next to an ordered category of the same size look like a category next to a count.
             (Some(seen), Some(chosen)) if seen == chosen && seen > 1 && !list.is_identity => true,
-            // LightGBM leaves out rare categories, but hardly the last quarter of all.
+            // LightGBM drops rare categories, but is unlikely to drop the entire last quarter.
             (Some(seen), Some(chosen)) => seen > chosen || 4 * chosen < 3 * all,
             _ => false,
         }
     }
 }
 
-/// The categories of a column that is yet to be found.
+/// A list of categories whose column is not yet known.
 struct List<'a> {
     values: &'a CategoryValues,
-    /// Whether some are no numbers. Then weaker evidence will do: a wrong place is refused by the types of the columns.
+    /// Whether some categories are not numeric. Weaker evidence then suffices, since a wrong assignment fails
+    /// the columns' type check.
     has_words: bool,
-    /// Whether each is its own code, as of a flag. Then either place gives the same codes.
+    /// Whether each category equals its code, as for a flag. Either assignment then gives the same codes.
     is_identity: bool,
 }
 
@@ -105,7 +107,7 @@ struct Best {
     skipped: usize,
 }
 
-/// Whether there is an entry for every column, and each list can be that of its column.
+/// Whether there is one entry per column, and each list is compatible with its column.
 pub(super) fn fits(entries: &[Option<Categories>], infos: &[&str]) -> bool {
     let fits = |(entry, info): (&Option<Categories>, &&str)| {
         entry.as_ref().is_none_or(|list| Column::of(info, false).seen(&list.values).is_some())
@@ -128,20 +130,21 @@ pub(super) fn columns(
         infos.iter().zip(0..).map(|(info, at)| Column::of(info, declared.contains(&at))).collect();
     let lists: Vec<_> = lists.iter().map(List::of).collect();
     let places = align(lists.len(), spare, |list, column| columns[column].evidence(&lists[list]))?;
-    // Any second alignment, through rivals, ties with it.
+    // Fails if the rival columns allow a second alignment, since all score 0 and it would tie.
     align(lists.len(), spare, |list, column| {
         let chosen = places[list];
         (column == chosen || columns[column].rivals(columns[chosen], &lists[list])).then_some(0)
     })
 }
 
-/// The column of each list in the alignment with the most evidence, which is given by list and column. `spare` columns have no list.
+/// The column of each list in the alignment with the highest total `evidence(list, column)`. `spare` columns
+/// have no list.
 fn align(
     lists: usize,
     spare: usize,
     evidence: impl Fn(usize, usize) -> Option<u32>,
 ) -> Result<Vec<usize>, &'static str> {
-    // By the number of lists, and the most columns that are skipped.
+    // Indexed by the number of lists, then by the maximum number of skipped columns.
     let mut table = vec![vec![Some(Best::default()); spare + 1]];
     for at in 0..lists {
         let mut best = None;

@@ -1,11 +1,11 @@
-//! Files by hand: what they give, and how each that contradicts itself is refused.
+//! Tests with handwritten files: their predictions, and the errors for malformed ones.
 
 use super::super::{Data, Error, Format, Labels, Limits, Model, Options, Tensor};
 
 const HEADER: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=1\n\
     objective=regression\nfeature_names=a b\nfeature_infos=[0:1] 1:2:3\n";
 
-/// On the first column at 0.5 with NaN left, and then on the categories {1, 33} of the second.
+/// Splits on the first column at 0.5 with NaN going left, then on the categories {1, 33} of the second.
 const TREE: &str = "num_leaves=3\nnum_cat=1\nsplit_feature=0 1\nsplit_gain=1 1\nthreshold=0.5 0\ndecision_type=10 1\n\
     left_child=-1 -2\nright_child=1 -3\nleaf_value=1 10 100\nleaf_weight=1 1 1\nleaf_count=1 1 1\ninternal_value=0 0\n\
     internal_weight=0 0\ninternal_count=3 2\ncat_boundaries=0 2\ncat_threshold=2 2\nis_linear=0\nshrinkage=0.1\n";
@@ -31,7 +31,7 @@ fn refusal(text: &str) -> String {
     load(text).expect_err("it is refused").to_string()
 }
 
-/// What a file's model gives for rows of two columns.
+/// Runs a file's model on rows of two columns.
 fn run(text: &str, rows: &[[f64; 2]]) -> Tensor {
     let rows = Tensor::new([rows.len(), 2], Data::F64(rows.concat()));
     load(text).expect("it loads").run(&[rows.view()]).expect("it runs").remove(0)
@@ -49,7 +49,7 @@ fn a_tree_sends_each_value_where_lightgbm_does() {
     assert_eq!(run(&whole(), &inside), given(&[10.0; 3]));
     let outside = [0.0, -1.0, 2.0, 32.999, 34.0, 1e10, 4_294_967_297.0, f64::NAN, f64::INFINITY];
     assert_eq!(run(&whole(), &outside.map(|value| [1.0, value])), given(&[100.0; 9]));
-    // The same file as Windows has it.
+    // The same file with Windows line endings.
     assert_eq!(run(&whole().replace('\n', "\r\n"), &inside), given(&[10.0; 3]));
 }
 
@@ -67,7 +67,7 @@ fn each_split_says_what_is_missing() {
             other => panic!("{other:?}"),
         }
     };
-    // Nothing; zero, by default left and right; NaN, by default left and right.
+    // Missing types: none; zero with default left and right; NaN with default left and right.
     assert_eq!(
         ["0", "6", "4", "10", "8"].map(|decision| of(decision, "0.5")),
         ["llllrl", "llllrl", "lrrrrr", "llllrl", "llllrr"]

@@ -1,4 +1,4 @@
-//! The file as text: lines of `key=value`, first those of the model, then blocks of them, one a tree.
+//! The text format: `key=value` lines, in one block for the header and one for each tree.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use super::{
     unreadable,
 };
 
-/// Between the last tree and what is not read: importances of features, parameters of the training.
+/// The line after the last tree. The feature importances and training parameters that follow are not parsed
+/// here.
 const END: &str = "end of trees";
 
 /// One line, with its number.
@@ -17,7 +18,7 @@ pub(super) struct Line<'a> {
     text: &'a str,
 }
 
-/// What stands under a key.
+/// One `key=value` line.
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a> {
     number: usize,
@@ -32,12 +33,12 @@ pub(super) struct Block<'a> {
     entries: BTreeMap<&'a str, Entry<'a>>,
 }
 
-/// The lines of a file, each looked at once.
+/// A single-pass reader of the file's lines.
 pub(super) struct Lines<'a> {
     rest: &'a [u8],
-    /// That of the last line given.
+    /// The number of the last line returned.
     number: usize,
-    /// How many numbers the lists of the file may still have.
+    /// The total length of the lists read so far.
     numbers: usize,
     limits: &'a Limits,
 }
@@ -63,7 +64,8 @@ impl<'a> Lines<'a> {
         Ok(None)
     }
 
-    /// The entries up to the next tree, or to the end of the trees; and the number of that tree, if there is one.
+    /// Reads the entries up to the next tree or the end of the trees. Also returns the next `Tree` entry, if
+    /// any.
     pub(super) fn block(&mut self, keys: &[&str]) -> Result<(Block<'a>, Option<Entry<'a>>), Error> {
         let mut block = Block { number: self.number, entries: BTreeMap::new() };
         loop {
@@ -112,7 +114,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A number as a list has it.
+/// A numeric type of list elements, with its name for error messages.
 pub(super) trait Number: std::str::FromStr {
     const NAME: &'static str;
 }
@@ -134,18 +136,18 @@ impl Entry<'_> {
         text.parse().map_err(|_| self.invalid(format!("`{}` is no {}", shown(text), T::NAME)))
     }
 
-    /// The number that the whole value is.
+    /// Parses the value as a single number.
     pub(super) fn number<T: Number>(self) -> Result<T, Error> {
         self.parse(self.value)
     }
 
-    /// Says what is wrong with it.
+    /// An error that names this entry's line and key.
     pub(super) fn invalid(self, reason: impl Into<String>) -> Error {
         Error::invalid(format!("line {}, `{}`", self.number, shown(self.key)), reason)
     }
 }
 
-/// As much of a text as a message has room for.
+/// Truncates a text for use in an error message.
 pub(super) fn shown(text: &str) -> String {
     const MAX_CHARS: usize = 40;
     if text.chars().nth(MAX_CHARS).is_some() {
@@ -165,7 +167,7 @@ impl<'a> Block<'a> {
         self.find(key).ok_or_else(missing)
     }
 
-    /// The list of a key, of which the length is known.
+    /// Parses the list under `key`, which must have `length` elements.
     pub(super) fn list<T: Number>(
         &self,
         lines: &mut Lines<'a>,

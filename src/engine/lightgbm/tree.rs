@@ -1,4 +1,4 @@
-//! One tree: from lists with an entry a split, or a leaf, to nodes.
+//! Converts one tree from LightGBM's per-split and per-leaf arrays to nodes.
 
 use super::{
     super::{
@@ -9,7 +9,7 @@ use super::{
     text::{Block, Lines},
 };
 
-/// The keys of a tree. What is not read describes the training.
+/// The keys of a tree. Those that are not read describe the training.
 pub(super) const KEYS: [&str; 22] = [
     "num_leaves",
     "num_cat",
@@ -35,19 +35,19 @@ pub(super) const KEYS: [&str; 22] = [
     "shrinkage",
 ];
 
-/// What is not greater is zero to LightGBM: the 32-bit float that is nearest to 1e-35.
+/// LightGBM treats magnitudes up to this as zero: 1e-35, rounded to `f32`.
 const ZERO: f64 = 1e-35_f32 as f64;
 
 /// The bits of a `decision_type`.
 const CATEGORICAL: i64 = 1;
 const DEFAULT_LEFT: i64 = 2;
 
-/// Which values are missing.
+/// A split's missing type: the values that it treats as missing.
 #[derive(Clone, Copy, PartialEq)]
 enum Missing {
-    /// None: NaN is zero.
+    /// No value is missing; NaN is treated as zero.
     None,
-    /// Zero, and so NaN.
+    /// Zero and NaN are missing.
     Zero,
     Nan,
 }
@@ -96,7 +96,7 @@ struct Splits<'b, 'a> {
     decisions: Vec<i64>,
     left: Vec<u32>,
     right: Vec<u32>,
-    /// How many sets of categories there are to split by.
+    /// The number of category sets.
     sets: usize,
 }
 
@@ -129,7 +129,7 @@ impl<'b, 'a> Splits<'b, 'a> {
         Ok(Splits { block, features, thresholds, decisions, left, right, sets })
     }
 
-    /// The split at a place; what becomes a set joins the others.
+    /// Converts split `index`. A numerical split that needs a set appends it to `sets`.
     fn node(&self, index: usize, sets: &mut Vec<Set>) -> Result<Node, Error> {
         let (feature, threshold, decision) =
             (self.features[index], self.thresholds[index], self.decisions[index]);
@@ -166,14 +166,14 @@ impl<'b, 'a> Splits<'b, 'a> {
     }
 }
 
-/// What goes left.
+/// The condition for going left.
 #[derive(Debug, PartialEq)]
 enum Left {
     Compare(Mode, f64),
     Member(Set),
 }
 
-/// `x <= threshold`, but that all of zero goes the same way, left or not.
+/// `x <= threshold`, except that all values that count as zero go left if `zero_left`, and right otherwise.
 fn at_most(threshold: f64, zero_left: bool) -> Left {
     let above = |number: f64| number.next_up();
     match zero_left {
@@ -184,14 +184,15 @@ fn at_most(threshold: f64, zero_left: bool) -> Left {
         false if threshold <= ZERO => Left::Compare(Mode::Lt, -ZERO),
         false => {
             let mut edges = vec![f64::NEG_INFINITY, -ZERO, above(ZERO)];
-            // Infinity itself is not above it.
+            // An infinite threshold leaves the last interval unbounded.
             edges.extend((threshold < f64::INFINITY).then(|| above(threshold)));
             Left::Member(Set { edges })
         }
     }
 }
 
-/// A child's place among the nodes: splits come first, and leaves, which are counted down from -1, behind them.
+/// Converts a child reference to a node index. Splits come first, then the leaves, which LightGBM numbers
+/// from -1 downwards.
 fn child(block: &Block<'_>, key: &str, node: i64, splits: usize) -> Result<u32, Error> {
     let place = if node < 0 {
         usize::try_from(!node).ok().map(|leaf| leaf.saturating_add(splits))
@@ -204,7 +205,7 @@ fn child(block: &Block<'_>, key: &str, node: i64, splits: usize) -> Result<u32, 
     }
 }
 
-/// The sets of categories: bits in words of 32, and where each set's words begin and end.
+/// Reads the category sets: bitsets of 32-bit words in `cat_threshold`, delimited by `cat_boundaries`.
 fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result<Vec<Set>, Error> {
     let count = match block.find("num_cat") {
         Some(entry) => entry.number::<u32>()? as usize,
@@ -232,7 +233,7 @@ fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result
     Ok(sets)
 }
 
-/// In how many places bits change from 0 to 1 or back: so many edges a set has.
+/// The number of transitions between 0 and 1 in a bitset, which is the number of edges of its set.
 fn ends(words: &[u32]) -> usize {
     let mut before = 0;
     let mut ends = 0;
@@ -248,10 +249,10 @@ fn categories(words: &[u32]) -> Set {
         let word = *word;
         (0..32).filter(move |bit| word >> bit & 1 == 1).map(move |bit| index as u32 * 32 + bit)
     };
-    // As an integer of 32 bits, no category is larger than 2^31.
+    // Categories are 32-bit signed integers, so they are below 2^31.
     let words = &words[..words.len().min(1 << 26)];
     let mut set = Set::of_categories(words.iter().enumerate().flat_map(bits));
-    // What is above -1 has the whole part 0.
+    // Values between -1 and 0 truncate to category 0.
     if let Some(first) = set.edges.first_mut().filter(|first| **first == 0.0) {
         *first = (-1.0_f64).next_up();
     }
@@ -265,7 +266,7 @@ mod tests {
     const ENDS: [f64; 9] =
         [f64::NEG_INFINITY, -1.0, -2.0 * ZERO, -ZERO, 0.0, ZERO, 2.0 * ZERO, 1.0, f64::INFINITY];
 
-    /// The definition, of a number that is not NaN.
+    /// The reference semantics for a value other than NaN.
     fn goes_left(x: f64, threshold: f64, zero_left: bool) -> bool {
         if x.abs() <= ZERO { zero_left } else { x <= threshold }
     }

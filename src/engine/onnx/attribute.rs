@@ -1,4 +1,4 @@
-//! Attributes and weights: all but graphs inside of nodes.
+//! Decoding of weights and of attributes other than subgraphs.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{
     tensor,
 };
 
-/// Reads weights, wherever they are, and counts their elements.
+/// Decodes initializers and tensor attributes, and limits their total number of elements.
 pub(super) struct Weights<'l> {
     pub(super) limits: &'l Limits,
     elements: usize,
@@ -20,7 +20,7 @@ impl<'l> Weights<'l> {
         Weights { limits, elements: 0 }
     }
 
-    /// The tensor; in words what it is, if its elements are of a type that the engine does not have.
+    /// Decodes a tensor. The inner error describes a tensor of an unsupported element type.
     pub(super) fn read(&mut self, proto: &TensorProto, place: &str) -> Result<Result<Tensor, String>, Error> {
         if dtype(proto.data_type).is_none() {
             return Ok(Err(format!("a tensor of {}", element_name(proto.data_type))));
@@ -33,7 +33,7 @@ impl<'l> Weights<'l> {
     }
 }
 
-/// Asks for memory for a part of the model.
+/// Reserves memory for a part of the model.
 fn hold(bytes: usize, place: &str) -> Result<(), Error> {
     budget::hold(bytes).map_err(|reason| Error::invalid(place, reason))
 }

@@ -1,4 +1,4 @@
-//! Builds the graph from the decoded messages: names become numbers, and whatever contradicts itself is refused.
+//! Builds the graph from the protobuf messages: resolves names to value IDs and rejects inconsistent models.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -50,31 +50,31 @@ pub(super) fn imports(protos: &[OperatorSetIdProto]) -> Result<Imports, Error> {
     Ok(Rc::new(imports))
 }
 
-/// An operator set's domain, written out.
+/// Normalises a domain: the empty string means `ai.onnx`.
 pub(super) fn domain(name: &str) -> String {
     if name.is_empty() { "ai.onnx".to_owned() } else { name.to_owned() }
 }
 
 pub(super) type Imports = Rc<HashMap<String, i64>>;
 
-/// What the graphs of one model share.
+/// State shared by all graphs of one model.
 pub(super) struct Shared<'l> {
     limits: &'l Limits,
     weights: Weights<'l>,
     pub(super) functions: Functions<'l>,
 }
 
-/// What names mean in a graph, or in one call of a function.
+/// The name bindings of a graph or of one function call.
 pub(super) struct Scope {
     imports: Imports,
-    /// None for an argument that a call leaves out.
+    /// `None` for an argument that the call omits.
     pub(super) names: HashMap<String, Option<ValueId>>,
-    /// Of a function: its attributes, and the values that its outputs are to be.
+    /// In a function call: its attributes, and the values that its outputs are bound to.
     pub(super) arguments: Option<Rc<Arguments>>,
     pub(super) results: HashMap<String, ValueId>,
-    /// What the names of its nodes begin with.
+    /// The prefix of its node names.
     pub(super) path: String,
-    /// Whether names that it does not give are those of the graph around it.
+    /// Whether undefined names are captured from the enclosing graph.
     open: bool,
 }
 
@@ -90,7 +90,7 @@ impl Scope {
         }
     }
 
-    /// That of a graph inside a node.
+    /// The scope of a subgraph.
     fn inner(&self) -> Scope {
         let arguments = self.arguments.clone();
         Scope { arguments, open: true, ..Scope::new(Rc::clone(&self.imports)) }
@@ -101,7 +101,7 @@ impl Scope {
 pub(super) struct Builder<'s, 'l> {
     pub(super) shared: &'s mut Shared<'l>,
     pub(super) graph: Graph,
-    /// The names that are read from the graph around this one.
+    /// The names captured from the enclosing graph.
     captures: Vec<(String, ValueId)>,
 }
 
@@ -127,7 +127,7 @@ impl<'s, 'l> Builder<'s, 'l> {
             self.output(info, scope)?;
         }
         for (name, id) in &self.captures {
-            // Its type is bound once that of what it captures is inferred.
+            // The type is a placeholder until that of the captured value is inferred.
             let port = Port { name: name.clone(), dtype: DType::F32, shape: Vec::new(), labels: None };
             self.graph.inputs.push((*id, port));
         }
@@ -164,7 +164,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         }
         let kind = kind(info.r#type.as_ref());
         let shape = shape(info, self.shared.limits)?;
-        // A foreign type is refused by the operators that read it, each by name.
+        // An unsupported type is reported later, by each operator that reads it.
         let dtype = if let Type::Tensor(dtype) = kind { dtype } else { DType::F32 };
         let id = self.graph.add_value(info.name.clone(), kind);
         self.graph.inputs.push((id, Port { name: info.name.clone(), dtype, shape, labels: None }));
@@ -186,7 +186,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(())
     }
 
-    /// The nodes may come in any order: first what all of them give is named, then what they read.
+    /// Adds nodes, which may be in any order: first declares all their outputs, then resolves their inputs.
     pub(super) fn nodes(&mut self, protos: Vec<NodeProto>, scope: &mut Scope) -> Result<(), Error> {
         let place = |proto: &NodeProto, index| {
             let op = OpName { domain: domain(&proto.domain), name: proto.op_type.clone() };
@@ -219,7 +219,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(())
     }
 
-    /// The value of that name; none where there is none, by intent.
+    /// Resolves a name to a value; `None` for an omitted optional input.
     pub(super) fn read(
         &mut self,
         name: &str,
@@ -265,7 +265,7 @@ impl<'s, 'l> Builder<'s, 'l> {
             let place = format!("{place}, attribute `{}`", attribute.name);
             let name = attribute.name.clone();
             let value = match attribute.kind {
-                // What a graph given to a function captures is not in the function.
+                // A graph passed to a function as an attribute would capture names from outside the function.
                 attribute::GRAPH if attribute.ref_attr_name.is_empty() => {
                     self.body(attribute, own, &mut node.inputs, scope, &place)?
                 }
@@ -276,7 +276,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         Ok(node)
     }
 
-    /// A graph inside a node. What it captures becomes inputs of the node, after its own.
+    /// Builds a subgraph, and appends its captures to the node's inputs.
     fn body(
         &mut self,
         proto: AttributeProto,

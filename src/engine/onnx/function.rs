@@ -1,5 +1,5 @@
-//! Functions: operators that a model defines by others. Each call is replaced by what the function is made of, as if it
-//! stood there in the file; so together they take no more than a file may.
+//! Model-local functions. Each call is inlined, and the inlined model must stay within the same limits as a
+//! file.
 
 use std::{collections::HashMap, rc::Rc};
 
@@ -13,20 +13,20 @@ use super::{
     scan::{Census, Tally},
 };
 
-/// Characters of a call's name that its nodes are named after.
+/// The maximum number of characters of a call's name that prefix the names of its nodes.
 const LONGEST_CALL: usize = 256;
 
 /// The values of a function's attributes in one call.
 pub(super) type Arguments = HashMap<String, AttributeProto>;
 
-/// The functions of a model, and those that are being written out.
+/// The functions of a model, and the state of their inlining.
 pub(super) struct Functions<'l> {
     limits: &'l Limits,
     protos: Vec<(Rc<FunctionProto>, Tally)>,
     numbers: HashMap<[String; 3], usize>,
-    /// Calls in calls.
+    /// The stack of calls that are being inlined.
     calls: Vec<usize>,
-    /// The model, were it written without functions.
+    /// The size of the model, including the calls inlined so far.
     whole: Tally,
 }
 
@@ -43,7 +43,7 @@ impl<'l> Functions<'l> {
         Ok(Functions { limits, protos, numbers, calls: Vec::new(), whole: census.whole })
     }
 
-    /// The number of the function that a node calls; none if it is an operator.
+    /// The index of the function that a node calls; `None` if the node is an operator.
     pub(super) fn find(&self, node: &NodeProto) -> Option<usize> {
         if self.numbers.is_empty() {
             return None;
@@ -52,7 +52,7 @@ impl<'l> Functions<'l> {
         self.numbers.get(&name).copied()
     }
 
-    /// Begins to write out a call.
+    /// Starts inlining a call.
     fn enter(&mut self, number: usize) -> Result<Rc<FunctionProto>, Error> {
         let (proto, tally) = &self.protos[number];
         if self.calls.contains(&number) {
@@ -64,24 +64,25 @@ impl<'l> Functions<'l> {
         Ok(Rc::clone(proto))
     }
 
-    /// Counts what is written out in place of a reference.
+    /// Accounts for an attribute value that is copied to replace a reference.
     fn count(&mut self, tally: Tally) -> Result<(), Error> {
         self.whole.add(tally, self.limits)
     }
 
-    /// Ends what [`Functions::enter`] began last.
+    /// Finishes the call that [`Functions::enter`] started last.
     fn leave(&mut self) {
         self.calls.pop();
     }
 }
 
-/// How messages name a function.
+/// The function's label in error messages.
 fn place(proto: &FunctionProto) -> String {
     format!("function `{}:{}`", domain(&proto.domain), proto.name)
 }
 
 impl Builder<'_, '_> {
-    /// Writes out a call: the function's inputs and outputs are those of the call, everything else in it is new.
+    /// Inlines a call. The function's inputs and outputs are bound to the call's; all its other values are
+    /// new.
     pub(super) fn call(
         &mut self,
         number: usize,
@@ -119,7 +120,7 @@ impl Builder<'_, '_> {
         Ok(())
     }
 
-    /// The attributes of a call, each with the value that it gives or else the function's own.
+    /// The attributes of a call, with the function's defaults for those that it omits.
     fn arguments(
         &mut self,
         function: &FunctionProto,
@@ -135,8 +136,8 @@ impl Builder<'_, '_> {
         Ok(arguments)
     }
 
-    /// An attribute as it is in a call: that of the function which it refers to, under its own name; none where that has
-    /// no value.
+    /// Resolves `ref_attr_name` against the current call's attributes, keeping the attribute's own name.
+    /// `None` if the referenced attribute has no value.
     pub(super) fn argument(
         &mut self,
         proto: AttributeProto,
@@ -155,7 +156,8 @@ impl Builder<'_, '_> {
         Ok(Some(AttributeProto { name, ref_attr_name, ..value.clone() }))
     }
 
-    /// Sees to it that an output of a call is given: one that is an input of the function is copied.
+    /// Checks that a call's output is produced. Inserts an Identity if the function returns one of its
+    /// inputs.
     fn result(&mut self, formal: &str, id: ValueId, inner: &Scope, place: &str) -> Result<(), Error> {
         match inner.names.get(formal).copied().flatten() {
             Some(given) if given == id => Ok(()),

@@ -1,4 +1,4 @@
-//! What a graph's inputs and outputs declare: their types and shapes.
+//! The declared types and shapes of a graph's inputs and outputs.
 
 use super::{
     super::{Dim, Error, Limits, graph::Type},
@@ -21,7 +21,7 @@ pub(super) fn kind(proto: Option<&TypeProto>) -> Type {
     }
 }
 
-/// The shape that a port declares; of no dimensions where it declares none.
+/// The shape that a port declares; empty if it declares none.
 pub(super) fn shape(info: &ValueInfoProto, limits: &Limits) -> Result<Vec<Dim>, Error> {
     let Some(TypeProto { kind: Some(TypeKind::Tensor(TensorTypeProto { shape: Some(shape), .. })) }) =
         &info.r#type

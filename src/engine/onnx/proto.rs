@@ -1,5 +1,5 @@
-//! The messages of an ONNX file that the engine reads, as prost sees them. Numbers are those of `onnx.proto`;
-//! fields that are never read are left out, so their bytes are skipped.
+//! The ONNX protobuf messages that the engine reads, as prost types. Tags are those of `onnx.proto`. Unused
+//! fields are omitted, so decoding skips them.
 
 use prost::Message;
 
@@ -23,7 +23,7 @@ pub(crate) struct OperatorSetIdProto {
     pub(crate) version: i64,
 }
 
-/// An operator that the model defines by others.
+/// A model-local function.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct FunctionProto {
     #[prost(string, tag = "1")]
@@ -32,10 +32,10 @@ pub(crate) struct FunctionProto {
     pub(crate) input: Vec<String>,
     #[prost(string, repeated, tag = "5")]
     pub(crate) output: Vec<String>,
-    /// Attributes that have no value unless a call gives one.
+    /// Attributes without a default value.
     #[prost(string, repeated, tag = "6")]
     pub(crate) attribute: Vec<String>,
-    /// Attributes with the values that they have unless a call gives others.
+    /// Attributes with their default values.
     #[prost(message, repeated, tag = "11")]
     pub(crate) attribute_proto: Vec<AttributeProto>,
     #[prost(message, repeated, tag = "7")]

@@ -37,7 +37,7 @@ pub(crate) fn graph(node: Vec<NodeProto>) -> GraphProto {
     }
 }
 
-/// A graph as an attribute. Without inputs of its own, `x` is that of the graph around it.
+/// A subgraph attribute. It has no inputs, so it captures `x` from the enclosing graph.
 pub(crate) fn body(name: &str, graph: GraphProto) -> AttributeProto {
     let g = Some(Box::new(GraphProto { input: Vec::new(), ..graph }));
     AttributeProto { name: name.to_owned(), kind: attribute::GRAPH, g, ..AttributeProto::default() }

@@ -11,7 +11,7 @@ use super::{
     unreadable,
 };
 
-/// A message whose parts are counted; the others are skipped as a whole.
+/// The message types whose fields are counted. Other messages are skipped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Model,
@@ -27,17 +27,17 @@ enum Kind {
     Map,
     TensorType,
     Shape,
-    /// A sequence's elements, and a map's entries: of samples, not of models.
+    /// `SequenceProto` and `MapProto`, which occur only in golden samples.
     Elements,
     Entries,
     Leaf,
 }
 
-/// What a field of a message is to the walk.
+/// The role of a field in the walk.
 enum Field {
     Message(Kind),
     Text,
-    /// Whole numbers, of which one may be a byte.
+    /// Packed varints, each of which may be a single byte.
     Numbers,
     Other,
 }
@@ -73,12 +73,12 @@ fn field(kind: Kind, number: u64) -> Field {
     }
 }
 
-/// Types and values nest: a sequence of maps of tensors.
+/// The maximum nesting of types and values, such as a sequence of maps of tensors.
 const TYPES: usize = 8;
-/// Messages a node may bring along: attributes, weights, ports.
+/// The allowance of messages per node: attributes, weights, inputs and outputs.
 const MESSAGES_PER_NODE: usize = 16;
 
-/// What decoding a part of the file takes.
+/// The cost of decoding a part of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     bytes: usize,
@@ -88,12 +88,12 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// That of an attribute.
+    /// The cost of one attribute.
     pub(super) fn attribute(proto: &AttributeProto) -> Tally {
         Tally { bytes: proto.encoded_len(), texts: proto.strings.len(), ..Tally::default() }
     }
 
-    /// Adds what another part takes, if both together are within the limits.
+    /// Adds the cost of another part. Fails if the total exceeds a limit.
     pub(super) fn add(&mut self, other: Tally, limits: &Limits) -> Result<(), Error> {
         self.bytes = self.bytes.saturating_add(other.bytes);
         self.nodes = self.nodes.saturating_add(other.nodes);
@@ -111,7 +111,7 @@ impl Tally {
     }
 }
 
-/// What decoding the file takes.
+/// The cost of decoding the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Census {
     pub(super) whole: Tally,
@@ -126,12 +126,12 @@ pub(super) fn scan(bytes: &[u8], limits: &Limits) -> Result<Census, Error> {
     Ok(census)
 }
 
-/// The same of a tensor in a file of its own.
+/// Like [`scan`], for a standalone `TensorProto`.
 pub(crate) fn scan_tensor(bytes: &[u8], limits: &Limits) -> Result<(), Error> {
     walk(bytes, Kind::Tensor, limits).map(drop)
 }
 
-/// The same of a sequence.
+/// Like [`scan`], for a standalone `SequenceProto`.
 pub(crate) fn scan_sequence(bytes: &[u8], limits: &Limits) -> Result<(), Error> {
     walk(bytes, Kind::Elements, limits).map(drop)
 }
@@ -143,7 +143,7 @@ fn walk(bytes: &[u8], kind: Kind, limits: &Limits) -> Result<Census, Error> {
     Ok(walk.census)
 }
 
-/// How many messages of a kind that nests are around one.
+/// The nesting depth of each recursive message type.
 #[derive(Clone, Copy, Default)]
 struct Depth {
     graphs: usize,
@@ -159,7 +159,7 @@ impl Walk<'_> {
     fn message(&mut self, mut bytes: &[u8], kind: Kind, mut depth: Depth) -> Result<(), Error> {
         depth.graphs += usize::from(kind == Kind::Graph);
         depth.types += usize::from(matches!(kind, Kind::Type | Kind::Elements));
-        // The model's own graph is around all others.
+        // The main graph does not count towards the nesting limit.
         Error::limit(
             "the depth of graphs in each other",
             depth.graphs,
@@ -213,7 +213,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Notes what a function of so many bytes takes, itself included.
+    /// Records the cost of a function of size `bytes`. The function itself counts as one node and one
+    /// message.
     fn function(&mut self, bytes: usize, before: Tally) {
         let now = self.census.whole;
         self.census.functions.push(Tally {
@@ -225,7 +226,7 @@ impl Walk<'_> {
     }
 }
 
-/// Asks for what whole numbers take once they are decoded.
+/// Reserves memory for `count` decoded integers.
 fn numbers(count: usize) -> Result<(), Error> {
     budget::hold(count * size_of::<i64>()).map_err(unreadable)
 }
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn numbers_of_one_byte_count_as_they_are_decoded() {
         let _budget = budget::Budget::new(&Limits { memory: 900, ..Limits::default() });
-        // An initializer with whole numbers.
+        // An initializer of integers.
         let file = |count: u8| {
             [&[0x3a, count + 4, 0x2a, count + 2, 0x3a, count], &vec![0; count.into()][..]].concat()
         };

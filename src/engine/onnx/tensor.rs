@@ -62,7 +62,7 @@ fn shape(proto: &TensorProto, place: &str, limits: &Limits) -> Result<(Vec<usize
     for &dim in &proto.dims {
         let size = usize::try_from(dim)
             .map_err(|_| Error::invalid(place, format!("dimension {dim} is negative")))?;
-        // A dimension of size zero is not to hide how large the others are.
+        // Count a dimension of size zero as one, so that it cannot hide huge other dimensions.
         most = most.saturating_mul(size.max(1));
         shape.push(size);
     }
@@ -96,7 +96,7 @@ pub(crate) fn tensor(proto: &TensorProto, place: &str, limits: &Limits) -> Resul
     }
 }
 
-/// Elements from their bytes, the lowest first; none if those are no whole number of elements.
+/// Decodes little-endian elements; `None` if the length is not a multiple of the element size.
 pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
     fn chunks<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> Option<Vec<T>> {
         let (chunks, rest) = bytes.as_chunks::<N>();
@@ -120,7 +120,7 @@ pub(crate) fn raw(bytes: &[u8], dtype: DType) -> Option<Data> {
 }
 
 fn listed(proto: &TensorProto, dtype: DType) -> Option<Data> {
-    /// Narrow types are written as 32-bit numbers, unsigned ones of 32 and 64 bits as 64-bit numbers.
+    /// ONNX stores narrow types in `int32_data`, and `uint32` and `uint64` in `uint64_data`.
     fn narrow<W: Copy, T: TryFrom<W>>(words: &[W]) -> Option<Vec<T>> {
         words.iter().map(|&word| T::try_from(word).ok()).collect()
     }

@@ -1,4 +1,4 @@
-//! Files that contradict themselves: each is refused at load, by name.
+//! Tests that malformed files are rejected at load, with an error that names the faulty part.
 
 use prost::Message;
 

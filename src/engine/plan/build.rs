@@ -1,4 +1,4 @@
-//! Makes a plan of a graph: compiles each node and gives each value a slot for as long as it is read.
+//! Builds a plan from a graph: compiles each node, and assigns each value a slot for its live range.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -15,11 +15,11 @@ struct Builder<'g> {
     graph: &'g Graph,
     constants: Vec<Arc<Tensor>>,
     numbers: HashMap<ValueId, u32>,
-    /// The slot of each value that has one now.
+    /// The slot of each live value.
     places: HashMap<ValueId, u32>,
     free: Vec<u32>,
     slots: u32,
-    /// Reads that are still to come.
+    /// The remaining uses of each value.
     reads: Vec<usize>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn build(graph: &Graph, options: &Options, cache: &WeightCache) -> Re
     Ok(Plan { routine: routine(graph, options, cache)?, limits: options.limits })
 }
 
-/// Makes what a plan executes.
+/// Compiles a graph or a subgraph to a routine.
 pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> Result<Routine, Error> {
     let mut builder = Builder {
         graph,
@@ -59,7 +59,7 @@ pub(crate) fn routine(graph: &Graph, options: &Options, cache: &WeightCache) -> 
         let place = node.place();
         let sources = builder.sources(node.inputs.as_slice());
         let mut targets: Vec<_> = node.outputs.iter().map(|output| builder.target(*output)).collect();
-        // What comes after the last result that is read need not be given.
+        // The kernel may omit trailing outputs that are unused.
         targets.truncate(targets.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
         steps.push(Step { place, operator: node.op.name.clone(), kernel, sources, targets });
     }
@@ -103,7 +103,7 @@ impl Builder<'_> {
         }))
     }
 
-    /// Where a node finds its arguments. A slot is free again after its last read.
+    /// Resolves a node's inputs to sources. A slot is freed after its last use.
     fn sources(&mut self, inputs: &[Option<ValueId>]) -> Vec<Source> {
         let mut sources = Vec::with_capacity(inputs.len());
         for input in inputs {

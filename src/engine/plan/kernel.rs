@@ -15,7 +15,7 @@ use crate::{
     tensor::Element,
 };
 
-/// What an operator gives, in the order of its outputs.
+/// An operator's outputs, in order.
 pub(crate) type Outputs = SmallVec<[Output; 1]>;
 
 type Call = dyn Fn(&mut Args<'_, '_>) -> Result<Outputs, Reason> + Send + Sync;
@@ -23,42 +23,42 @@ type Call = dyn Fn(&mut Args<'_, '_>) -> Result<Outputs, Reason> + Send + Sync;
 /// The implementation of an operator on burn.
 pub(crate) type BurnCall = Box<dyn Fn(&mut Operands<'_, '_, '_>) -> Result<Outputs, Fault> + Send + Sync>;
 
-/// Arguments in host memory, to be kept beyond a call; none where one is absent.
+/// Arguments in host memory that can outlive a call; `None` for an absent one.
 pub(crate) type Inputs = Vec<Option<Arc<Tensor>>>;
 
 /// An operator compiled for one node.
 pub(crate) struct Kernel {
-    /// Whether all its arguments are to be in host memory before it is called.
+    /// Whether all arguments must be moved to host memory before the call.
     needs_host: bool,
     is_on_burn: bool,
-    /// Of one that gives strings: the longest that it has itself, in bytes.
+    /// For a kernel that outputs strings: the length in bytes of the longest string that it holds itself.
     texts: Option<usize>,
     call: Box<Call>,
 }
 
 impl Kernel {
-    /// A kernel that reads its arguments in host memory and gives one tensor.
+    /// A kernel that reads its arguments in host memory and returns one tensor.
     pub(crate) fn host(
         call: impl Fn(&mut Args<'_, '_>) -> Result<Tensor, Reason> + Send + Sync + 'static,
     ) -> Self {
         Kernel::new(true, move |args| Ok(smallvec![Output::Host(call(args)?)]))
     }
 
-    /// A kernel that reads its arguments in host memory and gives several tensors.
+    /// A kernel that reads its arguments in host memory and returns several tensors.
     pub(crate) fn host_many(
         call: impl Fn(&mut Args<'_, '_>) -> Result<SmallVec<[Tensor; 2]>, Reason> + Send + Sync + 'static,
     ) -> Self {
         Kernel::new(true, move |args| Ok(call(args)?.into_iter().map(Output::Host).collect()))
     }
 
-    /// A kernel that takes its arguments wherever they are.
+    /// A kernel that accepts arguments in host memory or on a device.
     pub(crate) fn anywhere(
         call: impl Fn(&mut Args<'_, '_>) -> Result<Output, Reason> + Send + Sync + 'static,
     ) -> Self {
         Kernel::new(false, move |args| Ok(smallvec![call(args)?]))
     }
 
-    /// A kernel that takes all its arguments in host memory, to be kept.
+    /// A kernel that takes shared ownership of all its arguments, in host memory.
     pub(crate) fn whole(
         call: impl Fn(Inputs) -> Result<Vec<Tensor>, Reason> + Send + Sync + 'static,
     ) -> Self {
@@ -97,7 +97,8 @@ impl Kernel {
         Kernel { needs_host, is_on_burn: false, texts: None, call: Box::new(call) }
     }
 
-    /// The same; it gives strings, and the longest that it has itself is so long.
+    /// Marks the kernel as one that outputs strings. `longest` is the length in bytes of the longest that it
+    /// holds itself.
     pub(crate) fn with_texts(self, longest: usize) -> Self {
         Kernel { texts: Some(longest), ..self }
     }
@@ -109,7 +110,7 @@ impl Kernel {
         if !budget::call(args.reading())? && self.texts.is_none() {
             return (self.call)(args);
         }
-        // What gives more than its largest argument asks for it by itself.
+        // A kernel whose output is larger than its largest argument checks the budget itself.
         let largest = args.count()?;
         let longest = self.texts.map(|longest| longest.max(args.longest_text()));
         let mut call = || budget::ask(largest).and_then(|()| (self.call)(args));
@@ -120,7 +121,7 @@ impl Kernel {
     }
 }
 
-/// A value that is the same in every run. Its copy on the device is made on first use.
+/// A constant tensor. Its copy on the device is made on first use.
 pub(crate) struct Constant {
     tensor: Arc<Tensor>,
     /// `None` unless memory is reserved for the copy.
@@ -152,22 +153,22 @@ impl Constant {
     }
 }
 
-/// Where an argument comes from.
+/// The source of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A slot; the flag says that nobody reads it afterwards.
+    /// A slot, and whether this is the last use of its value.
     Slot(u32, bool),
     Constant(u32),
     /// An optional argument that is not given.
     Absent,
 }
 
-/// What all calls of one run share.
+/// State shared by all calls of one run.
 #[derive(Clone, Copy)]
 pub(crate) struct Run<'r> {
-    /// Rounds that loops have taken.
+    /// The number of loop iterations so far.
     pub(super) rounds: &'r Cell<usize>,
-    /// Bytes that were alive before the slots were filled: those of the graph around this one.
+    /// The live bytes before the slots were filled, which belong to the enclosing graph.
     pub(super) before: usize,
 }
 
@@ -180,24 +181,25 @@ pub(crate) struct Args<'r, 'a> {
 }
 
 impl<'r> Args<'r, '_> {
-    /// What this call shares with others.
+    /// The state of the current run.
     pub(crate) fn run(&self) -> Run<'r> {
         self.run
     }
 
-    /// Counts a round of a loop; fails beyond the limit.
+    /// Counts a loop iteration; fails beyond the limit.
     pub(crate) fn round(&self, limit: usize) -> Result<(), Reason> {
         let rounds = self.run.rounds.get().saturating_add(1);
         self.run.rounds.set(rounds);
         Error::limit("the number of rounds of all loops", rounds, limit).map_err(|error| error.to_string())
     }
 
-    /// The work of reading all arguments in host memory. Who computes with others asks for it by their shapes.
+    /// The work of reading the arguments in host memory. Kernels charge for device tensors themselves, by
+    /// shape.
     fn reading(&self) -> usize {
         (0..self.len()).filter_map(|index| self.host_view(index)).map(budget::reading).sum()
     }
 
-    /// Tells the budget what is alive; gives the elements of the largest argument.
+    /// Recounts the live bytes for the budget. Returns the number of elements of the largest argument.
     fn count(&self) -> Result<usize, Reason> {
         budget::settle(self.run.before + self.slots.iter().map(Slot::bytes).sum::<usize>());
         budget::work(self.slots.len())?;
@@ -210,7 +212,8 @@ impl<'r> Args<'r, '_> {
         (0..self.len()).filter_map(|index| self.host_view(index)?.longest_text()).max().unwrap_or(0)
     }
 
-    /// The argument as one of a run's results, of which each is a tensor of its own.
+    /// Takes the argument as an output of the run. Each output is a separate tensor, so a copy is charged to
+    /// the budget.
     pub(super) fn give(&mut self, index: usize) -> Result<Tensor, Reason> {
         budget::hold(self.copied_bytes(index)?)?;
         self.take(index)
@@ -270,14 +273,14 @@ impl<'r> Args<'r, '_> {
         self.host_view(index).ok_or_else(|| format!("argument {index} is missing"))
     }
 
-    /// The argument's elements, which are to be of one type, in host memory.
+    /// The elements of an argument in host memory, which must be of type `T`.
     pub(crate) fn elements<T: Element>(&self, index: usize) -> Result<&[T], Reason> {
         let view = self.view(index)?;
         T::of(view)
             .ok_or_else(|| format!("argument {index} is {}, which does not fit the others", view.dtype()))
     }
 
-    /// The same, or none if the argument is absent.
+    /// Like [`Args::elements`]; `None` if the argument is absent.
     pub(crate) fn optional<T: Element>(&self, index: usize) -> Result<Option<&[T]>, Reason> {
         if self.has(index) { self.elements(index).map(Some) } else { Ok(None) }
     }
@@ -314,7 +317,7 @@ impl<'r> Args<'r, '_> {
         }
     }
 
-    /// The argument as a host tensor of its own: moved if nobody else reads it, else copied.
+    /// Takes the argument as an owned host tensor: moved at its last use, otherwise copied.
     pub(crate) fn take(&mut self, index: usize) -> Result<Tensor, Reason> {
         if let Some(Source::Slot(slot, true)) = self.sources.get(index) {
             let slot = &mut self.slots[*slot as usize];
@@ -331,12 +334,12 @@ impl<'r> Args<'r, '_> {
         Ok(self.view(index)?.to_tensor())
     }
 
-    /// All arguments in host memory, to be kept beyond the call.
+    /// All arguments as shared host tensors.
     fn all(&mut self) -> Result<Inputs, Reason> {
         (0..self.len()).map(|index| self.shared(index)).collect()
     }
 
-    /// The argument in host memory, to be kept beyond the call; none if it is absent.
+    /// The argument as a shared host tensor; `None` if it is absent.
     fn shared(&mut self, index: usize) -> Result<Option<Arc<Tensor>>, Reason> {
         match self.sources.get(index) {
             None | Some(Source::Absent) => Ok(None),

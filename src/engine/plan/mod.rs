@@ -1,4 +1,5 @@
-//! The plan: a graph's nodes as kernels, its values as slots that are used again once nobody reads them.
+//! The execution plan: a graph's nodes as kernels, and its values as slots that are reused after their last
+//! use.
 
 mod build;
 mod kernel;
@@ -25,27 +26,27 @@ pub enum RanOn {
 
 /// One operator of the plan.
 struct Step {
-    /// How messages name it.
+    /// The node's label in error messages.
     place: String,
     operator: String,
     kernel: Kernel,
     sources: Vec<Source>,
-    /// The slot of each result; none where nobody reads it.
+    /// The slot of each output; `None` if it is unused.
     targets: Vec<Option<u32>>,
 }
 
 /// A model ready to run on one backend.
 pub(super) struct Plan {
     routine: Routine,
-    /// What a run may take.
+    /// The resource limits of a run.
     limits: Limits,
 }
 
-/// A graph as it is executed: that of a model, or one inside of a node.
+/// The executable form of a model's graph or of a subgraph.
 pub(super) struct Routine {
     constants: Vec<Constant>,
     steps: Vec<Step>,
-    /// How many slots a run needs; the first ones are the inputs.
+    /// The number of slots that a run needs; the first ones hold the inputs.
     slots: usize,
     outputs: Vec<Source>,
 }

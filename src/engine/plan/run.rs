@@ -18,7 +18,7 @@ use super::{
     slot::Slot,
 };
 
-/// Calls a kernel by itself, with constants as its arguments.
+/// Calls a kernel outside of a plan, with constants as its arguments.
 pub(crate) fn evaluate(kernel: &Kernel, inputs: &[Option<Arc<Tensor>>]) -> Result<Vec<Tensor>, Reason> {
     let run = Run { rounds: &Cell::new(0), before: budget::alive() };
     let constants: Vec<_> =
@@ -51,7 +51,7 @@ impl Plan {
         let inputs = inputs.iter().map(|view| Slot::Borrowed(*view));
         let run = Run { rounds: &Cell::new(0), before: 0 };
         let _budget = Budget::new(&self.limits);
-        // A panic leaves nothing behind: slots are local, and a constant is set whole or not at all.
+        // Unwind safe: slots are local, and a constant's device copy is set atomically.
         catch_unwind(AssertUnwindSafe(|| self.routine.execute(inputs, run, &mut count)))
             .map_err(|panic| Error::panic(self.routine.place(at), &*panic))?
     }
@@ -62,7 +62,7 @@ impl Plan {
         (on_burn, self.routine.steps.len() - on_burn)
     }
 
-    /// Calls the kernel of the graph's node with this number by itself.
+    /// Evaluates the kernel of the node with index `step` on its own.
     pub(crate) fn evaluate_step(
         &self,
         step: usize,
@@ -77,7 +77,7 @@ impl Routine {
         self.steps.get(step).map_or_else(|| "`outputs`".to_owned(), |step| step.place.clone())
     }
 
-    /// Computes the outputs as a part of a run. `finished` is told the operator of each step, after it.
+    /// Computes the outputs as part of a run. Calls `finished` after each step.
     pub(crate) fn execute<'a>(
         &self,
         inputs: impl Iterator<Item = Slot<'a>>,
@@ -87,7 +87,7 @@ impl Routine {
         let mut slots: SmallVec<[Slot<'_>; 8]> = SmallVec::with_capacity(self.slots);
         slots.extend(inputs);
         let run = Run { before: budget::alive(), ..run };
-        // What a loop hands to its next round is counted here, not by the graph around it.
+        // Loop-carried values are charged here, not by the enclosing graph.
         budget::add(slots.iter().map(Slot::bytes).sum());
         slots.resize_with(self.slots, || Slot::Empty);
         for step in &self.steps {

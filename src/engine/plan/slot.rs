@@ -1,8 +1,8 @@
-//! What a value is while a plan runs: borrowed from the caller, owned in host memory, or on a device.
+//! Values at run time: borrowed from the caller, owned in host memory, or on a device.
 
 use crate::{DType, Tensor, TensorView, device::DeviceTensor};
 
-/// A value, or the place of one that is not computed yet or no longer needed.
+/// Storage for one value. Empty before the value is computed and after its last use.
 pub(crate) enum Slot<'a> {
     Empty,
     /// An input of the run.
@@ -69,7 +69,7 @@ impl Slot<'_> {
         }
     }
 
-    /// Bytes that the value takes; none of one that is the caller's.
+    /// The size of the value in bytes; 0 if it is borrowed from the caller.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Slot::Empty | Slot::Borrowed(_) => 0,

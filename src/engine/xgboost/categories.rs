@@ -1,4 +1,4 @@
-//! What the codes of categories stood for in the data frame that a model was trained on: `CatContainer` in XGBoost's source.
+//! The data frame categories that a model's category codes stand for: `CatContainer` in XGBoost's source.
 
 use super::{super::Error, document::Encoding};
 use embergrid_base::types::{Categories, CategoryValues, TruncatedText};
@@ -22,10 +22,11 @@ fn of_column(encoding: Encoding) -> Result<Option<Categories>, Error> {
     Ok((!values.is_empty()).then_some(Categories { values, unseen_is_missing: false, alternatives }))
 }
 
-/// The texts, with the offsets read as bytes, and beyond ASCII also as characters. Bytes are written as signed numbers.
+/// Decodes string categories with `offsets` as byte offsets and, unless all are ASCII, also as character
+/// offsets. The file stores bytes as signed integers.
 ///
-/// Of a pandas frame XGBoost 3.2 counts characters, and then keeps only that many bytes: the end of the list is lost. Nothing
-/// in the file tells the two readings apart.
+/// For a pandas frame, XGBoost 3.2 counts characters and then keeps only that many bytes, so the end of the
+/// list is lost. Nothing in the file distinguishes the two interpretations.
 fn texts(offsets: &[i64], bytes: &[i64]) -> Option<(CategoryValues, Vec<TruncatedText>)> {
     let bytes: Vec<u8> = bytes.iter().map(|byte| *byte as u8).collect();
     let mut characters = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid()).chars();

@@ -1,5 +1,5 @@
-//! What stands in a file, whichever way it is written. Everything that XGBoost has ever put there is named, be it only to
-//! be left out: a key that is not known may change what the others mean, so it is an error.
+//! The schema of a model file, for both JSON and UBJSON. It lists every key that XGBoost has ever written,
+//! even ignored ones: unknown keys are errors, since they might change the meaning of the others.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use serde::{
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Document {
-    /// Of the XGBoost that wrote the file.
+    /// The version of XGBoost that wrote the file.
     pub(super) version: (u32, u32, u32),
     pub(super) learner: Learner,
 }
@@ -30,16 +30,16 @@ pub(super) struct Learner {
     _feature_types: IgnoredAny,
 }
 
-/// What callers noted, as text.
+/// The booster's user attributes, stored as strings.
 #[derive(Default, Deserialize)]
 pub(super) struct Attributes {
-    /// Where training stopped early.
+    /// The best iteration found by early stopping.
     pub(super) best_iteration: Option<String>,
-    /// There if an estimator with scikit-learn's interface has saved the file.
+    /// Present if a scikit-learn estimator saved the file.
     pub(super) scikit_learn: Option<IgnoredAny>,
 }
 
-/// Numbers, as text.
+/// The learner's numeric parameters, stored as strings.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Parameters {
@@ -54,7 +54,7 @@ pub(super) struct Parameters {
     pub(super) boost_from_average: Option<String>,
 }
 
-/// Its parameters matter to training alone.
+/// The objective. Its parameters affect only training.
 #[derive(Deserialize)]
 pub(super) struct Objective {
     pub(super) name: String,
@@ -78,17 +78,17 @@ pub(super) struct Model {
     /// The target that each tree is for.
     #[serde(default)]
     pub(super) tree_info: Vec<u32>,
-    /// Where a `gbtree` with DART's dropout has its trees' weights since 3.4.
+    /// Since 3.4: the tree weights of a `gbtree` with DART dropout.
     pub(super) weight_drop: Option<Vec<Number>>,
     #[serde(default)]
     pub(super) gbtree_model_param: ModelParameters,
-    /// Where each iteration begins among the trees, and the last one ends.
+    /// The index of each iteration's first tree, followed by the total number of trees.
     #[serde(default)]
     pub(super) iteration_indptr: Vec<i64>,
-    /// What the codes of categories stood for in a data frame.
+    /// The data frame categories that the codes stand for.
     #[serde(default)]
     pub(super) cats: Encodings,
-    /// Those of `gblinear`.
+    /// The weights of `gblinear`.
     #[serde(default, rename = "weights")]
     _weights: IgnoredAny,
     #[serde(default, rename = "boosted_rounds")]
@@ -97,14 +97,14 @@ pub(super) struct Model {
 
 #[derive(Default, Deserialize)]
 pub(super) struct ModelParameters {
-    /// Trees of one target in each iteration, as text.
+    /// The number of trees per target and iteration, as a string.
     pub(super) num_parallel_tree: Option<String>,
 }
 
 /// The categories of a data frame's columns.
 #[derive(Default, Deserialize)]
 pub(super) struct Encodings {
-    /// By column; of a column without categories it is empty.
+    /// One entry per column; empty for a column that is not categorical.
     #[serde(default)]
     pub(super) enc: Vec<Encoding>,
 }
@@ -112,14 +112,14 @@ pub(super) struct Encodings {
 /// The values of a column's codes.
 #[derive(Default, Deserialize)]
 pub(super) struct Encoding {
-    /// Of texts: where each begins among the bytes, and the last one ends.
+    /// For strings: the start offset of each in `values`, followed by the end of the last.
     pub(super) offsets: Option<Vec<i64>>,
-    /// The bytes of texts, or whole numbers.
+    /// The bytes of string categories, or the integer categories.
     #[serde(default)]
     pub(super) values: Vec<i64>,
 }
 
-/// One tree: lists with an entry for each node, and the sets of those that split by category.
+/// One tree: arrays with one entry per node, and the category sets of its categorical splits.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tree {
@@ -132,10 +132,10 @@ pub(super) struct Tree {
     /// The thresholds of splits, the values of leaves.
     pub(super) split_conditions: Vec<Number>,
     pub(super) default_left: Vec<Flag>,
-    /// 1 for splits by category.
+    /// 1 for categorical splits.
     #[serde(default)]
     pub(super) split_type: Vec<i32>,
-    /// The nodes that split by category; of each, where its categories begin and how many they are.
+    /// The categorical split nodes, and for each the start and length of its range in `categories`.
     #[serde(default)]
     pub(super) categories_nodes: Vec<i64>,
     #[serde(default)]
@@ -164,8 +164,7 @@ pub(super) struct TreeParameters {
     pub(super) size_leaf_vector: String,
 }
 
-/// A number of 32 bits. JSON that has no word for NaN and infinities has one for them here: see
-/// [`json`](super::json).
+/// An `f32`. Also accepts the strings that [`json`](super::json) substitutes for NaN and the infinities.
 #[derive(Clone, Copy)]
 pub(super) struct Number(pub(super) f32);
 
@@ -203,9 +202,9 @@ impl Visitor<'_> for NumberVisitor {
     }
 }
 
-/// The 32-bit float that a decimal stood for which was read into 64 bits. Rounded a second time it may become the
-/// neighbour, where 64 bits lie in the middle of two floats of 32; so what lies there is written out again and read at once.
-/// Of the shortest decimals of all 32-bit floats that is one: 7.038531e-26.
+/// Converts a decimal that was parsed as `f64` to `f32`, avoiding double rounding. An `f64` exactly halfway
+/// between two `f32`s could round to the wrong one, so it is printed and parsed again as `f32`. Among the
+/// shortest decimals of all `f32`s this affects only one: 7.038531e-26.
 fn narrow(number: f64) -> f32 {
     const LOST: u64 = (1 << 29) - 1;
     if number.to_bits() & LOST == 1 << 28 {
@@ -214,7 +213,7 @@ fn narrow(number: f64) -> f32 {
     number as f32
 }
 
-/// A yes or no, as a word or as 1 or 0.
+/// A boolean, written as `true`, `false`, 1 or 0.
 #[derive(Clone, Copy)]
 pub(super) struct Flag(pub(super) bool);
 

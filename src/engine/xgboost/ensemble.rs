@@ -1,4 +1,4 @@
-//! From a document to an ensemble: what its numbers mean, by booster, objective and version.
+//! Converts a document to an ensemble, interpreting its numbers according to booster, objective and version.
 
 use super::{
     super::{
@@ -12,7 +12,7 @@ use super::{
     unreadable,
 };
 
-/// The newest XGBoost of which it is known what its files mean.
+/// The newest XGBoost version whose files are supported.
 const NEWEST: Version = (3, 4);
 
 pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
@@ -49,7 +49,7 @@ pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
     })
 }
 
-/// How wide a row and its prediction are.
+/// The numbers of features and of outputs per row.
 struct Targets {
     columns: usize,
     /// Classes or targets.
@@ -81,7 +81,7 @@ fn whole(key: &str, text: &str) -> Result<usize, Error> {
     Ok(number as usize)
 }
 
-/// Each part that is not computed, with the reason.
+/// The unsupported parts of the model, each with the reason.
 fn refusals(
     version: Version,
     booster: &Booster,
@@ -138,7 +138,7 @@ fn trees(booster: Booster) -> Result<(Model, Option<Vec<Number>>), Error> {
     Ok((model, weights))
 }
 
-/// The margin that each target begins with.
+/// The base margin of each target.
 fn base(
     parameters: &Parameters,
     objective: Objective,
@@ -154,7 +154,8 @@ fn base(
     if ![1, outputs].contains(&scores.len()) {
         return Err(invalid(format!("there are {} for {outputs} targets", scores.len())));
     }
-    // Since 3.1 what was to be estimated in training and never was is taken as it stands.
+    // Since 3.1, a base score that should have been estimated, in a model that was never trained, is already
+    // a margin.
     let estimated = parameters.boost_from_average.as_deref().is_some_and(|flag| flag != "0");
     let plain = untrained && estimated && version >= (3, 1);
     let margin = |&score: &f32| if plain { score } else { objective.margin(score, version) };
@@ -168,8 +169,8 @@ fn base(
     Ok(margins)
 }
 
-/// How many trees count, from the first on. An estimator with scikit-learn's interface that stopped early predicts with those up to
-/// its best iteration; a `Booster` uses all.
+/// The number of leading trees to use. A scikit-learn estimator that stopped early predicts with the trees up
+/// to its best iteration; a `Booster` uses all.
 fn used_trees(attributes: &Attributes, model: &Model, outputs: usize) -> usize {
     let count = model.trees.len();
     let best = attributes.best_iteration.as_ref().filter(|_| attributes.scikit_learn.is_some());
@@ -181,7 +182,7 @@ fn used_trees(attributes: &Attributes, model: &Model, outputs: usize) -> usize {
     end.unwrap_or_else(|| iterations.saturating_mul(parallel.unwrap_or(1)).saturating_mul(outputs)).min(count)
 }
 
-/// The trees that are used.
+/// Converts the first `used` trees.
 fn ensemble(
     model: &Model,
     used: usize,

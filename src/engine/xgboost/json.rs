@@ -1,4 +1,4 @@
-//! Files in JSON. XGBoost has words in it that JSON has not: `NaN`, `Infinity` and `-Infinity`.
+//! The JSON format. XGBoost extends JSON with the literals `NaN`, `Infinity` and `-Infinity`.
 
 use std::borrow::Cow;
 
@@ -8,21 +8,21 @@ use super::{
     unreadable,
 };
 
-/// Arrays and objects within each other; a file of XGBoost has eight.
+/// The maximum nesting of arrays and objects. XGBoost's files have eight levels.
 pub(super) const DEPTH: usize = 32;
 
-/// Bytes that a value of a list takes at most.
+/// The maximum size of a decoded array element in bytes.
 pub(super) const VALUE: usize = 8;
 
-/// XGBoost's words, what stands for them in JSON, and what they mean. They are of one length, so that messages name the
-/// right places.
+/// XGBoost's literals, the JSON strings that replace them, and their values. A replacement has the same
+/// length as its literal, so that errors report the right positions.
 const WORDS: [(&str, &str, f32); 3] = [
     ("NaN", "\"N\"", f32::NAN),
     ("Infinity", "\"+Infin\"", f32::INFINITY),
     ("-Infinity", "\"-Infini\"", f32::NEG_INFINITY),
 ];
 
-/// The number that stands in quotes instead of a word.
+/// The value of a replacement string from [`WORDS`].
 pub(super) fn number(quoted: &str) -> Option<f32> {
     let found = WORDS.iter().find(|(_, json, _)| json.trim_matches('"') == quoted);
     found.map(|(_, _, number)| *number)
@@ -33,7 +33,8 @@ pub(super) fn read(bytes: &[u8], limits: &Limits) -> Result<Document, Error> {
     serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))
 }
 
-/// The file without XGBoost's own words. Before anything is taken from it, what it claims to hold is counted.
+/// Replaces XGBoost's literals to make the file standard JSON, and checks the limits before anything is
+/// parsed.
 fn plain<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Cow<'a, [u8]>, Error> {
     let mut text = Cow::Borrowed(bytes);
     let (mut depth, mut values, mut strings) = (0_usize, 0, 0);
@@ -76,7 +77,7 @@ fn plain<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Cow<'a, [u8]>, Error> {
     Ok(text)
 }
 
-/// How long a string is, quotes included.
+/// The length of the JSON string at the start of `bytes`, including its quotes.
 fn quoted(bytes: &[u8]) -> usize {
     let mut at = 1;
     while let Some(byte) = bytes.get(at) {

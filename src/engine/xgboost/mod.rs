@@ -1,13 +1,14 @@
-//! Models that XGBoost has saved: JSON or UBJSON of one content, told apart by their second byte.
+//! XGBoost models in JSON or UBJSON. The two have the same schema and are distinguished by their second byte.
 //!
-//! A model gives what `Booster.predict` gives, computed as XGBoost does: features are compared in 32 bits, each tree's leaf
-//! is added in 32 bits in the order of the file, beginning with the base score, and the objective makes a prediction of the
-//! sum. NaN is a missing value. Features of categories hold the categories' codes; what is no code that training has seen
-//! (negative, unseen, infinite) goes where XGBoost sends it. What the codes of a data frame's categories stand for is read from the
-//! file, too. Of an estimator that stopped early the trees count up to its best iteration, as in its `predict`; of a `Booster` all.
+//! The output equals that of `Booster.predict` and is computed the same way: features are compared in `f32`,
+//! leaf values are added to the base score in `f32` in file order, and the objective turns the sum into a
+//! prediction. NaN is a missing value. Categorical features hold category codes; negative, unseen and
+//! infinite codes go where XGBoost sends them. The data frame categories that the codes stand for are read
+//! from the file too. A scikit-learn estimator that stopped early uses the trees up to its best iteration, as
+//! its `predict` does; a `Booster` uses all.
 //!
-//! The versions of XGBoost that are known are those of which this was written down from their sources; a newer one may mean
-//! other things by the same words. Not computed: `gblinear`, trees with a vector at each leaf.
+//! Only the XGBoost versions whose source this was checked against are accepted, since a newer one may change
+//! the meaning of a key. `gblinear` and trees with vector leaves are not supported.
 
 mod categories;
 mod document;
@@ -38,7 +39,7 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
     Ok(ensemble::boosted(document)?.decoded())
 }
 
-/// Whether an object begins as UBJSON has it: a key's length follows, where in JSON its quote does.
+/// Whether the file is UBJSON: the opening brace is followed by a length marker, where JSON has a quote.
 pub(super) fn is_ubjson(bytes: &[u8]) -> bool {
     matches!(bytes, [b'{', b'i' | b'U' | b'I' | b'l' | b'L', ..])
 }

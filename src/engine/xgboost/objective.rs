@@ -1,11 +1,12 @@
-//! What an objective does when a model predicts: what makes predictions of margins, and a margin of the base score.
+//! The effect of each objective on predictions: its link function, and the conversion of the base score to a
+//! margin.
 
 use super::super::operators::Link;
 
-/// Of the XGBoost that wrote a file: major and minor.
+/// The major and minor version of the XGBoost that wrote a file.
 pub(super) type Version = (u32, u32);
 
-/// An objective as far as predictions depend on it.
+/// The parts of an objective that affect predictions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Objective {
     pub(super) link: Option<Link>,
@@ -14,7 +15,7 @@ pub(super) struct Objective {
     is_binary: bool,
 }
 
-/// In which space the file has the base score: that of margins, or that of predictions.
+/// The scale on which the file stores the base score: as a margin, or as a prediction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Base {
     Margin,
@@ -23,7 +24,7 @@ enum Base {
 }
 
 impl Objective {
-    /// None if it is not known.
+    /// Looks up an objective by name; `None` if it is unknown.
     pub(super) fn find(name: &str) -> Option<Objective> {
         let (link, base) = match name {
             "reg:squarederror"
@@ -48,7 +49,8 @@ impl Objective {
         Some(Objective { link, base, is_binary: name == "binary:logistic" })
     }
 
-    /// The number of classes, if the targets are their probabilities. Several binary targets are no classes of one classifier.
+    /// The number of classes, if the targets are class probabilities. Several binary targets are independent
+    /// labels, not classes.
     pub(super) fn classes(self, targets: usize) -> Option<usize> {
         match targets {
             1 => self.is_binary.then_some(2),
@@ -56,7 +58,7 @@ impl Objective {
         }
     }
 
-    /// The margin of a base score, in 32 bits as XGBoost computes it. It is not finite if there is none.
+    /// Converts a base score to a margin, in `f32` as XGBoost does. Not finite if the score is out of range.
     pub(super) fn margin(self, score: f32, version: Version) -> f32 {
         match self.base {
             Base::Margin => score,

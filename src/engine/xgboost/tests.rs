@@ -1,10 +1,10 @@
-//! Files by hand, in both formats: what they give, and how each that contradicts itself is refused.
+//! Tests with handwritten files in both formats: their predictions, and the errors for malformed ones.
 
 use serde_json::{Value, json};
 
 use super::super::{Error, Format, Labels, Limits, Model, Options, Tensor};
 
-/// A stump on the first of two columns: 1 below 0.5, where NaN goes too, and -2 from there on.
+/// A stump on the first of two columns: 1 below 0.5 and for NaN, otherwise -2.
 fn stump() -> Value {
     json!({
         "tree_param": { "num_nodes": "3", "num_feature": "2", "num_deleted": "0", "size_leaf_vector": "1" },
@@ -43,7 +43,7 @@ fn squared() -> Value {
     file("reg:squarederror", json!([stump()]))
 }
 
-/// The same in the other format, lists of numbers with one marker for all of them as XGBoost has them.
+/// Encodes a value as UBJSON, with typed arrays for numbers as XGBoost writes them.
 fn ubjson(value: &Value) -> Vec<u8> {
     let length = |length: usize| [&b"L"[..], &(length as i64).to_be_bytes()].concat();
     let text = |text: &str| [length(text.len()), text.as_bytes().to_vec()].concat();
@@ -84,14 +84,14 @@ fn load(bytes: &[u8]) -> Result<Model, Error> {
     Model::load(bytes, Format::Xgboost, &Options::default())
 }
 
-/// How a file is refused, in the same words in both forms.
+/// The error for a file, which must be the same in both formats.
 fn refusal(file: &Value) -> String {
     let [json, ubjson] = forms(file).map(|bytes| load(&bytes).expect_err("it is refused").to_string());
     assert_eq!(json, ubjson);
     json
 }
 
-/// What the model of a file gives for rows of two columns, whichever form it has.
+/// Runs a file's model on rows of two columns, in both formats.
 fn run(file: &Value, rows: &[[f32; 2]]) -> Tensor {
     let rows = Tensor::f32([rows.len(), 2], rows.concat());
     let [json, ubjson] = forms(file).map(|bytes| {
@@ -117,7 +117,7 @@ fn an_estimator_that_stopped_early_uses_the_trees_up_to_its_best_iteration() {
     assert_eq!(scored(json!({ "best_iteration": "0" }), json!([0, 1, 2])), both);
     assert_eq!(scored(json!({ "scikit_learn": "{}" }), json!([0, 1, 2])), both);
     assert_eq!(scored(estimator(), json!([0, 1, 2])), one);
-    // Old files do not say where iterations begin.
+    // Old files have no `iteration_indptr`.
     assert_eq!(scored(estimator(), json!([])), one);
 }
 
@@ -200,7 +200,7 @@ fn base_scores_are_read_as_each_version_writes_them() {
         assert_eq!(of("reg:squarederror", score, [3, 2, 0], json!([stump()])), one(3.0), "{score}");
     }
     assert_eq!(of("count:poisson", "1", [1, 0, 0], json!([])), one(1.0));
-    // What was never estimated is a margin as it stands, since 3.1.
+    // Since 3.1, a base score that was never estimated is already a margin.
     assert_eq!(of("binary:logistic", "5E-1", [3, 0, 0], json!([])), one(0.5));
     assert_eq!(of("binary:logistic", "[0E0]", [3, 1, 0], json!([])), one(0.5));
 }

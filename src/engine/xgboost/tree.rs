@@ -1,4 +1,4 @@
-//! One tree: from lists with an entry a node to nodes.
+//! Converts one tree from XGBoost's per-node arrays to nodes.
 
 use std::collections::HashMap;
 
@@ -10,13 +10,13 @@ use super::{
     document::Tree,
 };
 
-/// What has no left child is a leaf.
+/// The `left_children` entry of a leaf.
 const NONE: i32 = -1;
-/// From here on 32 bits cannot tell one category from the next: to XGBoost it is no category.
+/// From this value on `f32` cannot distinguish consecutive categories, so XGBoost treats them as invalid.
 const CATEGORIES: i64 = 1 << 24;
 
 impl Tree {
-    /// The tree, for one target, its leaves times `weight`. `place` is how messages name it.
+    /// Converts the tree for one target, scaling its leaves by `weight`. `place` names it in errors.
     pub(super) fn lower(
         &self,
         target: u32,
@@ -68,7 +68,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Each list has an entry for each node.
+    /// Checks that each array has one entry per node.
     fn check(&self, place: &str) -> Result<(), Error> {
         let nodes = self.left_children.len();
         for (list, length) in [

@@ -1,5 +1,5 @@
-//! Files in UBJSON: a marker, then what it says, numbers in big-endian order. Of the specification's draft 12 this reads
-//! what XGBoost writes: no counted objects, no high-precision numbers, no padding.
+//! The UBJSON format: each value is a type marker and a payload, with numbers in big-endian order. Reads the
+//! subset of draft 12 that XGBoost writes: no counted objects, high-precision numbers or no-op padding.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub(super) fn read(bytes: &[u8], limits: &Limits) -> Result<Document, Error> {
     }
 }
 
-/// What is wrong at the place that was reached.
+/// A parse error at the reader's current position.
 #[derive(Debug, PartialEq)]
 struct Fault(String);
 
@@ -45,7 +45,7 @@ impl de::Error for Fault {
     }
 }
 
-/// The bytes, how far they are read, and what was found in them so far.
+/// The input, the position in it, and the counts that are checked against the limits.
 struct Reader<'de> {
     bytes: &'de [u8],
     at: usize,
@@ -64,7 +64,7 @@ impl<'de> Reader<'de> {
         self.rest().first().copied()
     }
 
-    /// Goes on behind a marker, if it is the next one.
+    /// Consumes the next byte if it is `marker`.
     fn skip(&mut self, marker: u8) -> bool {
         let found = self.peek() == Some(marker);
         self.at += usize::from(found);
@@ -88,7 +88,7 @@ impl<'de> Reader<'de> {
         Ok(*taken)
     }
 
-    /// A length, of whichever type of integer.
+    /// Reads a length of any integer type.
     fn length(&mut self) -> Result<usize, Fault> {
         let start = self.at;
         let [marker] = self.take()?;
@@ -119,8 +119,8 @@ impl<'de> Reader<'de> {
         Ok(text)
     }
 
-    /// The beginning of an array: the marker of its elements if all have one, and their number if it is said. It is held
-    /// against what is left of the file, so that nobody makes room for what is not there.
+    /// Reads an array header: the optional element type and the optional count. The count is checked against
+    /// the remaining bytes, so that a false one cannot cause a large allocation.
     fn array(&mut self) -> Result<(Option<u8>, Option<usize>), Fault> {
         let mut marker = None;
         let mut size = 1;
@@ -160,7 +160,7 @@ impl<'de> Reader<'de> {
         within("the number of values", self.values, self.limits.parameters)
     }
 
-    /// Reads what is one level deeper.
+    /// Runs `read` one nesting level deeper.
     fn deeper<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Fault>) -> Result<T, Fault> {
         self.depth += 1;
         if self.depth > DEPTH {
@@ -180,7 +180,7 @@ fn within(what: &str, given: usize, limit: usize) -> Result<(), Fault> {
     Error::limit(what, given, limit).map_err(|error| Fault(error.to_string()))
 }
 
-/// One value; its marker may have been read for all elements of an array.
+/// One value. `marker` is set for the elements of a typed array, which have none of their own.
 struct Value<'r, 'de> {
     reader: &'r mut Reader<'de>,
     marker: Option<u8>,
@@ -242,12 +242,12 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
 struct Elements<'r, 'de> {
     reader: &'r mut Reader<'de>,
     marker: Option<u8>,
-    /// How many are left, where that is said.
+    /// The number of remaining elements, if known.
     left: Option<usize>,
 }
 
 impl Elements<'_, '_> {
-    /// Whether there is one more.
+    /// Advances to the next element; false at the end of the array.
     fn more(&mut self) -> bool {
         match &mut self.left {
             Some(0) => false,

@@ -10,7 +10,7 @@ use crate::columnar::{BLOCK, Builder, Precision, Term};
 use crate::{operators::Packed, simd::vectorized};
 
 impl Builder {
-    /// The terms as contiguous columns. Emits nothing if they are so already.
+    /// Materialises the terms as contiguous columns. Emits nothing if they already are.
     pub(in crate::columnar) fn operand(&mut self, terms: &[Term], precision: Precision) -> Option<Span> {
         let mut terms = self.convert(terms, precision)?;
         each_precision!(precision, T => self.fill_constants::<T>(&mut terms))?;
@@ -110,7 +110,7 @@ fn copy<T: Pod>(tile: &Tile<'_>, layout: &Layout, memory: &mut [f64]) -> Option<
     Some(())
 }
 
-/// A column has `height` elements.
+/// Copies the operands to the result. A column has `height` elements.
 #[inline(always)]
 fn copy_spans<T: Copy>(layout: &Layout, memory: &mut [T], height: usize) {
     /// Fewer elements are not worth a call to `memmove`.

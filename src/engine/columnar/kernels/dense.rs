@@ -1,7 +1,7 @@
 //! Products with constant matrices, and distances to constant vectors.
 //!
-//! A weight is broadcast over a block of rows, so the registers are full for any number of outputs. Dense layers of `f32` share the plan's
-//! [`Panels`]; other weights are packed here.
+//! A weight is broadcast over a block of rows, so the SIMD vectors are full for any number of outputs. `f32`
+//! dense layers share the plan's [`Panels`]; other weights are packed here.
 
 use std::marker::PhantomData;
 
@@ -25,7 +25,8 @@ pub(crate) enum Metric {
 }
 
 impl Math<'_> {
-    /// Compares each `inner` terms with each `inner` numbers of `vectors`. The bias is empty, or one number a vector.
+    /// Applies the metric to every pair of a group of `inner` terms and a row of `vectors`. `bias` is empty
+    /// or has one element per row of `vectors`.
     pub(crate) fn project(
         &mut self,
         metric: Metric,
@@ -45,7 +46,7 @@ impl Math<'_> {
         }
     }
 
-    /// `terms * weights + bias`, with row-major weights of so many columns.
+    /// `terms * weights + bias`, where `weights` is row-major with `columns` columns.
     pub(crate) fn multiply(
         &mut self,
         terms: &[Term],
@@ -109,7 +110,8 @@ impl Builder {
     }
 }
 
-/// Cuts each panel into groups of as many outputs as there are registers for.
+/// Register blocking: splits each panel into groups of outputs whose accumulators fit into the CPU's
+/// registers.
 fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
     panels: &Panels<T>,
     values: &[[I; BLOCK]],
@@ -140,7 +142,8 @@ fn multiply_tile<I: Packed, T: Packed, const DISTANCE: bool>(
     }
 }
 
-/// How many blocks of sums fit into the registers, beside a block of values, a weight and a temporary. At least one.
+/// The number of accumulator blocks that fit into the CPU's registers besides a block of values, a weight and
+/// a temporary. At least one.
 const fn max_outputs<S: Simd, T: Packed>() -> usize {
     let blocks = (S::REGISTER_COUNT - 2) * size_of::<T::Register<S>>() / size_of::<[T; BLOCK]>();
     if blocks > 1 { blocks - 1 } else { 1 }
@@ -161,7 +164,7 @@ struct Group<'a, I, T, const OUTPUTS: usize, const DISTANCE: bool> {
     panel: PanelView<'a, T>,
     first: usize,
     values: &'a [[I; BLOCK]],
-    /// Blocks of a column.
+    /// The number of blocks per column.
     blocks: usize,
     out: &'a mut [[T; BLOCK]],
 }

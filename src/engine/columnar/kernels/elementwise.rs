@@ -15,18 +15,18 @@ pub(crate) enum Binary {
     Sub,
     Mul,
     Div,
-    /// NaN if either is.
+    /// NaN if either operand is NaN.
     Max,
     Min,
     Equal,
     NotEqual,
     Less,
     LessOrEqual,
-    /// The first, unless it is NaN.
+    /// The first operand, or the second if the first is NaN.
     Coalesce,
 }
 
-/// The operands of a binary kernel. Constants are one number a column, or one for all.
+/// The operands of a binary kernel. A constant operand has one value per column, or a single value for all.
 #[derive(Clone, Copy)]
 enum Pair<'a, T> {
     Columns(&'a [T], &'a [T]),
@@ -67,7 +67,7 @@ impl Math<'_> {
         }
     }
 
-    /// Powers. Small whole exponents become multiplications.
+    /// Powers. Small integer exponents become multiplications.
     pub(crate) fn pow(&mut self, bases: &[Term], exponents: &[Term]) -> Option<Vec<Term>> {
         let is_all = |exponent: &u8| exponents.iter().all(|term| *term == Term::Constant((*exponent).into()));
         let [bases, exponents] = same_length([bases, exponents])?;
@@ -102,7 +102,7 @@ impl Builder {
         })
     }
 
-    /// Makes computed numbers values of a type. Bails out where an integer would overflow.
+    /// Casts computed values to `dtype`. Bails out on integer overflow.
     pub(crate) fn cast(&mut self, terms: &[Term], dtype: DType) -> Option<Vec<Term>> {
         match dtype {
             DType::F32 => self.convert(terms, Precision::Single),
@@ -114,7 +114,7 @@ impl Builder {
         }
     }
 
-    /// Rounds towards zero. Bails out outside of a range, whose bounds `f32` holds exactly.
+    /// Rounds towards zero. Bails out on values outside `range`, whose bounds must be exact in `f32`.
     pub(crate) fn truncate(&mut self, terms: &[Term], range: Range<i64>) -> Option<Vec<Term>> {
         each_precision!(Precision::holding(terms), T => {
             let bounds = [range.start as T, range.end as T];
@@ -130,7 +130,7 @@ fn same_length<const N: usize>(operands: [&[Term]; N]) -> Option<[Vec<Term>; N]>
     fit.then(|| operands.map(|terms| terms.repeat(len / terms.len())))
 }
 
-/// The values, if all terms are constant; only one if they are the same.
+/// The values, if all terms are constant. Collapsed to a single value if all are equal.
 fn constant_values<T: Packed>(terms: &[Term]) -> Option<Vec<T>> {
     let values: Vec<f64> = terms.iter().map(Term::constant).collect::<Option<_>>()?;
     let is_uniform = values.iter().all(|value| value.to_bits() == values[0].to_bits());

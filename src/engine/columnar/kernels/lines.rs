@@ -17,7 +17,7 @@ impl Lines {
         Lines { outer: 1, along: terms.len(), inner: 1 }
     }
 
-    /// Broadcasts one term a line to all elements of the line.
+    /// Broadcasts one term per line to all elements of that line.
     pub(crate) fn spread(self, terms: &[Term]) -> Vec<Term> {
         terms.chunks(self.inner).flat_map(|terms| terms.repeat(self.along)).collect()
     }
@@ -55,7 +55,7 @@ pub(super) trait LineKernel: Copy + Send + Sync + 'static {
 }
 
 impl Builder {
-    /// Gives `[outer, results, inner]`.
+    /// Applies the kernel to each line. The result has the shape `[outer, results, inner]`.
     pub(super) fn each_line<T: Packed>(
         &mut self,
         kernel: impl LineKernel,
@@ -73,7 +73,7 @@ impl Builder {
     }
 }
 
-/// The last strip overlaps the one before it.
+/// Applies the kernel to `N` lines at a time. The last strip may overlap the previous one.
 #[inline(always)]
 fn each_strip<T: Packed, const N: usize>(
     kernel: impl LineKernel,

@@ -5,7 +5,7 @@ use crate::columnar::symbol::each_precision;
 use crate::columnar::{BLOCK, Math, Term};
 use crate::{operators::Packed, simd::vectorized};
 
-/// Rows of the left matrix whose sums are in registers together.
+/// The number of rows of the left matrix that are accumulated at once.
 const ROWS: usize = 4;
 
 impl Math<'_> {

@@ -1,4 +1,4 @@
-//! The instruction set. Each kernel stands beside the method of the builder that emits it.
+//! The instruction set. Each kernel is defined next to the builder method that emits it.
 //!
 //! Element `lane` of column `index` is at `index * lanes + lane`.
 

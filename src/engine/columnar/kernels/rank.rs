@@ -1,11 +1,11 @@
-//! Arg max and top k. Of equal elements the first wins.
+//! ArgMax, ArgMin and TopK. Ties go to the lowest index.
 
 use super::lines::{LineKernel, Strip, lanewise};
 use crate::columnar::symbol::each_precision;
 use crate::columnar::{Builder, Lines, Precision, Term};
 use crate::operators::Packed;
 
-/// Insertion takes `k` steps an element; beyond this the plan's sort is faster.
+/// Insertion takes `k` steps per element; above this the plan's sort is faster.
 const MAX_K: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Builder {
         each_precision!(Precision::holding(terms), T => self.each_line::<T>(order, terms, lines, 1))
     }
 
-    /// The `k` best elements of each line in order, and their indices. Bails out at NaN.
+    /// The `k` best elements of each line in order, and their indices. Bails out on NaN.
     pub(crate) fn top(
         &mut self,
         order: Order,
@@ -65,7 +65,7 @@ impl LineKernel for Order {
     }
 }
 
-/// Gives `k` values, then `k` indices.
+/// Outputs `k` values, then `k` indices.
 #[derive(Clone, Copy)]
 struct Top {
     order: Order,

@@ -19,7 +19,7 @@ pub(crate) enum Reduction {
 }
 
 impl Math<'_> {
-    /// One number for each line.
+    /// Reduces each line to one value.
     pub(crate) fn reduce(&mut self, op: Reduction, terms: &[Term], lines: Lines) -> Option<Vec<Term>> {
         each_precision!(self.precision, T => self.builder.each_line::<T>(op, terms, lines, 1))
     }
@@ -78,7 +78,7 @@ impl<T: Packed, const N: usize> Strip<'_, T, N> {
     ) -> [A; N] {
         let (mut totals, mut done) = ([start; N], 0);
         if N == 1 && self.stride == 1 && self.along >= 8 {
-            // One contiguous line: the lanes of a register go along it.
+            // A single contiguous line: vectorise along it.
             let mut parts = [start; 8];
             for chunk in self.values[..self.along].as_chunks::<8>().0 {
                 parts = lanewise(parts, *chunk, |part, value| combine(part, term(0, value)));
@@ -177,7 +177,7 @@ impl LineKernel for Standardize {
         let exact: [f64; N] = rounded(strip.sum(|_, x| x), |sum| sum / count);
         let squares = strip.sum(|lane, x| (x - exact[lane]) * (x - exact[lane]));
         let inverse: [T; N] = rounded(squares, |sum| (sum / count + self.epsilon).sqrt().recip());
-        // The mean is subtracted in two parts, so that a large one costs no digits.
+        // Subtract the mean as a high and a low part, so that a large mean loses no precision.
         let mean: [T; N] = rounded(exact, |mean| mean);
         let rest: [T; N] = rounded(exact, |mean| mean - T::nearest(mean).into());
         strip.map(|lane, x| (x - mean[lane] - rest[lane]) * inverse[lane]);

@@ -1,4 +1,4 @@
-//! Kernels that hand whole rows to other code: forests, and functions that have no vector form.
+//! Kernels that pass complete rows to other code: forests, and functions that are not vectorised.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::columnar::{Builder, Term};
 use crate::forest::{self, Forest, Scalar};
 
 impl Builder {
-    /// The forest's number for each target.
+    /// Evaluates the forest, producing one column per target.
     pub(crate) fn forest<X: Scalar>(
         &mut self,
         forest: Arc<Forest<X>>,
@@ -23,7 +23,8 @@ impl Builder {
         })
     }
 
-    /// Calls a function with each row and its `width` results. A call takes at most `work` units.
+    /// Calls `function` for each row, with a buffer for its `width` results. A call costs at most `work`
+    /// units.
     pub(crate) fn each_row(
         &mut self,
         terms: &[Term],

@@ -15,11 +15,11 @@ use crate::{
 
 /// Tables of at most this many entries are searched by comparing each entry with all lanes.
 const SMALL: usize = 8;
-/// Indices are below this. Added to one, it leaves the index in the low bits of an `f32`.
+/// The exclusive upper bound of indices. Adding it to an index moves the index into the low bits of an `f32`.
 const MAX_ENTRIES: usize = 1 << 23;
 
 impl Builder {
-    /// For each index that row of a table, of `width` elements. Bails out if there is no such row.
+    /// Gathers one table row of `width` elements per index. Bails out if an index is out of range.
     pub(crate) fn take_rows(
         &mut self,
         table: &Arc<Tensor>,
@@ -33,7 +33,7 @@ impl Builder {
         }
     }
 
-    /// The same for a table of constant terms.
+    /// Like [`Builder::take_rows`], for a table of constant terms.
     pub(crate) fn take(&mut self, table: &[Term], width: usize, indices: &[Term]) -> Option<Vec<Term>> {
         if width == 1 && table.iter().enumerate().all(|(index, term)| *term == Term::Constant(index as f64)) {
             return self.truncate(indices, 0..table.len() as i64);
@@ -72,7 +72,8 @@ impl Builder {
         })
     }
 
-    /// The index of each term among the keys, the last of equal ones; the number of keys if it is none of them.
+    /// The index of each term in `keys`, or the number of keys if it is not found. Among duplicate keys the
+    /// last wins.
     pub(crate) fn find(&mut self, keys: &Data, terms: &[Term]) -> Option<Vec<Term>> {
         if let Data::Str(keys) = keys {
             return self.find_texts(keys, terms);
@@ -140,7 +141,7 @@ impl Builder {
         })
     }
 
-    /// For each index `count` columns, of which that one is 1.
+    /// One-hot encodes each index into `count` columns.
     pub(crate) fn one_hot(&mut self, indices: &[Term], count: usize) -> Option<Vec<Term>> {
         reserve(indices.len().checked_mul(count)?)?;
         let numbers: Vec<Term> = (0..count).map(|index| Term::Constant(index as f64)).collect();

@@ -21,7 +21,7 @@ pub(crate) struct Call<'a> {
     pub(super) results: Vec<Tensor>,
 }
 
-/// The results of a node. The ones at the end may be missing if nothing reads them.
+/// The results of a node. Trailing results may be omitted if they are unused.
 pub(crate) struct Lowered {
     pub(super) batch: Option<BatchAxis>,
     pub(super) outputs: Vec<Vec<Term>>,
@@ -77,7 +77,7 @@ impl<'a> Call<'a> {
         Precision::computing(self.dtype())
     }
 
-    /// Results that have the batch axis of the first input.
+    /// Wraps results that have the same batch axis as the first input.
     pub(crate) fn gives(&self, outputs: impl Into<Vec<Vec<Term>>>) -> Option<Lowered> {
         Some(Lowered::new(self.input(0)?.batch, outputs))
     }
@@ -122,7 +122,7 @@ impl<'a> Call<'a> {
         operators::axis(self.spec.int("axis", default).ok()?, self.input(0)?.shape.len()).ok()
     }
 
-    /// The lines of the first input along these dimensions; none if they run across rows.
+    /// The lines of the first input along `axes`; `None` if they would span several rows.
     pub(super) fn lines(&self, axes: Range<usize>) -> Option<Lines> {
         let input = self
             .input(0)
@@ -135,7 +135,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// All inputs that are given, broadcast to the shape of the result, and their common batch axis.
+    /// All present inputs, broadcast to the result's shape, and their common batch axis.
     pub(super) fn broadcast(&self, builder: &mut Builder) -> Option<(Option<BatchAxis>, Vec<Vec<Term>>)> {
         let inputs = self.inputs.iter().flatten();
         let shapes: Vec<_> = inputs.clone().map(|input| (&input.shape[..], input.batch)).collect();
@@ -168,13 +168,14 @@ pub(super) fn stretch(terms: &[Term], shape: &[usize], wide: &[usize]) -> Option
     (operators::broadcast(shape, wide).ok()?[..] == *wide).then(|| walked(terms, wide, &strides(shape, wide)))
 }
 
-/// Transposes the last two dimensions, of these sizes.
+/// Transposes the last two dimensions, which are `[rows, columns]`.
 pub(super) fn transposed(terms: &[Term], rows: usize, columns: usize) -> Vec<Term> {
     let size = rows * columns;
     walked(terms, &[terms.len().checked_div(size).unwrap_or(0), columns, rows], &[size, 1, columns])
 }
 
-/// A value for a batch of one row that the node accepts: a valid index, divisor or category.
+/// A sample input for a batch of one row, with values that the node accepts: valid indices, divisors or
+/// categories.
 fn sample(spec: &Spec<'_>, symbol: &Symbol) -> Option<Arc<Tensor>> {
     let terms = match &symbol.content {
         Content::Constant(tensor) => return Some(Arc::clone(tensor)),

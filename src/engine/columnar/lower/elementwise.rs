@@ -34,7 +34,7 @@ fn pair(builder: &mut Builder, call: &Call<'_>, left: &[Term], right: &[Term]) -
     if call.input(0)?.dtype == DType::Str {
         return if call.name() == "Equal" { builder.equal_texts(left, right) } else { None };
     }
-    // These round nothing, so any precision that holds the operands will do.
+    // These operations are exact, so any precision that holds the operands will do.
     let mut exact = builder.math(Precision::holding(left.iter().chain(right)));
     match call.name() {
         "Max" | "Or" => exact.binary(Binary::Max, left, right),

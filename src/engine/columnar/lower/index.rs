@@ -50,7 +50,8 @@ fn look_up(
     Some(swapped(&builder.take(&table, outer * inner, &indices)?, indices.len(), outer))
 }
 
-/// The lines of the data and of the indices, and the checked indices. None unless the two differ along the axis only.
+/// The lines of `data` and of `indices`, and the range-checked indices. `None` unless the two shapes differ
+/// only along the axis.
 fn indexed_lines(builder: &mut Builder, call: &Call<'_>) -> Option<(Lines, Lines, Vec<Term>)> {
     let (data, indices, at) = (call.input(0)?, call.input(1)?, call.axis(0)?);
     let lines = call.lines(at..at + 1)?;

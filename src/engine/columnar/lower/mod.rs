@@ -28,7 +28,7 @@ use crate::graph::{self, Graph, ValueId};
 use crate::operators::{self, Spec, WeightCache};
 use crate::{DType, Dim, Error, Limits, Options, Port, Tensor, plan::Plan};
 
-/// Lowering gives up beyond this much memory in bytes, or work.
+/// Lowering gives up beyond these limits on memory (in bytes) and work.
 const MAX_MEMORY: usize = 128 << 20;
 const MAX_WORK: usize = 1 << 28;
 
@@ -73,7 +73,7 @@ struct Lowering<'a> {
     builder: Builder,
     options: &'a Options,
     cache: &'a WeightCache,
-    /// How many more rounds of loops may be unrolled.
+    /// The number of loop iterations that may still be unrolled.
     rounds_left: usize,
 }
 

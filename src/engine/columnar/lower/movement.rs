@@ -1,4 +1,4 @@
-//! Rules for operators that move elements to fixed places. None of them emits an instruction.
+//! Rules for operators that move elements to fixed positions. None of them emits an instruction.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use crate::columnar::symbol::BatchAxis;
 use crate::columnar::{Builder, Term};
 use crate::{Tensor, operators::axis, tensor::Element};
 
-/// Finds out where the elements of the first `count` inputs go, by running the plan's kernel on their numbers.
+/// Rearranges the terms of the first `count` inputs. The mapping is found by running the plan's kernel on
+/// element indices.
 pub(super) fn moved(
     builder: &mut Builder,
     call: &Call<'_>,

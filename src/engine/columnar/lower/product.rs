@@ -72,12 +72,13 @@ pub(crate) fn gemm(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(batch, [result]))
 }
 
-/// A factor with one dimension for each label of an equation: those of the result, then those that are summed.
+/// An Einsum operand, with one dimension per label of the equation: first the output labels, then the summed
+/// ones.
 struct Factor {
     terms: Vec<Term>,
-    /// 1 for a label that it does not have.
+    /// The size for each label; 1 if the operand lacks the label.
     shape: Vec<usize>,
-    /// 0 where the size is 1.
+    /// The stride for each label; 0 where the size is 1.
     strides: Vec<usize>,
     batch: Option<BatchAxis>,
 }
@@ -116,7 +117,8 @@ fn contract(builder: &mut Builder, call: &Call<'_>, equation: &str) -> Option<Lo
     let left = Factor::new(builder, left, &axes[0], sizes.len())?;
     let right = Factor::new(builder, right, &axes[1], sizes.len())?;
     let batch = broadcast_batch(&[(&left.shape, left.batch), (&right.shape, right.batch)], &sizes)?;
-    // The plan sums over a label of one factor before it multiplies, and it broadcasts no label that has a letter.
+    // The plan sums over a label that only one operand has before it multiplies, and does not broadcast named
+    // labels.
     let is_broadcast = |axis| left.batch != right.batch && axes.iter().all(|own| own.contains(&axis));
     let keeps_rows = |BatchAxis { axis, .. }| axis < kept && !(call.name() == "Einsum" && is_broadcast(axis));
     (batch.is_none_or(keeps_rows) && left.shape[kept..] == right.shape[kept..]).then_some(())?;

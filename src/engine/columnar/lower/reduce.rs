@@ -27,7 +27,7 @@ pub(crate) fn reduce(builder: &mut Builder, call: &Call<'_>) -> Option<Lowered> 
             reduce_floats(builder.math(call.precision()), name, &terms, lines)?
         }
         "ReduceSum" => {
-            // No partial sum of such integers is rounded.
+            // In this range all partial sums are exact in `f64`.
             let small = builder.truncate(&terms, -1 << 32..1 << 32)?;
             let sums = builder.math(Precision::Double).reduce(Reduction::Sum, &small, lines)?;
             builder.cast(&sums, call.dtype())?

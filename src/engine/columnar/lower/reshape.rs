@@ -16,7 +16,8 @@ pub(crate) fn shape(_: &mut Builder, call: &Call<'_>) -> Option<Lowered> {
     Some(Lowered::new(None, [sizes.collect()]))
 }
 
-/// A shape that is given as an input, and the position of the batch size in it. None if it depends on the values of a row.
+/// Reads a shape input, and the position of the batch size in it. `None` if the shape depends on a row's
+/// values.
 pub(super) fn given_sizes(
     builder: &mut Builder,
     call: &Call<'_>,
@@ -30,7 +31,8 @@ pub(super) fn given_sizes(
     }
 }
 
-/// The first input in the result's shape, in which `axis` grows with the batch. None if that would cut through rows.
+/// Reshapes the first input to the result's shape, with `axis` as the batch axis. `None` if that would split
+/// rows.
 fn regroup(builder: &mut Builder, call: &Call<'_>, axis: Option<usize>) -> Option<Lowered> {
     let (input, shape) = (call.input(0)?, call.shape());
     let batch = match (input.batch, axis) {
@@ -83,7 +85,7 @@ pub(crate) fn unsqueeze(builder: &mut Builder, call: &Call<'_>) -> Option<Lowere
     Some(Lowered::new(batch, [call.terms(builder, 0)?]))
 }
 
-/// The batch axis of a tensor that is made to a given shape. Its elements are the same along that axis.
+/// The batch axis of a tensor that is created from a shape input. The tensor is constant along that axis.
 fn made_batch(axis: Option<usize>, shape: &[usize]) -> Option<BatchAxis> {
     axis.map(|axis| BatchAxis { axis, stride: shape[axis] })
 }

@@ -19,7 +19,7 @@ impl Lowering<'_> {
             ["scan_input_axes", "scan_input_directions", "scan_output_axes", "scan_output_directions"];
         (spec.version() >= 9 && options.into_iter().all(is_default)).then_some(())?;
         let (body, inputs) = (spec.body("body").ok()?, inputs.iter().copied().collect::<Option<Vec<_>>>()?);
-        // An inner scan would be planned again in every round.
+        // A nested Scan would be planned again in every iteration.
         body.graph.nodes.iter().all(|node| node.bodies().next().is_none()).then_some(())?;
         let (initial, scanned) =
             inputs[..body.own].split_at(body.own - spec.int("num_scan_inputs", 0).ok()? as usize);

@@ -56,7 +56,7 @@ macro_rules! each_kind {
     };
 }
 
-/// Generates the conversions for the types of numbers, whose variants have the same names here and in burn.
+/// Generates the conversions for numeric types, whose variants have the same names here and in burn.
 macro_rules! numbers {
     ($($kind:ident),*) => {
         fn number_type(dtype: DType) -> Option<BurnType> {

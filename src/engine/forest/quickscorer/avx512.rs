@@ -1,4 +1,4 @@
-//! The comparisons in registers of 16 rows.
+//! The AVX-512 kernel, with 16 rows per vector.
 
 use std::arch::x86_64::{__m512, __m512i, _CMP_NLE_UQ};
 
@@ -8,15 +8,15 @@ use super::super::layout::{Cell, Index, index};
 use super::super::scalar::Scalar;
 use super::{Half, LEAVES, ROWS, SmallTree};
 
-/// So many hold all rows.
+/// The number of vectors that hold all rows.
 const REGISTERS: usize = ROWS / 16;
 
-/// Whether the processor has such registers.
+/// Whether the CPU supports AVX-512.
 pub(super) fn is_at_hand() -> bool {
     V4::try_new().is_some()
 }
 
-/// See [`SmallTree::reach`]; false if the processor has no such registers.
+/// See [`SmallTree::reach`]. Returns false if the CPU lacks AVX-512.
 pub(super) fn reach<X: Scalar, I: Index>(
     tree: SmallTree<'_>,
     cells: &[Cell<X, I>],
@@ -67,7 +67,7 @@ impl<X: Scalar, I: Index> NullaryFnOnce for Reach<'_, X, I> {
 }
 
 impl<X: Scalar, I: Index> Reach<'_, X, I> {
-    /// Those of 32 leaves that the rows can't reach, as bits.
+    /// For each row, the bitmask of the unreachable leaves among the 32 of this half.
     #[inline(always)]
     fn strike(&self, half: Half<'_>) -> [__m512i; REGISTERS] {
         let avx = self.simd.avx512f;
@@ -85,7 +85,8 @@ impl<X: Scalar, I: Index> Reach<'_, X, I> {
         struck
     }
 
-    /// What the first of 32 leaves keeps that is not struck out: `first` those of 16, `second` those of the others.
+    /// The payload of the first of 32 leaves that is not masked out. `first` and `second` hold 16 payloads
+    /// each.
     #[inline(always)]
     fn pick(&self, struck: __m512i, first: __m512, second: __m512) -> __m512 {
         let avx = self.simd.avx512f;
@@ -97,7 +98,7 @@ impl<X: Scalar, I: Index> Reach<'_, X, I> {
     }
 }
 
-/// The number itself: rows and thresholds are of `f32` here.
+/// Converts without loss: `X` is `f32` here.
 #[inline(always)]
 fn single<X: Scalar>(value: X) -> f32 {
     let value: f64 = value.into();

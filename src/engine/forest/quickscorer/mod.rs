@@ -1,9 +1,11 @@
-//! Small trees for many rows: all splits are compared, whole registers of rows at a time, and strike out leaves.
+//! QuickScorer, for small trees and many rows: evaluates every split on vectors of rows and masks out
+//! unreachable leaves.
 //!
-//! Leaves are numbered from left to right. A row that goes right at a split can reach none of those below the left child; the
-//! first that no split strikes out is the row's (Lucchese et al., "QuickScorer", SIGIR 2015, and "Exploiting CPU SIMD
-//! Extensions to Speed-up Document Scoring with Tree Ensembles", SIGIR 2016). What this costs grows with the number of
-//! leaves, a descent with their depth: it pays with registers of 512 bits, and with up to [`LEAVES`].
+//! Leaves are numbered from left to right. A row that goes right at a split cannot reach the leaves of the
+//! left subtree, and its exit leaf is the first that no split masks out (Lucchese et al., "QuickScorer",
+//! SIGIR 2015, and "Exploiting CPU SIMD Extensions to Speed-up Document Scoring with Tree Ensembles", SIGIR
+//! 2016). The cost grows with the number of leaves, whereas a descent's grows with the depth: it pays off
+//! with 512-bit vectors and at most [`LEAVES`] leaves.
 
 #![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "there are no such registers"))]
 
@@ -30,28 +32,28 @@ mod avx512 {
     }
 }
 
-/// Rows that go together.
+/// The number of rows that are evaluated together.
 pub(super) const ROWS: usize = 64;
-/// The most leaves of a small tree.
+/// The maximum number of leaves of a small tree.
 const LEAVES: usize = 64;
 
-/// What is known of a forest's small trees besides their cells, one tree after the other.
+/// The QuickScorer tables of a forest's small trees, concatenated.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SmallTrees {
     sizes: Vec<Size>,
-    /// The leaves below the left child of a split, as bits.
+    /// For each split, the bitmask of the leaves in its left subtree.
     lefts: Vec<u32>,
-    /// The cell of that split, counted from the tree's first.
+    /// For each split, its cell index relative to the root.
     splits: Vec<u8>,
-    /// The cells of the leaves.
+    /// For each leaf, its cell index relative to the root.
     leaves: Vec<u8>,
 }
 
-/// All zero for a tree that is not small.
+/// The lengths of one tree's tables. All zero for a tree that is not small.
 #[derive(Clone, Copy, Debug, Default)]
 struct Size {
     leaves: u8,
-    /// How many splits strike out any of the first 32 leaves, and how many any of the others.
+    /// The numbers of splits that mask out any of the first 32 leaves, and any of the others.
     splits: [u8; 2],
 }
 
@@ -62,7 +64,7 @@ pub(super) struct SmallTree<'a> {
     leaves: &'a [u8],
 }
 
-/// The splits that strike out any of 32 leaves.
+/// The splits that mask out any leaf of one group of 32.
 #[derive(Clone, Copy, Debug)]
 struct Half<'a> {
     lefts: &'a [u32],
@@ -70,7 +72,7 @@ struct Half<'a> {
 }
 
 impl SmallTrees {
-    /// Takes note of a forest's next tree, whose first cell is its root.
+    /// Adds the forest's next tree, whose first cell is its root.
     pub(super) fn push<X: Scalar, I: Index>(&mut self, cells: &[Cell<X, I>]) {
         let is_of_use = X::as_f32::<0>(&[]).is_some() && avx512::is_at_hand();
         let mut seen = Seen::default();
@@ -90,7 +92,7 @@ impl SmallTrees {
         self.sizes.push(size);
     }
 
-    /// Each tree of the forest, if it is small.
+    /// One item per tree of the forest; `None` if it is not small.
     pub(super) fn iter(&self) -> impl Iterator<Item = Option<SmallTree<'_>>> {
         let (mut lefts, mut splits, mut leaves) = (&self.lefts[..], &self.splits[..], &self.leaves[..]);
         self.sizes.iter().map(move |size| {
@@ -123,7 +125,7 @@ fn take<'a, T>(rest: &mut &'a [T], count: u8) -> &'a [T] {
     taken
 }
 
-/// A tree's leaves so far, and its splits with the leaves below their left children.
+/// The leaves visited so far, and the splits with the bitmasks of their left subtrees.
 #[derive(Default)]
 struct Seen {
     leaves: Vec<u8>,
@@ -131,7 +133,8 @@ struct Seen {
 }
 
 impl Seen {
-    /// The leaves below a cell, as bits; none if the tree has too many. What several splits share counts below each.
+    /// The bitmask of the leaves below a cell; `None` if the tree has too many. A shared subtree is counted
+    /// once per parent.
     fn below<X: Scalar, I: Index>(&mut self, cells: &[Cell<X, I>], at: usize) -> Option<u64> {
         let Some(left) = cells[at].left(at) else {
             let number = self.leaves.len();
@@ -145,8 +148,8 @@ impl Seen {
 }
 
 impl SmallTree<'_> {
-    /// Puts into `reached` what the leaves keep that the rows reach. `cells` begin with the tree's; `rows` has, slot by slot, the
-    /// values of all rows. False, with nothing done, if they are not of `f32`.
+    /// Writes the payload of the leaf that each row reaches. `cells` starts at the tree's root, and `rows`
+    /// has one column per slot. Returns false and does nothing unless `X` is `f32`.
     pub(super) fn reach<X: Scalar, I: Index>(
         self,
         cells: &[Cell<X, I>],

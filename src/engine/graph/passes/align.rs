@@ -1,11 +1,11 @@
-//! Before version 7 the second operand could be laid along the first from a given dimension on. A node of its own does that here, so
-//! that every operator stretches its operands in one way.
+//! Legacy broadcasting: before opset 7, `axis` could align the second operand with any dimension of the
+//! first. This pass inserts a node for that, so that all operators need only numpy-style broadcasting.
 
 use std::collections::BTreeMap;
 
 use super::super::{super::operators::ALIGN, Attribute, Graph, Node, OpName, Type};
 
-/// The first version that stretches operands as numpy does.
+/// The first opset with numpy-style broadcasting.
 const NUMPY: i64 = 7;
 
 pub(super) fn align(graph: &mut Graph) {
@@ -29,7 +29,7 @@ pub(super) fn align(graph: &mut Graph) {
     }
 }
 
-/// The dimension of the first operand at which those of the second begin; none if they end together.
+/// The axis of the first operand at which the second one starts; `None` if their trailing axes are aligned.
 fn axis(node: &Node) -> Option<i64> {
     if node.version >= NUMPY {
         return None;

@@ -1,5 +1,5 @@
-//! Makes one step of a convolution with constant filters and of what follows it: a normalisation by constants, Relu, and
-//! a pool of largest ones whose windows lie side by side.
+//! Fuses a Conv with constant filters and the operators after it: BatchNormalization with constant
+//! parameters, Relu, and a MaxPool whose strides equal its kernel shape.
 
 use super::{
     super::{
@@ -12,7 +12,7 @@ use super::{
     dense::Readers,
 };
 
-/// Attributes that the engine alone writes.
+/// Internal attributes, set only by this pass.
 const MADE: [&str; 5] = ["relu", "pool", "tiled", "takes_blocks", "gives_blocks"];
 
 pub(super) fn fuse(graph: &mut Graph) {
@@ -20,7 +20,7 @@ pub(super) fn fuse(graph: &mut Graph) {
         if is_packed(graph, &graph.nodes[index]) {
             let node = &mut graph.nodes[index];
             node.op = OpName { domain: CONV.0.to_owned(), name: CONV.1.to_owned() };
-            // What the steps below add is not to come out of the file.
+            // A model file must not be able to set the internal attributes.
             node.attributes.retain(|name, _| !MADE.contains(&name.as_str()));
         }
     }
@@ -28,7 +28,7 @@ pub(super) fn fuse(graph: &mut Graph) {
     for index in 0..graph.nodes.len() {
         if graph.nodes[index].op.parts() == CONV {
             normalize(graph, index, &mut readers);
-            // In either order: the largest of what is negative becomes zero as each would.
+            // Relu and MaxPool commute, so accept them in either order.
             rectify(graph, index, &readers);
             pool(graph, index, &readers);
             rectify(graph, index, &readers);
@@ -43,7 +43,8 @@ pub(super) fn fuse(graph: &mut Graph) {
     graph.nodes.retain(|node| !node.outputs.is_empty());
 }
 
-/// Whether its filters are constant, and those that are packed, and its bias is one for each of them.
+/// Whether the node is a Conv with constant filters that can be packed, and no bias or a constant one per
+/// filter.
 fn is_packed(graph: &Graph, node: &Node) -> bool {
     let constant = |input: usize| graph.constant(node.inputs.get(input).copied().flatten()?);
     let Some(filters) = constant(1).filter(|_| node.op.parts() == ("ai.onnx", "Conv")) else { return false };
@@ -58,7 +59,7 @@ fn is_packed(graph: &Graph, node: &Node) -> bool {
         }
 }
 
-/// Takes over the normalisation that follows: each filter's weights and bias in proportion to it.
+/// Folds a following BatchNormalization into each filter's weights and bias.
 fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
     let Some(reader) = readers.of(&graph.nodes[index]) else { return };
     let (node, next) = (&graph.nodes[index], &graph.nodes[reader]);
@@ -96,7 +97,7 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
         (from * scale(filter) + f64::from(shift[filter])) as f32
     });
     let bias: Vec<f32> = bias.collect();
-    // What has left the range of floats is not what the two steps would give.
+    // After an overflow the fused result would differ from that of the two operators.
     if weights.iter().chain(&bias).any(|value| !value.is_finite()) {
         return;
     }
@@ -110,7 +111,7 @@ fn normalize(graph: &mut Graph, index: usize, readers: &mut Readers) {
     join(graph, index, reader);
 }
 
-/// Whether its filters are of those that are slid two by two places at a time.
+/// Whether the convolution can use the tiled kernel, which computes 2x2 output positions at a time.
 fn is_tiled(graph: &Graph, node: &Node) -> bool {
     let is_one = |name: &str| all(node, name, 1);
     let is_single = matches!(node.attributes.get("group"), None | Some(Attribute::Int(1)));
@@ -122,7 +123,7 @@ fn is_tiled(graph: &Graph, node: &Node) -> bool {
         && pool.is_none_or(|shape| *shape == Attribute::Ints(vec![2, 2]))
 }
 
-/// Lets the channels between two convolutions lie side by side.
+/// Uses the channel-blocked layout for the tensor between two tiled convolutions.
 fn connect(graph: &mut Graph, index: usize, readers: &Readers) {
     let is_tiled = |node: &Node| node.attributes.contains_key("tiled");
     let Some(reader) = readers.of(&graph.nodes[index]).filter(|_| is_tiled(&graph.nodes[index])) else {
@@ -140,7 +141,7 @@ fn mark(graph: &mut Graph, index: usize, what: &str) {
     graph.nodes[index].attributes.insert(what.to_owned(), Attribute::Int(1));
 }
 
-/// Whether an attribute is absent, or a list of nothing but `value`.
+/// Whether an attribute is absent, or all its elements equal `value`.
 fn all(node: &Node, name: &str, value: i64) -> bool {
     match node.attributes.get(name) {
         Some(Attribute::Ints(values)) => values.iter().all(|&each| each == value),
@@ -148,12 +149,12 @@ fn all(node: &Node, name: &str, value: i64) -> bool {
     }
 }
 
-/// Lets a node give what the only reader of its result gave.
+/// Moves the outputs of `reader`, the only consumer of node `index`, to that node.
 fn join(graph: &mut Graph, index: usize, reader: usize) {
     graph.nodes[index].outputs = std::mem::take(&mut graph.nodes[reader].outputs);
 }
 
-/// Takes over the Relu that follows.
+/// Fuses a following Relu.
 fn rectify(graph: &mut Graph, index: usize, readers: &Readers) {
     if let Some(reader) = readers.of(&graph.nodes[index])
         && graph.nodes[reader].op.parts() == ("ai.onnx", "Relu")
@@ -163,7 +164,7 @@ fn rectify(graph: &mut Graph, index: usize, readers: &Readers) {
     }
 }
 
-/// Takes over the pool that follows.
+/// Fuses a following MaxPool.
 fn pool(graph: &mut Graph, index: usize, readers: &Readers) {
     let rank = graph.nodes[index].inputs[1]
         .and_then(|filters| graph.constant(filters))
@@ -176,7 +177,7 @@ fn pool(graph: &mut Graph, index: usize, readers: &Readers) {
     }
 }
 
-/// The shape of a pool's windows, if it gives the largest of each alone, and they lie side by side.
+/// The kernel shape of a MaxPool whose windows tile the input and that has no `Indices` output.
 fn side_by_side(node: &Node) -> Option<Vec<i64>> {
     let ints = |name: &str| match node.attributes.get(name) {
         Some(Attribute::Ints(values)) => Some(values),

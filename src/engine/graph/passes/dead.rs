@@ -1,4 +1,4 @@
-//! Removes nodes whose results nobody reads, and constants.
+//! Dead code elimination: removes unused nodes and constants.
 
 use super::super::{Graph, body};
 

@@ -1,4 +1,4 @@
-//! Makes one layer of a product with constant weights, the sum of a constant bias, and an activation.
+//! Fuses a matrix product with constant weights, a constant bias and an activation into one dense layer.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +26,7 @@ pub(super) fn fuse(graph: &mut Graph) {
     graph.nodes.retain(|node| !node.outputs.is_empty());
 }
 
-/// Who reads each value, where that is one node and nobody else.
+/// For each value that is used exactly once, the index of the node that uses it.
 pub(super) struct Readers(pub(super) Vec<Option<usize>>);
 
 impl Readers {
@@ -41,7 +41,7 @@ impl Readers {
         Readers(readers)
     }
 
-    /// The only reader of what a node gives.
+    /// The only consumer of a node's first output.
     pub(super) fn of(&self, node: &Node) -> Option<usize> {
         self.0[node.outputs.first().copied().flatten()?.index()]
     }
@@ -53,7 +53,7 @@ fn layer(node: &mut Node, inputs: Vec<Option<ValueId>>) {
     node.attributes = BTreeMap::new();
 }
 
-/// The constant that an input is, if it is a matrix of floats.
+/// The input's tensor, if it is a constant float matrix.
 fn matrix(graph: &Graph, input: Option<ValueId>) -> Option<&Tensor> {
     let tensor = graph.constant(input?)?;
     (tensor.shape.len() == 2 && tensor.dtype().is_float()).then_some(tensor)
@@ -66,7 +66,7 @@ fn product(graph: &mut Graph, index: usize) {
     }
 }
 
-/// What was made of the weights of a product, by whether they were turned and by their factor: several may have the same.
+/// A cache of prepared Gemm weights, keyed by `B`, `transB` and `alpha`. Several nodes may share them.
 type Factors = HashMap<(ValueId, bool, u32), ValueId>;
 
 fn gemm(graph: &mut Graph, index: usize, factors: &mut Factors) {
@@ -147,7 +147,7 @@ fn scaled(tensor: &Tensor, factor: f32) -> Tensor {
     Tensor { shape: tensor.shape.clone(), data }
 }
 
-/// Takes over the sum that follows a layer without bias.
+/// Fuses a following Add into a layer that has no bias yet.
 fn add_bias(graph: &mut Graph, index: usize, readers: &mut Readers) {
     let node = &graph.nodes[index];
     let (Some(reader), &[Some(_), Some(weights)]) = (readers.of(node), &node.inputs[..]) else { return };
@@ -158,7 +158,7 @@ fn add_bias(graph: &mut Graph, index: usize, readers: &mut Readers) {
     let other = sum.inputs.iter().copied().flatten().find(|input| Some(*input) != node.outputs[0]);
     let Some(bias) = other.and_then(|other| graph.constant(other)) else { return };
     let columns = graph.constant(weights).map_or(0, |weights| weights.shape[1]);
-    // A bias that would widen the layer, or be stretched by it, is no bias.
+    // An addend that needs broadcasting along the columns, in either direction, is not a bias.
     if bias.shape.last() != Some(&columns) {
         return;
     }
@@ -174,7 +174,7 @@ fn add_bias(graph: &mut Graph, index: usize, readers: &mut Readers) {
     node.outputs = outputs;
 }
 
-/// Takes over the activation that follows a layer.
+/// Fuses a following activation.
 fn activate(graph: &mut Graph, index: usize, readers: &mut Readers) {
     let Some(reader) = readers.of(&graph.nodes[index]) else { return };
     let name = match graph.nodes[reader].op.parts() {

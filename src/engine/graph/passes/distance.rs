@@ -1,5 +1,5 @@
-//! K-means are exported with the square of a distance as `|c|² + (|x|² - 2xc)`, of which near a centre rounding leaves
-//! little. It is computed of the differences instead, as scikit-learn does.
+//! Rewrites the squared distances of exported k-means models. The exported form `|c|² + (|x|² - 2xc)` suffers
+//! from cancellation near a centre, so they are computed from the differences instead, as scikit-learn does.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) fn restore(graph: &mut Graph) {
     }
 }
 
-/// The rows and the centres between which a node gives the squares of the distances.
+/// Matches the exported pattern at a node, and returns its rows and centres.
 fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(ValueId, ValueId)> {
     let giver = |value: ValueId| givers[value.index()].map(|giver| &graph.nodes[giver]);
     let (squares, rest) = pair(&graph.nodes[index], "Add")?;
@@ -38,7 +38,7 @@ fn measured(graph: &Graph, givers: &[Option<usize>], index: usize) -> Option<(Va
             let zero = giver(bias).and_then(|node| pair(node, "Mul")).and_then(|(_, zero)| graph.constant(zero));
             zero.is_some_and(|zero| zero.data == Data::F32(vec![0.0]))
         });
-    // The same centres may be looked at by every node.
+    // Charge the work: any number of nodes may share the same centres.
     let fits = budget::work(graph.constant(centres)?.data.len()).is_ok()
         && are_squares(graph.constant(squares)?, graph.constant(centres)?);
     (is_own && is_products && fits).then_some((rows, centres))
@@ -51,7 +51,7 @@ fn pair(node: &Node, name: &str) -> Option<(ValueId, ValueId)> {
     }
 }
 
-/// Whether a fold gives a column: one value for each row of a matrix.
+/// Whether a reduction yields a column: one value for each row of a matrix.
 fn each_row(graph: &Graph, node: &Node) -> bool {
     let axes = match node.inputs.get(1).copied().flatten() {
         Some(axes) => graph.constant(axes).is_some_and(|axes| axes.data == Data::I64(vec![1])),
@@ -60,7 +60,7 @@ fn each_row(graph: &Graph, node: &Node) -> bool {
     axes && matches!(node.attributes.get("keepdims"), None | Some(Attribute::Int(1)))
 }
 
-/// Whether these are the sums of the squares of each centre, as exact as 32 bits hold them.
+/// Whether `squares` holds the squared norm of each centre, to `f32` precision.
 fn are_squares(squares: &Tensor, centres: &Tensor) -> bool {
     let (Data::F32(squares), Data::F32(data), [count, columns]) =
         (&squares.data, &centres.data, &centres.shape[..])
@@ -81,7 +81,7 @@ mod tests {
         *,
     };
 
-    /// What is exported of two centres, (1, 2) and (3, 4), if the squares of the second are `second`.
+    /// The exported graph for the centres (1, 2) and (3, 4), with `second` as the second one's squared norm.
     fn exported(second: f32) -> Sample {
         let mut sample = Sample::default();
         let x = sample.input("x");

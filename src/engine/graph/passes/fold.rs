@@ -1,4 +1,4 @@
-//! Computes what is the same in every run once, at load.
+//! Constant folding.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::super::{
     compute::compute,
 };
 
-/// Folds as far as there is memory. What would take more is computed in each run instead.
+/// Folds constants as far as the budget allows. The remaining nodes are computed in each run.
 pub(super) fn fold(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     let mut nodes = std::mem::take(&mut graph.nodes);
     let mut failed = None;

@@ -1,5 +1,5 @@
-//! Keeps 16-bit floats in 32 bits from one operator that computes with them as such to the next, also where others
-//! move them in between: nothing is rounded on the way that the model does not give.
+//! Keeps `f16` intermediates in `f32` between operators that compute in `f32`, also across operators that
+//! only move data. This avoids rounding values that the model does not output.
 
 use super::super::{
     super::{
@@ -24,7 +24,7 @@ pub(super) fn keep_wide(graph: &mut Graph, options: &Options) {
             && given.clone().next().is_some()
             && read.clone().next().is_some()
         {
-            // What an operator moves keeps its type: all of it is wide, or none.
+            // Data movement preserves the type, so the inputs and outputs are widened together or not at all.
             let all: Vec<usize> = given.clone().chain(read).collect();
             all.windows(2).for_each(|pair| groups.join(pair[0], pair[1]));
             given.for_each(|value| groups.given_wide[value] = true);
@@ -42,13 +42,13 @@ pub(super) fn keep_wide(graph: &mut Graph, options: &Options) {
     }
 }
 
-/// The 16-bit floats that a node reads, or gives.
+/// The `f16` inputs of a node if `read`, otherwise its `f16` outputs.
 fn halves<'g>(graph: &'g Graph, node: &'g Node, read: bool) -> impl Iterator<Item = usize> + Clone + 'g {
     let values = if read { &node.inputs } else { &node.outputs };
     values.iter().flatten().map(|value| value.index()).filter(|&value| graph.values[value].kind == HALF)
 }
 
-/// Values that are wide together or not at all.
+/// A union-find of values that are widened together or not at all.
 struct Groups {
     parents: Vec<usize>,
     given_wide: Vec<bool>,
@@ -67,7 +67,7 @@ impl Groups {
 
     fn root(&mut self, mut value: usize) -> usize {
         while self.parents[value] != value {
-            // The next one who asks has half as far to go.
+            // Path halving.
             self.parents[value] = self.parents[self.parents[value]];
             value = self.parents[value];
         }
@@ -79,7 +79,7 @@ impl Groups {
         self.parents[one] = other;
     }
 
-    /// The values of groups of which all are given wide and none is read narrow.
+    /// The values of those groups in which all can be produced as `f32` and none must be read as `f16`.
     fn wide(&mut self) -> Vec<usize> {
         let roots: Vec<usize> = (0..self.parents.len()).map(|value| self.root(value)).collect();
         let mut narrow = vec![false; roots.len()];

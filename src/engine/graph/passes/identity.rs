@@ -1,10 +1,10 @@
-//! Removes operators that give what they take: Identity, Dropout outside of training, casts to the same type.
+//! Removes no-ops: Identity, Dropout in inference mode, and casts to the same type.
 
 use super::super::{super::onnx, Attribute, Graph, Node, Type, ValueId};
 
 pub(super) fn remove(graph: &mut Graph) {
     let uses = graph.uses();
-    // What is read instead of each value.
+    // The replacement for each value.
     let mut sources: Vec<ValueId> = (0..graph.values.len() as u32).map(ValueId).collect();
     let mut nodes = std::mem::take(&mut graph.nodes);
     nodes.retain_mut(|node| {
@@ -28,7 +28,7 @@ pub(super) fn remove(graph: &mut Graph) {
 fn is_identity(graph: &Graph, node: &Node, uses: &[usize]) -> bool {
     match node.op.parts() {
         ("ai.onnx", "Identity") => true,
-        // Training is refused where types are inferred.
+        // Type inference has already rejected training mode.
         ("ai.onnx", "Dropout") => node.outputs.iter().skip(1).flatten().all(|mask| uses[mask.index()] == 0),
         ("ai.onnx", "Cast") => {
             let to = match node.attributes.get("to") {

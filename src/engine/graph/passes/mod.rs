@@ -1,4 +1,4 @@
-//! Passes over the graph. Each leaves the outputs' values as they are, to the bit where it can.
+//! Optimisation passes over the graph. Each preserves the outputs, bit for bit where possible.
 
 mod align;
 mod conv;
@@ -18,7 +18,7 @@ use super::{
     Graph, Node, body, infer,
 };
 
-/// Brings a decoded graph into the form that is planned; refuses what is not supported.
+/// Prepares a decoded graph for planning. Fails on unsupported operators.
 pub(crate) fn run(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     zipmap::remove(graph)?;
     dead::remove(graph);
@@ -27,7 +27,7 @@ pub(crate) fn run(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     simplify(graph, options)
 }
 
-/// The passes over one graph and those inside of its nodes.
+/// Runs the simplifying passes on a graph and its subgraphs.
 fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     identity::remove(graph);
     halves::keep_wide(graph, options);
@@ -43,7 +43,7 @@ fn simplify(graph: &mut Graph, options: &Options) -> Result<(), Error> {
     Ok(())
 }
 
-/// The passes over the graphs inside of a node, once what they capture is as it stays.
+/// Simplifies a node's subgraphs. The values that they capture must be final.
 fn simplify_bodies(graph: &Graph, node: &mut Node, options: &Options) -> Result<(), Error> {
     body::bind_constants(graph, node);
     for body in node.bodies_mut() {

@@ -1,4 +1,5 @@
-//! Dictionary encoding of tokens: a tokenizer whose tokens are only counted gives their numbers instead of a string for each.
+//! Dictionary encoding of tokens: a Tokenizer that only feeds a TfIdfVectorizer outputs token IDs instead of
+//! strings.
 
 use super::super::{Attribute, Graph, OpName, Type};
 use super::dense::Readers;
@@ -15,7 +16,8 @@ pub(super) fn encode(graph: &mut Graph) {
     }
 }
 
-/// The nodes that give the tokens, from the tokenizer on, and the node that counts them. None if another node reads them.
+/// The nodes that the tokens pass through, starting at the tokenizer, and the TfIdfVectorizer. `None` if any
+/// other node reads them.
 fn path_to_counter(graph: &Graph, readers: &Readers, tokenizer: usize) -> Option<(Vec<usize>, usize)> {
     let mut path = vec![tokenizer];
     loop {

@@ -1,12 +1,12 @@
-//! Removes ZipMap: the output keeps the matrix it was made of, and its class labels. Names the classes of
-//! probabilities that no ZipMap names, too.
+//! Removes ZipMap: the output becomes ZipMap's input matrix, annotated with the class labels. Also finds the
+//! labels of probability outputs that have no ZipMap.
 
 use super::super::{
     super::{Data, Dim, Error, Labels, budget},
     Attribute, Graph, Node, Output, ValueId,
 };
 
-/// The most classes that are taken from a declared shape or a constant.
+/// The maximum number of classes that are taken from a declared shape or a constant.
 const MAX_CLASSES: usize = 1 << 16;
 
 pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
@@ -36,7 +36,7 @@ pub(super) fn remove(graph: &mut Graph) -> Result<(), Error> {
     Ok(())
 }
 
-/// What labels take in memory: each output has its own.
+/// The size of the labels in bytes. Each output has its own copy.
 fn bytes(labels: &Labels) -> usize {
     match labels {
         Labels::Ints(labels) => size_of_val(&labels[..]),
@@ -54,7 +54,8 @@ fn attribute_labels(node: &Node) -> Option<Labels> {
     })
 }
 
-/// The classes of an output that no ZipMap names: those of its classifier, those of the predicted label, or the columns of a softmax.
+/// The classes of an output without ZipMap: those of its classifier or of the predicted label, or a Softmax's
+/// column indices.
 fn score_labels(graph: &Graph, givers: &[Option<usize>], output: &Output, giver: &Node) -> Option<Labels> {
     let of_label = || {
         let outputs = graph.outputs.iter().filter(|_| output.name == "probabilities");
@@ -71,7 +72,7 @@ fn score_labels(graph: &Graph, givers: &[Option<usize>], output: &Output, giver:
     classifier_labels(graph, givers, output.value).or_else(of_label).or_else(of_softmax)
 }
 
-/// The classes of a classifier's scores, which Normalizers may have passed.
+/// The classes of a classifier's scores, looking through Normalizer nodes.
 fn classifier_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId) -> Option<Labels> {
     let node = loop {
         let node = &graph.nodes[givers[value.index()]?];
@@ -84,7 +85,8 @@ fn classifier_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId
     attribute_labels(node).filter(|_| node.outputs.get(1) == Some(&Some(value)))
 }
 
-/// The classes that a predicted label is one of: a classifier's, or the list that skl2onnx looks the likeliest up in.
+/// The possible values of a predicted label: a classifier's classes, or the list that skl2onnx indexes with
+/// the argmax.
 fn predicted_labels(graph: &Graph, givers: &[Option<usize>], mut value: ValueId) -> Option<Labels> {
     loop {
         let node = &graph.nodes[givers[value.index()]?];
