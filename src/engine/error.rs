@@ -41,7 +41,7 @@ pub enum Error {
         reason: String,
     },
     /// An input tensor does not match the model's declaration.
-    #[error("input `{name}`: expected {expected}, given {given}")]
+    #[error("input `{name}`: expected {expected}, got {given}")]
     Input {
         /// The input's name.
         name: String,
@@ -109,7 +109,7 @@ impl From<Error> for types::Error {
         let message = error.to_string();
         match error {
             Error::Decode { format: Format::Onnx, .. } => {
-                types::Error::invalid(message).hint("give the .onnx file as its exporter wrote it")
+                types::Error::invalid(message).hint("pass the unmodified .onnx file that the exporter wrote")
             }
             Error::Decode { format: Format::Burn, .. } => types::Error::invalid(message).hint(
                 "save the module with burn-store's SafetensorsStore and describe its layers in the metadata \
@@ -126,7 +126,7 @@ impl From<Error> for types::Error {
             }
             Error::Invalid { .. } => types::Error::invalid(message).hint("export the model again"),
             Error::Input { .. } => {
-                types::Error::invalid(message).hint("`embergrid model show` prints what a model takes")
+                types::Error::invalid(message).hint("`embergrid model show` lists a model's inputs")
             }
             Error::Run { .. } => types::Error::invalid(message),
             Error::NoGpuSupport => types::Error::invalid(message)

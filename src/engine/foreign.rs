@@ -15,21 +15,18 @@ pub(super) fn recognize(bytes: &[u8]) -> Option<&'static str> {
             &[b"x\x01", b"x\x5e", b"x\x9c", b"x\xda", b"BZh", b"\xfd7zXZ", b"\x04\x22\x4d\x18"],
             "it is compressed, as joblib's pickles are: unpack it, or export the model to ONNX",
         ),
-        (&[b"CBM1"], "it is of CatBoost's own format: save it with `save_model(.., format=\"onnx\")`"),
+        (&[b"CBM1"], "it is in CatBoost's native format: save it with `save_model(.., format=\"onnx\")`"),
         (&[b"\x1f\x8b"], "it is compressed by gzip: unpack it"),
-        (
-            &[b"version https://git-lfs"],
-            "it is a pointer of Git LFS, not the file itself: `git lfs pull` fetches that",
-        ),
+        (&[b"version https://git-lfs"], "it is a Git LFS pointer, not the file itself: run `git lfs pull`"),
         (&[b"<!doctype html", b"<html"], "it is a web page (HTML): was it downloaded without signing in?"),
         (&[b"<?xml", b"<pmml"], "it is XML, perhaps PMML: export the model to ONNX"),
         (
             &[b"binf"],
-            "it is of XGBoost's old binary format: load it with XGBoost 3.0 or older, and save it as model.json",
+            "it is in XGBoost's old binary format: load it with XGBoost 3.0 or older, and save it as model.json",
         ),
         (
             &[b"{\"name\": \"tree\"", b"{\"name\":\"tree\"", b"{\"name\":\"lightgbm\""],
-            "it is a dump of LightGBM's: save the model with the Booster's `save_model` as model.txt",
+            "it is a LightGBM JSON dump: save the model with the Booster's `save_model` as model.txt",
         ),
     ];
     known.into_iter().find(|(heads, _)| heads.iter().any(|with| begins(with))).map(|(_, what)| what)

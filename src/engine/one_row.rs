@@ -35,7 +35,7 @@ pub(super) fn run(
             if all.shape != output.shape || all.dtype() != output.dtype() {
                 return Err(Error::Run {
                     node: "the model".to_owned(),
-                    reason: "its rows give outputs of different sizes".to_owned(),
+                    reason: "the output shape differs between rows".to_owned(),
                 });
             }
             each_data!(&mut all.data, data => data.extend_from_slice(output.view().like(data).unwrap_or_default()));

@@ -94,7 +94,11 @@ pub(super) fn check(ports: &[Port], given: &[TensorView<'_>]) -> Result<(), Erro
     }
     if given.len() > ports.len() {
         let reason = format!("{} tensors for {} inputs", given.len(), ports.len());
-        return Err(Error::Input { name: "?".to_owned(), expected: "no more".to_owned(), given: reason });
+        return Err(Error::Input {
+            name: "?".to_owned(),
+            expected: "no further input".to_owned(),
+            given: reason,
+        });
     }
     for (port, view) in ports.iter().zip(given) {
         let fits = |(dim, size): (&Dim, &usize)| !matches!(dim, Dim::Fixed(fixed) if fixed != size);
@@ -148,12 +152,12 @@ mod tests {
         let data = [0.0; 4];
         let view = TensorView::F32 { shape: &[2, 2], data: &data };
         let error = check(std::slice::from_ref(&port), &[view]).unwrap_err();
-        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], given f32 [2, 2]");
+        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], got f32 [2, 2]");
         let view = TensorView::I64 { shape: &[1, 3], data: &[1, 2, 3] };
         let error = check(std::slice::from_ref(&port), &[view]).unwrap_err();
-        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], given i64 [1, 3]");
+        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], got i64 [1, 3]");
         let error = check(std::slice::from_ref(&port), &[]).unwrap_err();
-        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], given nothing");
+        assert_eq!(error.to_string(), "input `X`: expected f32 [N, 3], got nothing");
         let view = TensorView::F32 { shape: &[1, 3], data: &[1.0, 2.0, 3.0] };
         assert_eq!(check(&[port], &[view]), Ok(()));
     }

@@ -108,7 +108,7 @@ async fn a_module_that_does_not_fit_its_description_changes_nothing() {
     let text = refused("name = \\\"hidden2\\\"", "name = \\\"hidden3\\\"").await;
     assert!(text.contains("no tensor `hidden3.weight`: did you mean `hidden2.weight`?"), "{text}");
     let text = refused("width = 64", "width = 63").await;
-    assert!(text.contains("`hidden1.weight` has the shape [64, 64], not [63, ..]"), "{text}");
+    assert!(text.contains("`hidden1.weight` has shape [64, 64], expected [63, ..]"), "{text}");
     // What only the golden sample can tell.
     let text = refused("factor = 0.0625", "factor = 0.0626").await;
     assert!(text.contains("the golden samples disagree"), "{text}");

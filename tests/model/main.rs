@@ -133,9 +133,9 @@ fn a_tensor_that_does_not_fit_is_named_with_what_is_expected() {
     let model = load(&bytes("logistic")).expect("it loads");
     let error =
         model.run(&[TensorView::F32 { shape: &[1, 3], data: &[0.0; 3] }]).expect_err("3 of 30 columns");
-    assert_eq!(error.to_string(), "input `X`: expected f32 [?, 30], given f32 [1, 3]");
+    assert_eq!(error.to_string(), "input `X`: expected f32 [?, 30], got f32 [1, 3]");
     let error = model.run(&[TensorView::F64 { shape: &[1, 30], data: &[0.0; 30] }]).expect_err("64 bits");
-    assert_eq!(error.to_string(), "input `X`: expected f32 [?, 30], given f64 [1, 30]");
+    assert_eq!(error.to_string(), "input `X`: expected f32 [?, 30], got f64 [1, 30]");
 }
 
 #[test]
@@ -172,8 +172,7 @@ fn a_file_cut_anywhere_is_refused_and_never_panics() {
         assert!(!matches!(error, Some(Error::Panic { .. })), "{length} bytes: {error:?}");
     }
     let error = load(&whole[..whole.len() / 2]).expect_err("half a file");
-    let text =
-        "not a readable ONNX model: the file ends in the middle of a field: it is truncated or no ONNX file";
+    let text = "not a readable ONNX model: the file ends in the middle of a field: it is truncated or not an ONNX file";
     assert_eq!(error.to_string(), text);
 }
 
@@ -237,7 +236,7 @@ fn what_is_no_model_is_refused_by_name() {
     let text = load(b"\x08\x08").expect_err("no graph");
     assert_eq!(
         text.to_string(),
-        "not a readable ONNX model: it holds no graph: it is no ONNX file, or an empty one"
+        "not a readable ONNX model: it holds no graph: it is empty or not an ONNX file"
     );
     let limits = Limits { bytes: 100, ..Limits::default() };
     let error = Model::load(&bytes("logistic"), Format::Onnx, &Options { limits, ..Options::default() })

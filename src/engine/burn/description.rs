@@ -43,7 +43,7 @@ pub(super) struct Output {
 /// the same names and defaults as in burn's configs.
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
-#[expect(clippy::enum_variant_names, reason = "a layer norm is called so")]
+#[expect(clippy::enum_variant_names, reason = "`LayerNorm` is the standard name")]
 pub(super) enum Layer {
     Linear {
         name: String,
@@ -160,8 +160,7 @@ impl Description {
         refuse_unknown(&kinds)?;
         let mut description: Description = read_toml(&place, text).map_err(unreadable_at)?;
         if description.format != FORMAT {
-            let reason =
-                format!("{place}: format = {} is not known: this release reads 1", description.format);
+            let reason = format!("{place}: expected format = {FORMAT}, got {}", description.format);
             return Err(unreadable(reason));
         }
         description.kinds = kinds;
@@ -172,27 +171,27 @@ impl Description {
     fn check(&self) -> Result<(), Error> {
         let refuse = |place: &str, reason: &str| Err(Error::invalid(place, reason));
         if self.input.name.is_empty() || self.output.name.is_empty() {
-            return refuse("its description", "input and output need names");
+            return refuse("layer description", "`input.name` and `output.name` must not be empty");
         }
         if self.input.width == 0 {
-            return refuse("its description", "the input is 0 features wide");
+            return refuse("layer description", "`input.width` must be at least 1");
         }
         if self.layers.is_empty() {
-            return refuse("its description", "it has no layers");
+            return refuse("layer description", "`layers` is empty");
         }
         for (index, layer) in self.layers.iter().enumerate() {
             let wrong = match layer {
                 Layer::BatchNorm { epsilon, .. } | Layer::LayerNorm { epsilon, .. }
                     if !(epsilon.is_finite() && *epsilon > 0.0) =>
                 {
-                    "epsilon is not finite and positive"
+                    "`epsilon` must be finite and positive"
                 }
                 Layer::Scale { factor: number }
                 | Layer::LeakyRelu { negative_slope: number }
                 | Layer::Elu { alpha: number }
                     if !number.is_finite() =>
                 {
-                    "its parameter is not finite"
+                    "its parameter must be finite"
                 }
                 _ => continue,
             };
@@ -219,8 +218,8 @@ fn refuse_unknown(kinds: &[String]) -> Result<(), Error> {
         return Ok(());
     }
     let reason = |kind: &&String| match nearest(kind, KINDS) {
-        Some(near) => format!("burn:{kind}: there is no such layer: did you mean `{near}`?"),
-        None => format!("burn:{kind}: it is not known"),
+        Some(near) => format!("burn:{kind}: unknown layer kind: did you mean `{near}`?"),
+        None => format!("burn:{kind}: unknown layer kind"),
     };
     Err(Error::Unsupported {
         operators: unknown.iter().map(|kind| format!("burn:{kind}")).collect(),
@@ -279,7 +278,7 @@ mod tests {
         .expect_err("it is refused");
         let Error::Unsupported { operators, reasons } = error else { panic!("it is unsupported") };
         assert_eq!(operators, ["burn:conv2d", "burn:relu_"]);
-        assert_eq!(reasons[1], "burn:relu_: there is no such layer: did you mean `relu`?");
+        assert_eq!(reasons[1], "burn:relu_: unknown layer kind: did you mean `relu`?");
     }
 
     #[test]
@@ -291,20 +290,17 @@ mod tests {
         let text = refusal("{ kind = \"linear\" }");
         assert!(text.contains("the key `name` is missing"), "{text}");
         let text = refusal("{ kind = \"scale\", factor = nan }");
-        assert_eq!(text, "invalid model: layer 0 (scale): its parameter is not finite");
+        assert_eq!(text, "invalid model: layer 0 (scale): its parameter must be finite");
         let text = refusal("{ kind = \"layer_norm\", name = \"b\", epsilon = 0.0 }");
-        assert_eq!(text, "invalid model: layer 0 (layer_norm `b`): epsilon is not finite and positive");
-        assert_eq!(refusal(""), "invalid model: its description: it has no layers");
+        assert_eq!(text, "invalid model: layer 0 (layer_norm `b`): `epsilon` must be finite and positive");
+        assert_eq!(refusal(""), "invalid model: layer description: `layers` is empty");
     }
 
     #[test]
     fn a_description_of_another_format_is_refused() {
         let text = "format = 2\ninput = { name = \"x\", width = 4 }\noutput = { name = \"y\" }\nlayers = []";
         let error = Description::parse(text).expect_err("it is refused").to_string();
-        assert_eq!(
-            error,
-            "not a readable burn model: metadata `embergrid`: format = 2 is not known: this release reads 1"
-        );
+        assert_eq!(error, "not a readable burn model: metadata `embergrid`: expected format = 1, got 2");
         let error = Description::parse("layers = 1").expect_err("it is refused").to_string();
         assert!(error.starts_with("not a readable burn model: metadata `embergrid`:1: "), "{error}");
     }

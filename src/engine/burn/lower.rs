@@ -30,7 +30,7 @@ pub(super) fn graph(
         weights.names().filter(|name| !stack.read.contains(*name)).map(|name| format!("`{name}`")).collect();
     if !unread.is_empty() {
         let reason = format!("no layer reads {}", unread.join(", "));
-        return Err(Error::invalid("its description", reason));
+        return Err(Error::invalid("layer description", reason));
     }
     let shape = matrix(stack.width);
     let output = Output { value: stack.top, name: description.output.name.clone(), shape, labels: None };
@@ -157,7 +157,7 @@ impl<'w> Stack<'w> {
     }
 
     fn misfit(&self, full: &str, shape: &[usize], expected: &str) -> Error {
-        Error::invalid(&self.place, format!("`{full}` has the shape {shape:?}, not {expected}"))
+        Error::invalid(&self.place, format!("`{full}` has shape {shape:?}, expected {expected}"))
     }
 
     fn linear(&mut self, name: &str, layout: Layout) -> Result<(), Error> {
@@ -169,7 +169,7 @@ impl<'w> Stack<'w> {
         let (inputs, outputs, expected) = match (layout, shape.as_slice()) {
             (Layout::Row, &[inputs, outputs]) => (inputs, outputs, format!("[{}, ..]", self.width)),
             (Layout::Col, &[outputs, inputs]) => (inputs, outputs, format!("[.., {}]", self.width)),
-            (_, shape) => return Err(self.misfit(&full, shape, "that of a matrix")),
+            (_, shape) => return Err(self.misfit(&full, shape, "a matrix")),
         };
         if inputs != self.width {
             let other = if layout == Layout::Row { "col" } else { "row" };
@@ -178,7 +178,7 @@ impl<'w> Stack<'w> {
             return Err(self.misfit(&full, &shape, &format!("{expected}{turned}")));
         }
         if outputs == 0 {
-            return Err(self.misfit(&full, &shape, "that of a layer with outputs"));
+            return Err(self.misfit(&full, &shape, "at least one output"));
         }
         let weights = Tensor::new(shape, Data::F32(self.take(full)?));
         self.width = outputs;

@@ -46,7 +46,7 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<(Graph, Vec<String
     let weights = Weights::read(bytes, limits)?;
     let Some(text) = weights.metadata(DESCRIPTION) else {
         return Err(unreadable(format!(
-            "nothing says which layers its weights belong to: the metadata `{DESCRIPTION}` is missing"
+            "the file does not describe its layers: the metadata `{DESCRIPTION}` is missing"
         )));
     };
     let description = Description::parse(text)?;

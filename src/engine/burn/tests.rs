@@ -95,15 +95,14 @@ fn other_floats_are_converted() {
         }
     }
     let wide = of("F64", [1e300_f64, 0.0].iter().flat_map(|value| value.to_le_bytes()).collect());
-    assert_eq!(refusal(&wide), "invalid model: tensor `a.weight`: 1e300 is no 32-bit float");
-    let text =
-        "invalid model: tensor `a.weight`: elements of type I32 are no weights: F32, F64, F16 and BF16 are";
+    assert_eq!(refusal(&wide), "invalid model: tensor `a.weight`: 1e300 is out of range for f32");
+    let text = "invalid model: tensor `a.weight`: expected dtype F32, F64, F16 or BF16, got I32";
     assert_eq!(refusal(&of("I32", vec![0; 8])), text);
 }
 
 #[test]
 fn weights_without_a_description_are_refused() {
-    let text = "not a readable burn model: nothing says which layers its weights belong to: \
+    let text = "not a readable burn model: the file does not describe its layers: \
                 the metadata `embergrid` is missing";
     assert_eq!(refusal(&container("{}", &[])), text);
     assert_eq!(refusal(&container("{\"__metadata__\":{\"format\":\"pt\"}}", &[])), text);
@@ -125,16 +124,16 @@ fn tensors_and_layers_must_fit_each_other() {
     let turned = of(&[part("a.weight", &[3, 2], 6)]);
     assert_eq!(
         turned,
-        format!("{place} `a.weight` has the shape [3, 2], not [2, ..]: is its layout \"col\"?")
+        format!("{place} `a.weight` has shape [3, 2], expected [2, ..]: is its layout \"col\"?")
     );
     let vector = of(&[part("a.weight", &[6], 6)]);
-    assert_eq!(vector, format!("{place} `a.weight` has the shape [6], not that of a matrix"));
+    assert_eq!(vector, format!("{place} `a.weight` has shape [6], expected a matrix"));
     let nothing = of(&[part("a.weight", &[2, 0], 0)]);
-    assert_eq!(nothing, format!("{place} `a.weight` has the shape [2, 0], not that of a layer with outputs"));
+    assert_eq!(nothing, format!("{place} `a.weight` has shape [2, 0], expected at least one output"));
     let bias = of(&[part("a.weight", &[2, 3], 6), part("a.bias", &[1, 3], 3)]);
-    assert_eq!(bias, format!("{place} `a.bias` has the shape [1, 3], not [3]"));
+    assert_eq!(bias, format!("{place} `a.bias` has shape [1, 3], expected [3]"));
     let forgotten = of(&[part("a.weight", &[2, 3], 6), part("b.weight", &[3, 1], 3)]);
-    assert_eq!(forgotten, "invalid model: its description: no layer reads `b.weight`");
+    assert_eq!(forgotten, "invalid model: layer description: no layer reads `b.weight`");
 
     let norm = "layers = [{ kind = \"batch_norm\", name = \"n\" }]";
     let rows = ["n.gamma", "n.beta", "n.running_mean"].map(|name| part(name, &[2], 2));
@@ -162,10 +161,10 @@ fn a_container_that_contradicts_itself_is_refused() {
     let a = |reason: &str| format!("invalid model: tensor `a`: {reason}");
     let b = |reason: &str| format!("invalid model: tensor `b`: {reason}");
     for (tensors, data, text) in [
-        (two(at("a", 0, 4), at("b", 2, 6)), 6, b("it begins at byte 2, and what lies before it ends at 4")),
-        (two(at("a", 0, 4), at("b", 0, 4)), 4, b("it begins at byte 0, and what lies before it ends at 4")),
-        (two(at("a", 0, 4), at("b", 8, 12)), 12, b("it begins at byte 8, and what lies before it ends at 4")),
-        (at("a", 0, 8), 8, a("it lies at bytes 0 to 8, and F32 of shape [1] takes 4")),
+        (two(at("a", 0, 4), at("b", 2, 6)), 6, b("expected its data to start at byte 4, got 2")),
+        (two(at("a", 0, 4), at("b", 0, 4)), 4, b("expected its data to start at byte 4, got 0")),
+        (two(at("a", 0, 4), at("b", 8, 12)), 12, b("expected its data to start at byte 4, got 8")),
+        (at("a", 0, 8), 8, a("expected 4 bytes for F32 of shape [1], got `data_offsets` [0, 8]")),
         (at("a", 0, 4), 3, a("it ends at byte 4 of 3: the file is truncated")),
         (at("a", 0, 4), 5, "not a readable burn model: 1 bytes follow the last tensor".to_owned()),
     ] {
@@ -182,7 +181,7 @@ fn a_container_that_contradicts_itself_is_refused() {
         ("\"__metadata__\":{\"embergrid\":1}".to_owned(), "invalid type: integer `1`"),
     ] {
         let text = of(&tensors, 4);
-        let expected = format!("{starts}its header is not that of a safetensors file: {reason}");
+        let expected = format!("{starts}invalid safetensors header: {reason}");
         assert!(text.starts_with(&expected), "{tensors}: {text}");
     }
     let vast = of(&at("a", 0, 4).replace("[1]", "[4294967296,4294967296,2]"), 4);
@@ -193,7 +192,7 @@ fn a_container_that_contradicts_itself_is_refused() {
     let nested = format!("{{\"a\":{{\"b\":{}", "[".repeat(100_000));
     for header in ["{", "", "[]", nested.as_str()] {
         let text = refusal(&container(header, &[]));
-        assert!(text.starts_with(&format!("{starts}its header is not that of")), "{header}: {text}");
+        assert!(text.starts_with(&format!("{starts}invalid safetensors header")), "{header}: {text}");
     }
 }
 

@@ -64,17 +64,17 @@ impl<'a> Weights<'a> {
         }
         Error::limit("the number of bytes of the file", bytes.len(), limits.bytes)?;
         let Some((length, rest)) = bytes.split_first_chunk::<8>() else {
-            return Err(unreadable("the file is too short: it is truncated or no safetensors file"));
+            return Err(unreadable("the file is too short: it is truncated or not a safetensors file"));
         };
         let length = usize::try_from(u64::from_le_bytes(*length)).ok();
         let Some((header, data)) = length.and_then(|length| rest.split_at_checked(length)) else {
             return Err(unreadable(
-                "its header is longer than the file: it is truncated or no safetensors file",
+                "its header is longer than the file: it is truncated or not a safetensors file",
             ));
         };
         Error::limit("the number of bytes of the header", header.len(), HEADER)?;
         let header: Header = serde_json::from_slice(header)
-            .map_err(|error| unreadable(format!("its header is not that of a safetensors file: {error}")))?;
+            .map_err(|error| unreadable(format!("invalid safetensors header: {error}")))?;
         check_sizes(&header.tensors, limits)?;
         check_places(&header.tensors, data.len())?;
         Ok(Weights { header, data })
@@ -131,7 +131,7 @@ impl Info {
             "F32" => Float::F32,
             "F64" => Float::F64,
             dtype => {
-                let reason = format!("elements of type {dtype} are no weights: F32, F64, F16 and BF16 are");
+                let reason = format!("expected dtype F32, F64, F16 or BF16, got {dtype}");
                 return Err(Error::invalid(place(), reason));
             }
         })
@@ -174,10 +174,10 @@ fn check_places(tensors: &BTreeMap<String, Info>, length: usize) -> Result<(), E
         let (start, end) = info.data_offsets;
         let size = info.elements().saturating_mul(info.float(place)?.bytes());
         let reason = if start != taken {
-            format!("it begins at byte {start}, and what lies before it ends at {taken}")
+            format!("expected its data to start at byte {taken}, got {start}")
         } else if end.checked_sub(start) != Some(size) {
             format!(
-                "it lies at bytes {start} to {end}, and {} of shape {:?} takes {size}",
+                "expected {size} bytes for {} of shape {:?}, got `data_offsets` [{start}, {end}]",
                 info.dtype, info.shape
             )
         } else if end > length {
@@ -203,7 +203,7 @@ fn numbers<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> Vec<T> {
 fn narrow(number: f64, place: impl Fn() -> String) -> Result<f32, Error> {
     let narrow = number as f32;
     if narrow.is_infinite() && number.is_finite() {
-        return Err(Error::invalid(place(), format!("{number:e} is no 32-bit float")));
+        return Err(Error::invalid(place(), format!("{number:e} is out of range for f32")));
     }
     Ok(narrow)
 }

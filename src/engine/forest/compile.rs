@@ -44,7 +44,9 @@ pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
         ("columns", features, limits.features),
     ] {
         if has > most {
-            return Err(Error::invalid(format!("a tree ensemble has {has} {what}; the most is {most}")));
+            return Err(Error::invalid(format!(
+                "a tree ensemble has {has} {what}, over the limit of {most}"
+            )));
         }
     }
     if ![0, ensemble.targets].contains(&ensemble.base.len()) {
@@ -57,7 +59,8 @@ pub(super) fn check(ensemble: &Ensemble, limits: &Limits) -> Result<usize> {
                 return Err(Error::invalid("a weight is NaN").within(format_args!("tree {number}")));
             }
             if weight.target as usize >= ensemble.targets {
-                let message = format!("a weight is for target {} of {}", weight.target, ensemble.targets);
+                let message =
+                    format!("expected a weight's target below {}, got {}", ensemble.targets, weight.target);
                 return Err(Error::invalid(message).within(format_args!("tree {number}")));
             }
         }
@@ -89,7 +92,7 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
         let place = format_args!("tree {number}").to_string();
         let lowered = Lowered::of(tree).map_err(|error| error.within(&place))?;
         if lowered.depth() as usize > limits.depth {
-            let message = format!("{} levels deep; the most is {}", lowered.depth(), limits.depth);
+            let message = format!("{} levels deep, over the limit of {}", lowered.depth(), limits.depth);
             return Err(Error::invalid(message).within(place));
         }
         trees.push((number, lowered));

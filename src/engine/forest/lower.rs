@@ -51,7 +51,7 @@ impl<X: Scalar> Lowered<X> {
             place[index as usize] = match tree.nodes[index as usize] {
                 Node::Leaf { first, count } => {
                     let weights = weights(tree, first, count).ok_or_else(|| {
-                        Error::invalid(format!("leaf {index} names weights the tree doesn't have"))
+                        Error::invalid(format!("the weights of leaf {index} are out of range"))
                     })?;
                     let mut push = || lowered.push(Lean::Leaf { first, count }, 0);
                     match weights {

@@ -83,9 +83,9 @@ impl<X: Scalar> Forest<X> {
     /// If the length of `x` or `out` does not match its shape, or `columns` is less than
     /// [`features`](Self::features).
     pub fn sum(&self, x: &[X], rows: usize, columns: usize, out: &mut [X]) {
-        assert!(columns >= self.slots.features, "a row has the columns that the trees compare");
-        assert_eq!(x.len(), rows * columns, "whole rows");
-        assert_eq!(out.len(), rows * self.targets, "one place a row and target");
+        assert!(columns >= self.slots.features, "a row lacks columns that the trees compare");
+        assert_eq!(x.len(), rows * columns, "`x` must have rows * columns elements");
+        assert_eq!(out.len(), rows * self.targets, "`out` must have rows * targets elements");
         let strides = |row| Strides { row, column: 1 };
         self.run(Batch { rows, x: (x, strides(columns)), out: (out, strides(self.targets)) });
     }

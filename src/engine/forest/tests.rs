@@ -222,10 +222,10 @@ fn broken_trees_are_refused() {
     assert_eq!(refusal(tree(&[])), "tree 0: node 0 doesn't exist (the tree has 0)");
     assert_eq!(
         refusal(tree(&[Node::Leaf { first: 1, count: u32::MAX }])),
-        "tree 0: leaf 0 names weights the tree doesn't have"
+        "tree 0: the weights of leaf 0 are out of range"
     );
     let other = Tree { weights: vec![Weight { target: 3, value: 1.0 }], ..tree(&[leaf]) };
-    assert_eq!(refusal(other), "tree 0: a weight is for target 3 of 1");
+    assert_eq!(refusal(other), "tree 0: expected a weight's target below 1, got 3");
     let nan = Tree { weights: vec![Weight { target: 0, value: f64::NAN }], ..tree(&[leaf]) };
     assert_eq!(refusal(nan), "tree 0: a weight is NaN");
     let member = Node::Member { feature: 0, set: 0, on_true: 1, on_false: 1, missing_true: false };
@@ -322,7 +322,7 @@ fn a_set_is_as_deep_as_the_logarithm_of_its_edges() {
     forest.sum(&values, 7, 1, &mut out);
     assert_eq!(out, [1.0, 1.0, 2.0, 1.0, 2.0, 2.0, 1.0]);
     let error = Forest::<f32>::compile(&of_one(tree), &Limits { nodes: 1026, ..limits }).unwrap_err();
-    assert_eq!(error.to_string(), "a tree ensemble has 1027 nodes; the most is 1026");
+    assert_eq!(error.to_string(), "a tree ensemble has 1027 nodes, over the limit of 1026");
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_running_sum_is_rounded_at_each_step() {
 fn depth_is_limited() {
     let limits = Limits { depth: 100, ..Limits::default() };
     let error = Forest::<f32>::compile(&of_one(fibonacci(101)), &limits).unwrap_err();
-    assert_eq!(error.to_string(), "tree 0: 101 levels deep; the most is 100");
+    assert_eq!(error.to_string(), "tree 0: 101 levels deep, over the limit of 100");
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub struct Mismatch(pub String);
 pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
     if given.dtype() != expected.dtype() || given.shape != expected.shape {
         let text = |tensor: &Tensor| format!("{} {:?}", tensor.dtype(), tensor.shape);
-        return (0.0, Err(Mismatch(format!("expected {}, given {}", text(expected), text(given)))));
+        return (0.0, Err(Mismatch(format!("expected {}, got {}", text(expected), text(given)))));
     }
     match (&given.data, &expected.data) {
         (Data::F32(given), Data::F32(expected)) => {
@@ -52,7 +52,7 @@ pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64,
 
 fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Mismatch {
     let place = given.iter().zip(expected).position(|(given, expected)| given != expected).unwrap_or(0);
-    Mismatch(format!("element {place}: expected {:?}, given {:?}", expected.get(place), given.get(place)))
+    Mismatch(format!("element {place}: expected {:?}, got {:?}", expected.get(place), given.get(place)))
 }
 
 fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
@@ -68,7 +68,7 @@ fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64
         }
         let within = error <= tolerance.atol + tolerance.rtol * expected.abs() && expected.is_finite();
         if !within && result.is_ok() {
-            result = Err(Mismatch(format!("element {place}: expected {expected}, given {given}")));
+            result = Err(Mismatch(format!("element {place}: expected {expected}, got {given}")));
         }
     }
     (most, result)
@@ -85,7 +85,7 @@ mod tests {
         let near = Tensor::f32([2], vec![1.5, f32::NAN]);
         assert_eq!(compare(&near, &expected, tolerance), (0.5, Ok(())));
         let far = Tensor::f32([2], vec![1.75, f32::NAN]);
-        let mismatch = Mismatch("element 0: expected 1, given 1.75".into());
+        let mismatch = Mismatch("element 0: expected 1, got 1.75".into());
         assert_eq!(compare(&far, &expected, tolerance), (0.75, Err(mismatch)));
         let none = Tensor::f32([2], vec![1.0, 0.0]);
         assert!(compare(&none, &expected, tolerance).1.is_err());
@@ -99,9 +99,9 @@ mod tests {
         let tolerance = Tolerance::default();
         let mismatch =
             compare(&Tensor::i64([1], vec![1]), &Tensor::f32([1], vec![1.0]), tolerance).1.unwrap_err();
-        assert_eq!(mismatch.0, "expected f32 [1], given i64 [1]");
+        assert_eq!(mismatch.0, "expected f32 [1], got i64 [1]");
         let mismatch =
             compare(&Tensor::i64([2], vec![1, 2]), &Tensor::i64([2], vec![1, 3]), tolerance).1.unwrap_err();
-        assert_eq!(mismatch.0, "element 1: expected Some(3), given Some(2)");
+        assert_eq!(mismatch.0, "element 1: expected Some(3), got Some(2)");
     }
 }

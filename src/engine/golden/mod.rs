@@ -105,7 +105,7 @@ impl Sample {
                 tensors.extend(values(bytes, labels, limits, file)?);
             }
             if tensors.len() != ports.len() {
-                let reason = format!("{name} has {} {what} files for {} {what}s", files.len(), ports.len());
+                let reason = format!("{name}: expected {} {what}s, got {}", ports.len(), tensors.len());
                 return Err(
                     types::Error::invalid(reason).hint("the files are numbered from 0 in the model's order")
                 );
@@ -167,7 +167,7 @@ fn matrix(maps: &[MapProto], labels: &Labels, limits: &Limits, file: &str) -> Re
         };
         for (found, name) in found.into_iter().zip(&names) {
             let Some(value) = found.and_then(|found| values.get(found)) else {
-                return Err(Error::invalid(place, format!("it has no class `{name}`")));
+                return Err(Error::invalid(place, format!("the map lacks class `{name}`")));
             };
             data.push(*value);
         }
@@ -194,7 +194,9 @@ fn probabilities(map: &MapProto, place: &str, limits: &Limits) -> Result<Vec<f32
     for proto in tensors {
         match tensor(proto, place, limits)?.data {
             Data::F32(values) => all.extend(values),
-            other => return Err(Error::invalid(place, format!("its values are {}", other.dtype()))),
+            other => {
+                return Err(Error::invalid(place, format!("expected f32 map values, got {}", other.dtype())));
+            }
         }
     }
     Ok(all)
@@ -231,7 +233,7 @@ mod tests {
         let limits = Limits::default();
         assert_eq!(read(&bytes, &limits), Ok(Tensor::f32([2, 2], vec![0.75, 0.25, 1.0, 0.0])));
         let error = read(&sequence(vec![map(&["a"], &[1.0])]), &limits).unwrap_err();
-        assert_eq!(error.to_string(), "invalid model: 0.pb, row 0: it has no class `b`");
+        assert_eq!(error.to_string(), "invalid model: 0.pb, row 0: the map lacks class `b`");
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl Sequences {
                     // An earlier operator was unsupported, and is already reported.
                     None if graph.value(input).kind == Type::Unknown => Ok(Some(Vec::new())),
                     None => Err(Refusal::unsupported(format!(
-                        "what `{}` holds is not known before the run",
+                        "the contents of sequence `{}` are not known at load time",
                         graph.value(input).name
                     ))),
                 }
@@ -99,7 +99,7 @@ impl Sequences {
             "SequenceInsert" => {
                 let at = position(2, tensors.len(), tensors.len() + 1)?;
                 let Some(tensor) = node.inputs.get(1).copied().flatten() else {
-                    return Err(Refusal::invalid("it puts no tensor into its sequence"));
+                    return Err(Refusal::invalid("input `tensor` is missing"));
                 };
                 let mut tensors = tensors.to_vec();
                 tensors.insert(at, tensor);
@@ -144,7 +144,7 @@ impl Sequences {
                 self.know(graph, node, Sequence::Slices(tensor));
                 Vec::new()
             }
-            _ => return Err(Refusal::unsupported("its sequence is made by a loop")),
+            _ => return Err(Refusal::unsupported("its input sequence is built by a Loop")),
         };
         Ok(Some(nodes))
     }
@@ -167,7 +167,9 @@ impl Sequences {
     fn count(&mut self, tensors: usize) -> Result<(), Refusal> {
         match self.budget.checked_sub(tensors) {
             Some(left) => self.budget = left,
-            None => return Err(Refusal::invalid("the sequences hold more tensors than nodes are allowed")),
+            None => {
+                return Err(Refusal::invalid("the number of tensors in sequences is over the node limit"));
+            }
         }
         Ok(())
     }
@@ -175,7 +177,7 @@ impl Sequences {
     fn split(&mut self, graph: &mut Graph, node: &Node, fixed: &mut Fixed<'_>) -> Replaced {
         let sizes = node.inputs.get(1).copied().flatten().and_then(|id| fixed.value(graph, id));
         let Some(given) = sizes.filter(|sizes| sizes.shape.len() == 1) else {
-            return Err(Refusal::unsupported("into how many parts it splits is not known before the run"));
+            return Err(Refusal::unsupported("input `split` must be a constant 1-D tensor"));
         };
         let count = given.data.len();
         self.count(count)?;
@@ -193,7 +195,9 @@ impl Sequences {
     fn concat(&mut self, graph: &mut Graph, node: &Node, tensors: &[ValueId]) -> Result<Vec<Node>, Refusal> {
         self.count(tensors.len())?;
         let axis = node.attributes.get("axis").cloned();
-        let Some(axis @ Attribute::Int(at)) = axis else { return Err(Refusal::invalid("it has no `axis`")) };
+        let Some(axis @ Attribute::Int(at)) = axis else {
+            return Err(Refusal::invalid("attribute `axis` is missing"));
+        };
         let mut inputs = tensors.to_vec();
         let mut nodes = Vec::new();
         if node.attributes.get("new_axis") == Some(&Attribute::Int(1)) {
@@ -280,7 +284,7 @@ fn position(graph: &Graph, node: &Node, input: usize, fixed: &mut Fixed<'_>) -> 
     match fixed.value(graph, id).as_deref().map(|tensor| &tensor.data) {
         Some(Data::I64(at)) if at.len() == 1 => Ok(Some(at[0])),
         Some(Data::I32(at)) if at.len() == 1 => Ok(Some(at[0].into())),
-        _ => Err(Refusal::unsupported("its position is not known before the run")),
+        _ => Err(Refusal::unsupported("input `position` must be a constant integer")),
     }
 }
 
@@ -289,7 +293,9 @@ fn placed(at: Option<i64>, count: usize, default: usize, end: usize) -> Result<u
     let at = at.unwrap_or(default as i64);
     let from_first = if at < 0 { at.saturating_add(count as i64) } else { at };
     let found = usize::try_from(from_first).ok().filter(|&place| place < end);
-    found.ok_or_else(|| Refusal::invalid(format!("its sequence has no position {at}")))
+    found.ok_or_else(|| {
+        Refusal::invalid(format!("`position` {at} is out of range for a sequence of length {count}"))
+    })
 }
 
 /// If the body only appends one tensor to its loop-carried input `at`, replaces that sequence by a scan
@@ -444,7 +450,7 @@ mod tests {
         assert_eq!(refused(unknown), ["ai.onnx:SplitToSequence"]);
         assert_eq!(refused(on_pair(node("Neg", &["s"], "y"))), ["ai.onnx:Neg"]);
         let error = load(on_pair(node("SequenceAt", &["s", "3"], "y")), Limits::default()).unwrap_err();
-        let text = "invalid model: node `make_y` (ai.onnx:SequenceAt): its sequence has no position 3";
+        let text = "invalid model: node `make_y` (ai.onnx:SequenceAt): `position` 3 is out of range for a sequence of length 2";
         assert_eq!(error.to_string(), text);
     }
 

@@ -121,7 +121,11 @@ fn judge(graph: &Graph, node: &Node, options: &Options) -> Result<Vec<Type>, Ref
     }
     let types = types(&spec)?;
     if types.len() < node.outputs.len() {
-        return Err(Refusal::invalid(format!("it has {} outputs, not {}", types.len(), node.outputs.len())));
+        return Err(Refusal::invalid(format!(
+            "expected at most {} outputs, got {}",
+            types.len(),
+            node.outputs.len()
+        )));
     }
     Ok(types.into_iter().map(Type::Tensor).collect())
 }

@@ -21,7 +21,7 @@ pub(super) fn read(bytes: &[u8], infos: Entry<'_>) -> Result<Vec<Option<Categori
     };
     let invalid = |reason: String| Error::invalid("`pandas_categorical`", reason);
     let entries: Option<Vec<Option<Vec<Value>>>> =
-        serde_json::from_slice(lists).map_err(|error| invalid(format!("it is not read: {error}")))?;
+        serde_json::from_slice(lists).map_err(|error| invalid(format!("failed to parse: {error}")))?;
     let entries = entries.unwrap_or_default().into_iter().map(|list| list.map(categories).transpose());
     let entries = entries.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
     if entries.iter().any(Option::is_none) {
@@ -55,7 +55,7 @@ fn categories(values: Vec<Value>) -> Result<Categories, String> {
     let values = texts
         .or_else(|| values.iter().map(integer).collect::<Option<_>>().map(CategoryValues::Integers))
         .or_else(|| values.iter().map(float).collect::<Option<_>>().map(CategoryValues::Floats))
-        .ok_or("categories are texts or numbers, all of one kind")?;
+        .ok_or("expected the categories of a column to be all strings or all numbers")?;
     Ok(Categories { values, unseen_is_missing: true, alternatives: Vec::new() })
 }
 

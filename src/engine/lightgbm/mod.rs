@@ -60,13 +60,13 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
     let mut next = first;
     while let Some(entry) = next {
         if entry.number::<u32>()? as usize != trees.len() {
-            return Err(entry.invalid(format!("it is tree {} of the file", trees.len())));
+            return Err(entry.invalid(format!("expected tree number {}", trees.len())));
         }
         Error::limit("the number of trees", trees.len() + 1, forest::Limits::default().trees)?;
         let (block, following) = lines.block(&tree::KEYS)?;
         next = following;
         if tree::is_linear(&block)? {
-            return Err(unsupported("linear_tree", "leaves that are functions of the features"));
+            return Err(unsupported("linear_tree", "trees with linear models in their leaves"));
         }
         let target = (trees.len() % header.targets) as u32;
         trees.push(tree::read(&block, &mut lines, target, header.columns, limits)?);
@@ -91,14 +91,15 @@ impl Header {
     fn read(block: &Block<'_>, limits: &Limits) -> Result<Header, Error> {
         let version = block.get("version")?;
         if !VERSIONS.contains(&version.value) {
-            return Err(unsupported(version.value, "files of this version are not known"));
+            return Err(unsupported(version.value, "unknown file format version"));
         }
         let whole = |key| block.get(key)?.number::<u32>();
         let targets = whole("num_tree_per_iteration")? as usize;
         let most = forest::Limits::default();
         Error::limit("the number of trees of an iteration", targets, most.targets)?;
         if targets == 0 || targets != whole("num_class")? as usize {
-            let reason = format!("there are {targets} trees for each iteration");
+            let reason =
+                format!("must be positive and equal to `num_tree_per_iteration`, which is {targets}");
             return Err(block.get("num_class")?.invalid(reason));
         }
         let last = block.get("max_feature_idx")?;
@@ -107,14 +108,16 @@ impl Header {
         let count = names.value.split(' ').count();
         Error::limit("the number of features", count, limits.texts)?;
         if count != columns {
-            return Err(names.invalid(format!("there are {count} for {columns} columns")));
+            return Err(names.invalid(format!("expected {columns} names, got {count}")));
         }
         let objective = match block.find("objective") {
             Some(entry) => Objective::read(entry)?,
             None => Objective::custom(),
         };
         if let Some(expected) = objective.targets.filter(|expected| *expected != targets) {
-            return Err(block.get("num_class")?.invalid(format!("the objective is for {expected}")));
+            return Err(block
+                .get("num_class")?
+                .invalid(format!("expected {expected} for this objective, got {targets}")));
         }
         Ok(Header {
             targets,
@@ -132,14 +135,17 @@ impl Header {
         if let Some(expected) = self.trees.filter(|expected| *expected != count) {
             return Err(Error::invalid(
                 "`tree_sizes`",
-                format!("it is of {expected} trees, and there are {count}"),
+                format!("it lists {expected} trees, but the file has {count}"),
             ));
         }
         if count % targets != 0 {
-            return Err(Error::invalid("its trees", format!("{count} do not make iterations of {targets}")));
+            return Err(Error::invalid(
+                "the number of trees",
+                format!("expected a multiple of {targets}, got {count}"),
+            ));
         }
         if self.average && count == 0 {
-            return Err(Error::invalid("`average_output`", "there are no trees"));
+            return Err(Error::invalid("`average_output`", "there are no trees to average"));
         }
         let ensemble = Ensemble { trees, targets, aggregate: Aggregate::Running, base: Vec::new() };
         Ok(Boosted {

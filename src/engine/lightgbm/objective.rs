@@ -32,11 +32,11 @@ impl Objective {
         };
         let slope = || match parameter("sigmoid")?.parse() {
             Ok(slope) if slope > 0.0 && f64::is_finite(slope) => Ok(slope),
-            _ => Err(entry.invalid("`sigmoid` is no positive number")),
+            _ => Err(entry.invalid("`sigmoid` must be a positive number")),
         };
         let classes = || match parameter("num_class")?.parse() {
             Ok(classes) => Ok(Some(classes)),
-            Err(_) => Err(entry.invalid("`num_class` is no number of classes")),
+            Err(_) => Err(entry.invalid("`num_class` must be a non-negative integer")),
         };
         let squared = words.contains(&"sqrt").then_some(Link::SignedSquare);
         let (link, targets) = match name {
@@ -49,7 +49,7 @@ impl Objective {
             "cross_entropy_lambda" => (Some(Link::Softplus), Some(1)),
             "multiclass" => (Some(Link::Softmax), classes()?),
             "multiclassova" => (Some(Link::Logistic { slope: slope()? }), classes()?),
-            _ => return Err(super::unsupported(name, "this objective is not known")),
+            _ => return Err(super::unsupported(name, "unknown objective")),
         };
         let classes = if name == "binary" { Some(2) } else { targets.filter(|targets| *targets > 1) };
         Ok(Objective { name: name.to_owned(), link, targets, classes })

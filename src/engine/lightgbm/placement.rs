@@ -19,7 +19,7 @@ const AMBIGUOUS: &str = "a list fits several columns: deploy the model from Pyth
 /// A column's entry in `feature_infos`.
 #[derive(Clone, Copy)]
 enum Column {
-    /// Whole numbers from 0 or more to `highest`.
+    /// Non-negative integers up to `highest`.
     Codes {
         highest: usize,
         is_categorical: bool,
@@ -123,7 +123,7 @@ pub(super) fn columns(
 ) -> Result<Vec<usize>, &'static str> {
     let spare = infos.len().checked_sub(lists.len()).ok_or(MISFIT)?;
     if lists.len().saturating_mul(spare + 1) > MAX_CELLS {
-        return Err("it has too many lists");
+        return Err("too many lists to match with the columns");
     }
     let declared: BTreeSet<usize> = declared.split(',').filter_map(|at| at.parse().ok()).collect();
     let columns: Vec<_> =

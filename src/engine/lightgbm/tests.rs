@@ -109,70 +109,98 @@ fn classes_are_averaged_and_named() {
 #[test]
 fn what_is_not_computed_is_named() {
     let linear = whole().replace("is_linear=0", "is_linear=1");
-    let text = "unsupported operators: lightgbm:linear_tree: leaves that are functions of the features";
+    let text = "unsupported operators: lightgbm:linear_tree: trees with linear models in their leaves";
     assert_eq!(refusal(&linear), text);
     let objective = whole().replace("=regression", "=magic alpha:2");
-    assert_eq!(refusal(&objective), "unsupported operators: lightgbm:magic: this objective is not known");
+    assert_eq!(refusal(&objective), "unsupported operators: lightgbm:magic: unknown objective");
     let version = whole().replace("=v4", "=v9");
-    assert_eq!(refusal(&version), "unsupported operators: lightgbm:v9: files of this version are not known");
+    assert_eq!(refusal(&version), "unsupported operators: lightgbm:v9: unknown file format version");
 }
 
 #[test]
 fn each_malformed_line_is_named_by_its_number_and_key() {
     let invalid = |text: &str| format!("invalid model: {text}");
     for (from, to, text) in [
-        ("num_class=1", "num_class=x", "line 3, `num_class`: `x` is no whole number of 32 bits"),
-        ("num_class=1", "num_class=2", "line 3, `num_class`: there are 1 trees for each iteration"),
-        ("max_feature_idx=1", "max_feature_idx=2", "line 8, `feature_names`: there are 2 for 3 columns"),
+        ("num_class=1", "num_class=x", "line 3, `num_class`: expected an unsigned 32-bit integer, got `x`"),
+        (
+            "num_class=1",
+            "num_class=2",
+            "line 3, `num_class`: must be positive and equal to `num_tree_per_iteration`, which is 1",
+        ),
+        ("max_feature_idx=1", "max_feature_idx=2", "line 8, `feature_names`: expected 3 names, got 2"),
         ("=regression", "=binary", "line 7, `objective`: `sigmoid` is missing"),
-        ("=regression", "=binary sigmoid:0", "line 7, `objective`: `sigmoid` is no positive number"),
-        ("=regression", "=multiclass num_class:3", "line 3, `num_class`: the objective is for 3"),
-        ("label_index=0", "label=0", "line 5, `label`: the key is not known"),
+        ("=regression", "=binary sigmoid:0", "line 7, `objective`: `sigmoid` must be a positive number"),
+        (
+            "=regression",
+            "=multiclass num_class:3",
+            "line 3, `num_class`: expected 3 for this objective, got 1",
+        ),
+        ("label_index=0", "label=0", "line 5, `label`: unknown key"),
         ("num_cat=1", "num_leaves=2", "line 14, `num_leaves`: it is given twice"),
-        ("Tree=0", "Tree=1", "line 12, `Tree`: it is tree 0 of the file"),
-        ("tree_sizes=1", "tree_sizes=1 1", "`tree_sizes`: it is of 2 trees, and there are 1"),
-        ("num_leaves=3\n", "", "line 12: no `num_leaves` follows"),
-        ("num_leaves=3", "num_leaves=4", "line 21, `leaf_value`: it has 3 numbers, not 4"),
-        ("num_leaves=3", "num_leaves=4294967295", "line 21, `leaf_value`: it has 3 numbers, not 4294967295"),
-        ("num_leaves=3", "num_leaves=0", "line 13, `num_leaves`: a tree has a leaf"),
-        ("split_feature=0 1", "split_feature=0 2", "line 15, `split_feature`: there is no column 2 of 2"),
+        ("Tree=0", "Tree=1", "line 12, `Tree`: expected tree number 0"),
+        ("tree_sizes=1", "tree_sizes=1 1", "`tree_sizes`: it lists 2 trees, but the file has 1"),
+        ("num_leaves=3\n", "", "line 12: the block that starts here lacks `num_leaves`"),
+        ("num_leaves=3", "num_leaves=4", "line 21, `leaf_value`: expected 4 values, got 3"),
+        ("num_leaves=3", "num_leaves=4294967295", "line 21, `leaf_value`: expected 4294967295 values, got 3"),
+        ("num_leaves=3", "num_leaves=0", "line 13, `num_leaves`: expected at least 1, got 0"),
+        (
+            "split_feature=0 1",
+            "split_feature=0 2",
+            "line 15, `split_feature`: expected a feature index below 2, got 2",
+        ),
         (
             "split_feature=0 1",
             "split_feature=0 -1",
-            "line 15, `split_feature`: `-1` is no whole number of 32 bits",
+            "line 15, `split_feature`: expected an unsigned 32-bit integer, got `-1`",
         ),
-        ("threshold=0.5 0", "threshold=0.5 1", "line 17, `threshold`: there is no set 1 of 1"),
-        ("threshold=0.5 0", "threshold=0.5 0.5", "line 17, `threshold`: there is no set 0.5 of 1"),
+        (
+            "threshold=0.5 0",
+            "threshold=0.5 1",
+            "line 17, `threshold`: expected a category set index below 1, got 1",
+        ),
+        (
+            "threshold=0.5 0",
+            "threshold=0.5 0.5",
+            "line 17, `threshold`: expected a category set index below 1, got 0.5",
+        ),
         ("threshold=0.5 0", "threshold=nan 0", "line 17, `threshold`: a threshold is NaN"),
-        ("threshold=0.5 0", "threshold=0,5 0", "line 17, `threshold`: `0,5` is no number"),
-        ("decision_type=10 1", "decision_type=14 1", "line 18, `decision_type`: 14 is not known"),
-        ("left_child=-1 -2", "left_child=-1 2", "line 19, `left_child`: there is no node 2 among 2 splits"),
-        ("left_child=-1 -2", "left_child=-1 -4", "line 19, `left_child`: there is no node -4 among 2 splits"),
-        ("left_child=-1 -2", "left_child=-1", "line 19, `left_child`: it has 1 numbers, not 2"),
+        ("threshold=0.5 0", "threshold=0,5 0", "line 17, `threshold`: expected a number, got `0,5`"),
+        ("decision_type=10 1", "decision_type=14 1", "line 18, `decision_type`: unknown value 14"),
+        (
+            "left_child=-1 -2",
+            "left_child=-1 2",
+            "line 19, `left_child`: child 2 is out of range for 2 splits",
+        ),
+        (
+            "left_child=-1 -2",
+            "left_child=-1 -4",
+            "line 19, `left_child`: child -4 is out of range for 2 splits",
+        ),
+        ("left_child=-1 -2", "left_child=-1", "line 19, `left_child`: expected 2 values, got 1"),
         ("right_child=1 -3", "right_child=0 -3", "node `trees` (Trees): tree 0: node 0 is its own ancestor"),
         ("leaf_value=1 10", "leaf_value=nan 10", "node `trees` (Trees): tree 0: a weight is NaN"),
         (
             "cat_boundaries=0 2",
             "cat_boundaries=0 3",
-            "line 27, `cat_boundaries`: it does not lead from 0 to the 2 words",
+            "line 27, `cat_boundaries`: must start at 0 and end at 2, the length of `cat_threshold`",
         ),
         (
             "cat_threshold=2 2",
             "cat_threshold=2 -2",
-            "line 28, `cat_threshold`: `-2` is no whole number of 32 bits",
+            "line 28, `cat_threshold`: expected an unsigned 32-bit integer, got `-2`",
         ),
-        ("num_cat=1", "num_cat=2", "line 27, `cat_boundaries`: it has 2 numbers, not 3"),
+        ("num_cat=1", "num_cat=2", "line 27, `cat_boundaries`: expected 3 values, got 2"),
     ] {
         let changed = whole().replacen(from, to, 1);
         assert_ne!(changed, whole(), "{from}");
         assert_eq!(refusal(&changed), invalid(text), "{from} -> {to}");
     }
     let backwards = whole().replace("num_cat=1", "num_cat=2").replace("=0 2\n", "=0 3 2\n");
-    assert_eq!(refusal(&backwards), invalid("line 27, `cat_boundaries`: it is not increasing"));
+    assert_eq!(refusal(&backwards), invalid("line 27, `cat_boundaries`: must be in ascending order"));
     let long = whole().replace("threshold=0.5", &format!("threshold={}", "9x".repeat(1000)));
     assert_eq!(
         refusal(&long),
-        invalid(&format!("line 17, `threshold`: `{}…` is no number", "9x".repeat(20)))
+        invalid(&format!("line 17, `threshold`: expected a number, got `{}…`", "9x".repeat(20)))
     );
 }
 
@@ -182,7 +210,7 @@ fn what_is_no_model_is_refused_by_name() {
     assert_eq!(refusal(""), format!("{starts}the file is empty"));
     assert_eq!(refusal("\n\n"), format!("{starts}the file is empty"));
     assert_eq!(refusal("a tree"), format!("{starts}its first line is not `tree`"));
-    let text = "it ends at line 12, before `end of trees`: it is truncated or no LightGBM file";
+    let text = "it ends at line 12, before `end of trees`: it is truncated or not a LightGBM file";
     assert_eq!(refusal(&whole()[..whole().find("num_leaves").unwrap_or(0)]), format!("{starts}{text}"));
     let error = Model::load(b"tree\nversion=\xff\n", Format::Lightgbm, &Options::default());
     assert_eq!(error.expect_err("it is refused").to_string(), format!("{starts}line 2 is not UTF-8"));
@@ -200,7 +228,7 @@ fn what_is_over_a_limit_is_refused() {
     let text = over(&whole(), Limits { bytes: 100, ..all });
     assert!(text.starts_with("the file's length in bytes is "), "{text}");
     let text = over(&whole(), Limits { parameters: 12, ..all });
-    assert_eq!(text, "the number of numbers in lists is 13, over the limit of 12");
+    assert_eq!(text, "the total length of all lists is 13, over the limit of 12");
     assert_eq!(
         over(&whole(), Limits { texts: 1, ..all }),
         "the number of features is 2, over the limit of 1"
@@ -208,7 +236,7 @@ fn what_is_over_a_limit_is_refused() {
     // Every other bit: a set with as many edges as categories.
     let bits = whole().replace("cat_threshold=2 2", "cat_threshold=1431655765 1431655765");
     let text = over(&bits, Limits { elements: 63, ..all });
-    assert_eq!(text, "the number of edges of sets of categories is 64, over the limit of 63");
+    assert_eq!(text, "the number of interval bounds in category sets is 64, over the limit of 63");
     let many = whole().replace("num_class=1", "num_class=70000").replace("iteration=1", "iteration=70000");
     assert_eq!(refusal(&many), "the number of trees of an iteration is 70000, over the limit of 65536");
 }

@@ -71,7 +71,7 @@ impl<'a> Lines<'a> {
         loop {
             let Some(line) = self.next()? else {
                 return Err(unreadable(format!(
-                    "it ends at line {}, before `{END}`: it is truncated or no LightGBM file",
+                    "it ends at line {}, before `{END}`: it is truncated or not a LightGBM file",
                     self.number
                 )));
             };
@@ -83,7 +83,7 @@ impl<'a> Lines<'a> {
                 return Ok((block, Some(entry)));
             }
             if !keys.contains(&entry.key) {
-                return Err(entry.invalid("the key is not known"));
+                return Err(entry.invalid("unknown key"));
             }
             if block.entries.insert(entry.key, entry).is_some() {
                 return Err(entry.invalid("it is given twice"));
@@ -96,7 +96,7 @@ impl<'a> Lines<'a> {
         let parts = || entry.value.split(' ').filter(|part| !part.is_empty());
         let count = parts().count();
         self.numbers = self.numbers.saturating_add(count);
-        Error::limit("the number of numbers in lists", self.numbers, self.limits.parameters)?;
+        Error::limit("the total length of all lists", self.numbers, self.limits.parameters)?;
         budget::hold(count * size_of::<T>()).map_err(|reason| entry.invalid(reason))?;
         parts().map(|part| entry.parse(part)).collect()
     }
@@ -120,20 +120,20 @@ pub(super) trait Number: std::str::FromStr {
 }
 
 impl Number for f64 {
-    const NAME: &'static str = "number";
+    const NAME: &'static str = "a number";
 }
 
 impl Number for i64 {
-    const NAME: &'static str = "whole number";
+    const NAME: &'static str = "an integer";
 }
 
 impl Number for u32 {
-    const NAME: &'static str = "whole number of 32 bits";
+    const NAME: &'static str = "an unsigned 32-bit integer";
 }
 
 impl Entry<'_> {
     fn parse<T: Number>(self, text: &str) -> Result<T, Error> {
-        text.parse().map_err(|_| self.invalid(format!("`{}` is no {}", shown(text), T::NAME)))
+        text.parse().map_err(|_| self.invalid(format!("expected {}, got `{}`", T::NAME, shown(text))))
     }
 
     /// Parses the value as a single number.
@@ -163,7 +163,12 @@ impl<'a> Block<'a> {
     }
 
     pub(super) fn get(&self, key: &str) -> Result<Entry<'a>, Error> {
-        let missing = || Error::invalid(format!("line {}", self.number), format!("no `{key}` follows"));
+        let missing = || {
+            Error::invalid(
+                format!("line {}", self.number),
+                format!("the block that starts here lacks `{key}`"),
+            )
+        };
         self.find(key).ok_or_else(missing)
     }
 
@@ -177,7 +182,7 @@ impl<'a> Block<'a> {
         let entry = self.get(key)?;
         let list = lines.list(entry)?;
         if list.len() != length {
-            return Err(entry.invalid(format!("it has {} numbers, not {length}", list.len())));
+            return Err(entry.invalid(format!("expected {length} values, got {}", list.len())));
         }
         Ok(list)
     }

@@ -70,7 +70,7 @@ pub(super) fn read<'a>(
 ) -> Result<forest::Tree, Error> {
     let entry = block.get("num_leaves")?;
     let leaves = entry.number::<u32>()? as usize;
-    let Some(splits) = leaves.checked_sub(1) else { return Err(entry.invalid("a tree has a leaf")) };
+    let Some(splits) = leaves.checked_sub(1) else { return Err(entry.invalid("expected at least 1, got 0")) };
     let values: Vec<f64> = block.list(lines, "leaf_value", leaves)?;
     let mut tree = forest::Tree::default();
     if splits > 0 {
@@ -110,7 +110,7 @@ impl<'b, 'a> Splits<'b, 'a> {
     ) -> Result<Self, Error> {
         let features: Vec<u32> = block.list(lines, "split_feature", count)?;
         if let Some(feature) = features.iter().find(|feature| **feature as usize >= columns) {
-            let reason = format!("there is no column {feature} of {columns}");
+            let reason = format!("expected a feature index below {columns}, got {feature}");
             return Err(block.get("split_feature")?.invalid(reason));
         }
         let thresholds: Vec<f64> = block.list(lines, "threshold", count)?;
@@ -137,7 +137,7 @@ impl<'b, 'a> Splits<'b, 'a> {
         if decision & CATEGORICAL != 0 {
             let set = threshold as usize;
             if set as f64 != threshold || set >= self.sets {
-                let reason = format!("there is no set {threshold} of {}", self.sets);
+                let reason = format!("expected a category set index below {}, got {threshold}", self.sets);
                 return Err(self.block.get("threshold")?.invalid(reason));
             }
             return Ok(Node::Member { feature, set: set as u32, on_true, on_false, missing_true: false });
@@ -148,7 +148,7 @@ impl<'b, 'a> Splits<'b, 'a> {
             4 => Missing::Zero,
             8 => Missing::Nan,
             _ => {
-                let reason = format!("{decision} is not known");
+                let reason = format!("unknown value {decision}");
                 return Err(self.block.get("decision_type")?.invalid(reason));
             }
         };
@@ -201,7 +201,7 @@ fn child(block: &Block<'_>, key: &str, node: i64, splits: usize) -> Result<u32, 
     };
     match place.filter(|&place| place <= 2 * splits).and_then(|place| u32::try_from(place).ok()) {
         Some(place) => Ok(place),
-        None => Err(block.get(key)?.invalid(format!("there is no node {node} among {splits} splits"))),
+        None => Err(block.get(key)?.invalid(format!("child {node} is out of range for {splits} splits"))),
     }
 }
 
@@ -218,16 +218,17 @@ fn sets<'a>(block: &Block<'a>, lines: &mut Lines<'a>, limits: &Limits) -> Result
     let boundaries: Vec<u32> = block.list(lines, "cat_boundaries", count + 1)?;
     let words: Vec<u32> = lines.list(block.get("cat_threshold")?)?;
     if boundaries.first() != Some(&0) || boundaries.last().map(|&last| last as usize) != Some(words.len()) {
-        return Err(entry.invalid(format!("it does not lead from 0 to the {} words", words.len())));
+        return Err(entry
+            .invalid(format!("must start at 0 and end at {}, the length of `cat_threshold`", words.len())));
     }
     let mut edges = 0;
     let mut sets = Vec::with_capacity(count);
     for range in boundaries.windows(2) {
         let Some(words) = words.get(range[0] as usize..range[1] as usize) else {
-            return Err(entry.invalid("it is not increasing"));
+            return Err(entry.invalid("must be in ascending order"));
         };
         edges += ends(words);
-        Error::limit("the number of edges of sets of categories", edges, bounds(limits).nodes)?;
+        Error::limit("the number of interval bounds in category sets", edges, bounds(limits).nodes)?;
         sets.push(categories(words));
     }
     Ok(sets)

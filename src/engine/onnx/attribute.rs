@@ -67,7 +67,7 @@ pub(super) fn value(
                 Err(kind) => Attribute::Foreign(kind),
             }
         }
-        attribute::GRAPH => Attribute::Foreign("a graph given to a function".to_owned()),
+        attribute::GRAPH => Attribute::Foreign("a graph passed as a function attribute".to_owned()),
         kind => Attribute::Foreign(format!("an attribute of kind {kind}")),
     })
 }

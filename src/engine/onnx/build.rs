@@ -24,7 +24,7 @@ use super::{
 /// Builds the graph of a model.
 pub(super) fn graph(model: ModelProto, census: Census, limits: &Limits) -> Result<Graph, Error> {
     let Some(proto) = model.graph else {
-        return Err(unreadable("it holds no graph: it is no ONNX file, or an empty one"));
+        return Err(unreadable("it holds no graph: it is empty or not an ONNX file"));
     };
     let functions = Functions::new(model.functions, census, limits)?;
     let mut shared = Shared { limits, weights: Weights::new(limits), functions };
@@ -180,7 +180,7 @@ impl<'s, 'l> Builder<'s, 'l> {
             None if scope.open => self.read(&info.name, scope, &place)?,
             None => None,
         };
-        let Some(value) = value else { return Err(Error::invalid(place, "no node gives it")) };
+        let Some(value) = value else { return Err(Error::invalid(place, "no node produces it")) };
         let shape = shape(info, self.shared.limits)?;
         self.graph.outputs.push(Output { value, name: info.name.clone(), shape, labels: None });
         Ok(())
@@ -197,7 +197,7 @@ impl<'s, 'l> Builder<'s, 'l> {
         for (proto, place) in protos.iter().zip(&places) {
             for output in proto.output.iter().filter(|output| !output.is_empty()) {
                 if scope.names.contains_key(output) {
-                    let reason = format!("it gives `{output}`, which is given already");
+                    let reason = format!("its output `{output}` is already defined");
                     return Err(Error::invalid(place, reason));
                 }
                 let id = match scope.results.get(output) {
@@ -233,7 +233,7 @@ impl<'s, 'l> Builder<'s, 'l> {
             return Ok(*known);
         }
         if !scope.open {
-            return Err(Error::invalid(place, format!("it reads `{name}`, which nothing gives")));
+            return Err(Error::invalid(place, format!("its input `{name}` is not defined")));
         }
         let id = self.add(name);
         scope.names.insert(name.to_owned(), Some(id));
@@ -291,7 +291,10 @@ impl<'s, 'l> Builder<'s, 'l> {
         for name in names {
             let id = self.read(&name, scope, place)?;
             if id.is_none() {
-                return Err(Error::invalid(place, format!("it reads `{name}`, which is not given")));
+                return Err(Error::invalid(
+                    place,
+                    format!("it captures `{name}`, an input that the function call omits"),
+                ));
             }
             captures.push(inputs.len());
             inputs.push(id);

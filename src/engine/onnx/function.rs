@@ -59,7 +59,7 @@ impl<'l> Functions<'l> {
             return Err(Error::invalid(place(proto), "it calls itself"));
         }
         self.calls.push(number);
-        Error::limit("the depth of calls of functions", self.calls.len(), self.limits.nesting)?;
+        Error::limit("the depth of function calls", self.calls.len(), self.limits.nesting)?;
         self.whole.add(*tally, self.limits)?;
         Ok(Rc::clone(proto))
     }
@@ -94,7 +94,7 @@ impl Builder<'_, '_> {
         let function = self.shared.functions.enter(number)?;
         if call.input.len() > function.input.len() || call.output.len() > function.output.len() {
             let (inputs, outputs) = (function.input.len(), function.output.len());
-            let reason = format!("the function has {inputs} inputs and {outputs} outputs");
+            let reason = format!("expected at most {inputs} inputs and {outputs} outputs");
             return Err(Error::invalid(place, reason));
         }
         let mut inner = Scope::new(imports(&function.opset_import)?);
@@ -148,7 +148,7 @@ impl Builder<'_, '_> {
         }
         let Some(arguments) = &scope.arguments else {
             let place = format!("attribute `{}`", proto.name);
-            return Err(Error::invalid(place, "it refers to one of a function, and is in none"));
+            return Err(Error::invalid(place, "`ref_attr_name` is only allowed inside a function"));
         };
         let Some(value) = arguments.get(&proto.ref_attr_name) else { return Ok(None) };
         self.shared.functions.count(Tally::attribute(value))?;
@@ -165,7 +165,7 @@ impl Builder<'_, '_> {
                 self.graph.nodes.push(Node::identity(given, id, format!("{}{formal}", inner.path)));
                 Ok(())
             }
-            None => Err(Error::invalid(place, format!("no node gives its output `{formal}`"))),
+            None => Err(Error::invalid(place, format!("no node produces its output `{formal}`"))),
         }
     }
 }

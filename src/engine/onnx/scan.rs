@@ -160,11 +160,7 @@ impl Walk<'_> {
         depth.graphs += usize::from(kind == Kind::Graph);
         depth.types += usize::from(matches!(kind, Kind::Type | Kind::Elements));
         // The main graph does not count towards the nesting limit.
-        Error::limit(
-            "the depth of graphs in each other",
-            depth.graphs,
-            self.limits.nesting.saturating_add(1),
-        )?;
+        Error::limit("the nesting depth of graphs", depth.graphs, self.limits.nesting.saturating_add(1))?;
         if depth.types > TYPES {
             return Err(unreadable("types are nested too deeply"));
         }
@@ -241,7 +237,7 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, Error> {
             return Ok(value);
         }
     }
-    Err(unreadable("a number is longer than ten bytes"))
+    Err(unreadable("a varint is longer than ten bytes"))
 }
 
 fn skip(bytes: &mut &[u8], length: u64) -> Result<(), Error> {
@@ -251,7 +247,7 @@ fn skip(bytes: &mut &[u8], length: u64) -> Result<(), Error> {
 }
 
 fn truncated() -> Error {
-    unreadable("the file ends in the middle of a field: it is truncated or no ONNX file")
+    unreadable("the file ends in the middle of a field: it is truncated or not an ONNX file")
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub(crate) fn tensor(proto: &TensorProto, place: &str, limits: &Limits) -> Resul
     if proto.data_location != 0 || !proto.external_data.is_empty() {
         let location = proto.external_data.iter().find(|entry| entry.key == "location");
         let file = location.map_or("another file", |entry| entry.value.as_str());
-        let reason = format!("its data is in `{file}`, and no file besides the model is ever opened");
+        let reason = format!("its data is in `{file}`, but external data is not supported");
         return Err(Error::invalid(place, reason));
     }
     let (shape, elements) = shape(proto, place, limits)?;
@@ -88,8 +88,7 @@ pub(crate) fn tensor(proto: &TensorProto, place: &str, limits: &Limits) -> Resul
     match data {
         Some(data) if data.len() == elements => Ok(Tensor { shape, data }),
         Some(data) => {
-            let reason =
-                format!("its shape {shape:?} takes {elements} elements, its data has {}", data.len());
+            let reason = format!("expected {elements} elements for shape {shape:?}, got {}", data.len());
             Err(Error::invalid(place, reason))
         }
         None => Err(Error::invalid(place, format!("its data is not readable as {dtype}"))),
@@ -178,7 +177,7 @@ mod tests {
     #[test]
     fn a_shape_must_fit_its_data() {
         let error = tensor(&proto(&[3], element::INT64), "w", &Limits::default()).unwrap_err();
-        assert_eq!(error.to_string(), "invalid model: w: its shape [3] takes 3 elements, its data has 0");
+        assert_eq!(error.to_string(), "invalid model: w: expected 3 elements for shape [3], got 0");
         let error = tensor(&proto(&[-1], element::INT64), "w", &Limits::default()).unwrap_err();
         assert_eq!(error.to_string(), "invalid model: w: dimension -1 is negative");
     }
@@ -192,7 +191,7 @@ mod tests {
             value: "/etc/passwd".into(),
         }];
         let error = tensor(&external, "initializer `w`", &Limits::default()).unwrap_err();
-        let text = "invalid model: initializer `w`: its data is in `/etc/passwd`, and no file besides the model is ever opened";
+        let text = "invalid model: initializer `w`: its data is in `/etc/passwd`, but external data is not supported";
         assert_eq!(error.to_string(), text);
     }
 }

@@ -32,12 +32,12 @@ fn nodes_may_come_in_any_order() {
 #[test]
 fn what_nothing_gives_is_named() {
     let error = refused(graph(vec![node("Neg", &["nowhere"], "y")]));
-    let text = "invalid model: node `make_y` (ai.onnx:Neg): it reads `nowhere`, which nothing gives";
+    let text = "invalid model: node `make_y` (ai.onnx:Neg): its input `nowhere` is not defined";
     assert_eq!(error.to_string(), text);
     let error = refused(graph(vec![node("Neg", &["x"], "z")]));
-    assert_eq!(error.to_string(), "invalid model: output `y`: no node gives it");
+    assert_eq!(error.to_string(), "invalid model: output `y`: no node produces it");
     let error = refused(graph(vec![node("Neg", &["x"], "y"), node("Abs", &["x"], "y")]));
-    let text = "invalid model: node `make_y` (ai.onnx:Abs): it gives `y`, which is given already";
+    let text = "invalid model: node `make_y` (ai.onnx:Abs): its output `y` is already defined";
     assert_eq!(error.to_string(), text);
 }
 
@@ -53,7 +53,8 @@ fn weights_in_another_file_are_refused() {
         external_data: vec![location],
         ..TensorProto::default()
     });
-    let text = "invalid model: initializer `w`: its data is in `../secret`, and no file besides the model is ever opened";
+    let text =
+        "invalid model: initializer `w`: its data is in `../secret`, but external data is not supported";
     assert_eq!(refused(graph).to_string(), text);
 }
 
@@ -150,7 +151,7 @@ fn a_graph_in_a_node_reads_what_is_around_it_or_is_refused() {
     let mut branch = node("If", &["x"], "y");
     branch.attribute = vec![body("then_branch", graph(vec![node("Neg", &["nowhere"], "y")]))];
     let text = "invalid model: node `make_y` (ai.onnx:If), attribute `then_branch`: \
-                it reads `nowhere`, which nothing gives";
+                its input `nowhere` is not defined";
     assert_eq!(refused(graph(vec![branch])).to_string(), text);
 }
 

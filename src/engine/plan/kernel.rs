@@ -190,7 +190,7 @@ impl<'r> Args<'r, '_> {
     pub(crate) fn round(&self, limit: usize) -> Result<(), Reason> {
         let rounds = self.run.rounds.get().saturating_add(1);
         self.run.rounds.set(rounds);
-        Error::limit("the number of rounds of all loops", rounds, limit).map_err(|error| error.to_string())
+        Error::limit("the total number of loop iterations", rounds, limit).map_err(|error| error.to_string())
     }
 
     /// The work of reading the arguments in host memory. Kernels charge for device tensors themselves, by
@@ -270,14 +270,15 @@ impl<'r> Args<'r, '_> {
 
     /// The argument in host memory. For kernels made by [`Kernel::host`] only a missing argument is an error.
     pub(crate) fn view(&self, index: usize) -> Result<TensorView<'_>, Reason> {
-        self.host_view(index).ok_or_else(|| format!("argument {index} is missing"))
+        self.host_view(index).ok_or_else(|| format!("input {index} is missing"))
     }
 
     /// The elements of an argument in host memory, which must be of type `T`.
     pub(crate) fn elements<T: Element>(&self, index: usize) -> Result<&[T], Reason> {
         let view = self.view(index)?;
-        T::of(view)
-            .ok_or_else(|| format!("argument {index} is {}, which does not fit the others", view.dtype()))
+        T::of(view).ok_or_else(|| {
+            format!("input {index} is {}, which does not match the other inputs", view.dtype())
+        })
     }
 
     /// Like [`Args::elements`]; `None` if the argument is absent.
@@ -289,7 +290,7 @@ impl<'r> Args<'r, '_> {
     pub(crate) fn i64(&self, index: usize) -> Result<&[i64], Reason> {
         match self.view(index)? {
             TensorView::I64 { data, .. } => Ok(data),
-            other => Err(format!("argument {index} is {} where i64 is needed", other.dtype())),
+            other => Err(format!("input {index}: expected i64, got {}", other.dtype())),
         }
     }
 
@@ -301,15 +302,15 @@ impl<'r> Args<'r, '_> {
         match self.sources.get(index) {
             Some(Source::Slot(slot, _)) => match &self.slots[*slot as usize] {
                 Slot::Device(tensor) => Ok(SmallVec::from_slice(tensor.shape())),
-                _ => Err(format!("argument {index} is not computed")),
+                _ => Err(format!("input {index} is not computed")),
             },
-            _ => Err(format!("argument {index} is missing")),
+            _ => Err(format!("input {index} is missing")),
         }
     }
 
     /// The type of the argument, wherever it is.
     pub(crate) fn dtype(&self, index: usize) -> Result<DType, Reason> {
-        let missing = || format!("argument {index} is missing");
+        let missing = || format!("input {index} is missing");
         match self.sources.get(index) {
             Some(Source::Slot(slot, _)) => self.slots[*slot as usize].dtype().ok_or_else(missing),
             Some(Source::Constant(constant)) => Ok(self.constants[*constant as usize].tensor().dtype()),

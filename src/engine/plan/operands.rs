@@ -23,10 +23,10 @@ impl<'r, 'a> Operands<'_, 'r, 'a> {
         let slot = match self.args.sources[index] {
             Source::Slot(slot, _) => &mut self.args.slots[slot as usize],
             Source::Constant(constant) => return self.args.constants[constant as usize].on(self.device),
-            Source::Absent => return Err(format!("argument {index} is missing").into()),
+            Source::Absent => return Err(format!("input {index} is missing").into()),
         };
         let tensor = match std::mem::replace(slot, Slot::Empty) {
-            Slot::Empty => return Err(format!("argument {index} is not computed").into()),
+            Slot::Empty => return Err(format!("input {index} is not computed").into()),
             Slot::Borrowed(view) => {
                 *slot = Slot::Borrowed(view);
                 budget::hold(view.bytes())?;

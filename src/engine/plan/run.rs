@@ -101,7 +101,7 @@ impl Routine {
                 }
             }
             if given.len() < step.targets.len() {
-                return Err(fail(format!("it gave {} of {} results", given.len(), step.targets.len())));
+                return Err(fail(format!("expected {} outputs, got {}", step.targets.len(), given.len())));
             }
             let ran_on =
                 if let Some(Output::Device(_)) = given.first() { RanOn::Burn } else { RanOn::Native };

@@ -6,7 +6,7 @@ use embergrid_base::types::{Categories, CategoryValues, TruncatedText};
 /// The categories of each column, if it has any.
 pub(super) fn read(encodings: Vec<Encoding>, columns: usize) -> Result<Vec<Option<Categories>>, Error> {
     if !encodings.is_empty() && encodings.len() != columns {
-        let reason = format!("they are of {} columns, and the model has {columns}", encodings.len());
+        let reason = format!("expected categories for {columns} columns, got {}", encodings.len());
         return Err(Error::invalid("`cats`", reason));
     }
     encodings.into_iter().map(of_column).collect()
@@ -15,8 +15,9 @@ pub(super) fn read(encodings: Vec<Encoding>, columns: usize) -> Result<Vec<Optio
 fn of_column(encoding: Encoding) -> Result<Option<Categories>, Error> {
     let Encoding { offsets, values } = encoding;
     let (values, alternatives) = match offsets {
-        Some(offsets) => texts(&offsets, &values)
-            .ok_or_else(|| Error::invalid("`cats`", "their offsets are out of range"))?,
+        Some(offsets) => {
+            texts(&offsets, &values).ok_or_else(|| Error::invalid("`cats`", "`offsets` are out of range"))?
+        }
         None => (CategoryValues::Integers(values), Vec::new()),
     };
     Ok((!values.is_empty()).then_some(Categories { values, unseen_is_missing: false, alternatives }))

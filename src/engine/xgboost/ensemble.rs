@@ -31,7 +31,7 @@ pub(super) fn boosted(document: Document) -> Result<Boosted, Error> {
         base(&learner.learner_model_param, objective, version, targets.outputs, model.trees.is_empty())?;
     let names = learner.feature_names;
     if !names.is_empty() && names.len() != targets.columns {
-        let reason = format!("there are {} for {} columns", names.len(), targets.columns);
+        let reason = format!("expected {} names, got {}", targets.columns, names.len());
         return Err(Error::invalid("`feature_names`", reason));
     }
     let used = used_trees(&learner.attributes, &model, targets.outputs);
@@ -60,12 +60,12 @@ impl Targets {
     fn read(parameters: &Parameters) -> Result<Targets, Error> {
         let columns = whole("num_feature", &parameters.num_feature)?;
         if columns == 0 {
-            return Err(Error::invalid("`num_feature`", "a row has no columns"));
+            return Err(Error::invalid("`num_feature`", "expected at least 1, got 0"));
         }
         let classes = whole("num_class", &parameters.num_class)?;
         let targets = parameters.num_target.as_deref().map_or(Ok(1), |text| whole("num_target", text))?;
         if classes > 1 && targets > 1 {
-            let reason = format!("there are {targets} for {classes} classes");
+            let reason = format!("expected 1 for a model with {classes} classes, got {targets}");
             return Err(Error::invalid("`num_target`", reason));
         }
         let outputs = classes.max(targets).max(1);
@@ -76,8 +76,9 @@ impl Targets {
 
 fn whole(key: &str, text: &str) -> Result<usize, Error> {
     let number: Option<u32> = text.parse().ok();
-    let number =
-        number.ok_or_else(|| Error::invalid(format!("`{key}`"), format!("`{text}` is no number")))?;
+    let number = number.ok_or_else(|| {
+        Error::invalid(format!("`{key}`"), format!("expected an unsigned integer, got `{text}`"))
+    })?;
     Ok(number as usize)
 }
 
@@ -90,10 +91,10 @@ fn refusals(
 ) -> Vec<(String, &'static str)> {
     let mut refused = Vec::new();
     if version > NEWEST {
-        refused.push((format!("{}.{}", version.0, version.1), "files of this version are not known"));
+        refused.push((format!("{}.{}", version.0, version.1), "this XGBoost version is too new"));
     }
     if !["gbtree", "dart"].contains(&booster.name.as_str()) {
-        refused.push((booster.name.clone(), "this booster is not known"));
+        refused.push((booster.name.clone(), "only the boosters `gbtree` and `dart` are supported"));
     }
     let model = booster.gbtree.as_ref().map_or(&booster.model, |gbtree| &gbtree.model);
     let scalar = |size: &str| size == "0" || size == "1";
@@ -109,7 +110,7 @@ fn refusals(
             refused.push((objective.to_owned(), "since version 3.4 several quantiles are sorted"));
         }
         _ if Objective::find(objective).is_none() => {
-            refused.push((objective.to_owned(), "this objective is not known"));
+            refused.push((objective.to_owned(), "unknown objective"));
         }
         _ => {}
     }
@@ -133,7 +134,7 @@ fn trees(booster: Booster) -> Result<(Model, Option<Vec<Number>>), Error> {
     let Some(mut model) = inner.model else { return Err(unreadable("its booster has no model")) };
     let weights = outer.or(inner.weight_drop).or(model.weight_drop.take());
     if dart && weights.is_none() {
-        return Err(Error::invalid("`weight_drop`", "it is missing, and the trees of `dart` have weights"));
+        return Err(Error::invalid("`weight_drop`", "it is missing, but the booster `dart` requires it"));
     }
     Ok((model, weights))
 }
@@ -149,10 +150,14 @@ fn base(
     let text = &parameters.base_score;
     let invalid = |reason: String| Error::invalid("`base_score`", reason);
     let list = text.trim().trim_start_matches(['[', '(']).trim_end_matches([']', ')']);
-    let number = |text: &str| text.trim().parse().map_err(|_| invalid(format!("`{text}` is no number")));
+    let number =
+        |text: &str| text.trim().parse().map_err(|_| invalid(format!("expected a number, got `{text}`")));
     let scores = list.split(',').map(number).collect::<Result<Vec<f32>, Error>>()?;
     if ![1, outputs].contains(&scores.len()) {
-        return Err(invalid(format!("there are {} for {outputs} targets", scores.len())));
+        return Err(invalid(format!(
+            "expected one value, or one per target ({outputs}), got {}",
+            scores.len()
+        )));
     }
     // Since 3.1, a base score that should have been estimated, in a model that was never trained, is already
     // a margin.
@@ -161,7 +166,7 @@ fn base(
     let margin = |&score: &f32| if plain { score } else { objective.margin(score, version) };
     let mut margins: Vec<f64> = scores.iter().map(|score| margin(score).into()).collect();
     if margins.iter().any(|margin| !margin.is_finite()) {
-        return Err(invalid(format!("`{text}` does not fit the objective")));
+        return Err(invalid(format!("`{text}` is out of range for the objective")));
     }
     if let [margin] = margins[..] {
         margins.resize(outputs, margin);
@@ -195,7 +200,7 @@ fn ensemble(
         [("tree_info", model.tree_info.len()), ("weight_drop", weights.map_or(count, <[Number]>::len))]
     {
         if length != count {
-            let reason = format!("it has {length} entries for {count} trees");
+            let reason = format!("expected one entry per tree ({count}), got {length}");
             return Err(Error::invalid(format!("`{list}`"), reason));
         }
     }
@@ -203,10 +208,10 @@ fn ensemble(
     for (index, (tree, &target)) in model.trees.iter().zip(&model.tree_info).enumerate().take(used) {
         let place = format!("tree {index}");
         if tree.id.is_some_and(|id| usize::try_from(id) != Ok(index)) {
-            return Err(Error::invalid(place, "its `id` is not its place in the list"));
+            return Err(Error::invalid(place, "its `id` does not match its index in `trees`"));
         }
         if target as usize >= targets.outputs {
-            let reason = format!("it is for target {target} of {}", targets.outputs);
+            let reason = format!("expected a target below {} in `tree_info`, got {target}", targets.outputs);
             return Err(Error::invalid(place, reason));
         }
         let weight = weights.and_then(|weights| weights.get(index)).map_or(1.0, |weight| weight.0);

@@ -30,7 +30,9 @@ pub(super) fn decode(bytes: &[u8], limits: &Limits) -> Result<Decoded, Error> {
         _ if is_ubjson(bytes) => ubj::read(bytes, limits)?,
         [b'{', ..] => json::read(bytes, limits)?,
         [b'[', ..] => {
-            return Err(unreadable("it is a list: a dump, which says nothing of the objective, is no model"));
+            return Err(unreadable(
+                "it is a JSON array: a tree dump lacks the objective and cannot be loaded",
+            ));
         }
         _ => {
             return Err(unreadable("it is neither JSON nor UBJSON"));

@@ -177,9 +177,9 @@ fn dropped_trees_weigh_less_wherever_the_weights_stand() {
     old["learner"]["gradient_booster"] = json!({ "name": "dart", "gbtree": gbtree, "weight_drop": [0.5] });
     assert_eq!(run(&old, &[[0.0, 0.0]]), Tensor::f32([1], vec![0.75]));
     old["learner"]["gradient_booster"]["weight_drop"] = json!([]);
-    assert_eq!(refusal(&old), "invalid model: `weight_drop`: it has 0 entries for 1 trees");
+    assert_eq!(refusal(&old), "invalid model: `weight_drop`: expected one entry per tree (1), got 0");
     old["learner"]["gradient_booster"]["weight_drop"] = Value::Null;
-    let text = "invalid model: `weight_drop`: it is missing, and the trees of `dart` have weights";
+    let text = "invalid model: `weight_drop`: it is missing, but the booster `dart` requires it";
     assert_eq!(refusal(&old), text);
     let mut new = squared();
     new["version"] = json!([3, 4, 0]);
@@ -210,14 +210,17 @@ fn what_is_not_computed_is_named_altogether() {
     let mut file = file("reg:magic", json!([stump()]));
     file["version"] = json!([3, 5, 0]);
     file["learner"]["gradient_booster"]["model"]["trees"][0]["tree_param"]["size_leaf_vector"] = json!("2");
-    let text = "unsupported operators: xgboost:3.5: files of this version are not known; \
+    let text = "unsupported operators: xgboost:3.5: this XGBoost version is too new; \
                 xgboost:multi_output_tree: leaves with more than one value; \
-                xgboost:reg:magic: this objective is not known";
+                xgboost:reg:magic: unknown objective";
     assert_eq!(refusal(&file), text);
     let mut linear = squared();
     linear["learner"]["gradient_booster"] =
         json!({ "name": "gblinear", "model": { "weights": [0.5, 0.5, 0.5], "boosted_rounds": 1 } });
-    assert_eq!(refusal(&linear), "unsupported operators: xgboost:gblinear: this booster is not known");
+    assert_eq!(
+        refusal(&linear),
+        "unsupported operators: xgboost:gblinear: only the boosters `gbtree` and `dart` are supported"
+    );
 }
 
 #[test]
@@ -237,31 +240,40 @@ fn a_file_that_contradicts_itself_is_refused() {
     let absent = tree("right_children", json!([7, -1, -1]));
     assert_eq!(absent, trees("tree 0: node 7 doesn't exist (the tree has 3)"));
     let negative = tree("right_children", json!([-5, -1, -1]));
-    assert_eq!(negative, invalid("tree 0, node 0: -5 is no child"));
+    assert_eq!(negative, invalid("tree 0, node 0: invalid child index -5"));
     let column = tree("split_indices", json!([2, 0, 0]));
-    assert_eq!(column, invalid("tree 0, node 0: it compares column 2 of 2"));
+    assert_eq!(column, invalid("tree 0, node 0: expected a feature index below 2, got 2"));
     let short = tree("split_conditions", json!([0.5, 1.0]));
     assert_eq!(short, invalid("tree 0: `split_conditions` has 2 entries for 3 nodes"));
     let none = tree("left_children", json!([]));
     assert_eq!(none, invalid("tree 0: `right_children` has 3 entries for 0 nodes"));
-    assert_eq!(tree("id", json!(4)), invalid("tree 0: its `id` is not its place in the list"));
+    assert_eq!(tree("id", json!(4)), invalid("tree 0: its `id` does not match its index in `trees`"));
     let kind = tree("split_type", json!([2, 0, 0]));
-    assert_eq!(kind, invalid("tree 0, node 0: it splits in a way that is not known: 2"));
+    assert_eq!(kind, invalid("tree 0, node 0: unknown `split_type` 2"));
     let without = tree("split_type", json!([1, 0, 0]));
-    assert_eq!(without, invalid("tree 0, node 0: it splits by category and has none"));
+    assert_eq!(without, invalid("tree 0, node 0: categorical split is missing from `categories_nodes`"));
     let more = tree("categories_nodes", json!([0]));
-    assert_eq!(more, invalid("tree 0: 1 nodes have 0 and 0 lists of categories"));
+    assert_eq!(
+        more,
+        invalid("tree 0: expected 1 entries in `categories_segments` and `categories_sizes`, got 0 and 0")
+    );
 
     let model = |key: &str, value: Value| {
         let mut file = squared();
         file["learner"]["gradient_booster"]["model"][key] = value;
         refusal(&file)
     };
-    assert_eq!(model("tree_info", json!([1])), invalid("tree 0: it is for target 1 of 1"));
-    assert_eq!(model("tree_info", json!([0, 0])), invalid("`tree_info`: it has 2 entries for 1 trees"));
+    assert_eq!(
+        model("tree_info", json!([1])),
+        invalid("tree 0: expected a target below 1 in `tree_info`, got 1")
+    );
+    assert_eq!(
+        model("tree_info", json!([0, 0])),
+        invalid("`tree_info`: expected one entry per tree (1), got 2")
+    );
     assert_eq!(
         model("weight_drop", json!([1.0, 0.5])),
-        invalid("`weight_drop`: it has 2 entries for 1 trees")
+        invalid("`weight_drop`: expected one entry per tree (1), got 2")
     );
 
     let parameter = |key: &str, value: &str| {
@@ -269,13 +281,25 @@ fn a_file_that_contradicts_itself_is_refused() {
         file["learner"]["learner_model_param"][key] = json!(value);
         refusal(&file)
     };
-    assert_eq!(parameter("base_score", "[1E0,x]"), invalid("`base_score`: `x` is no number"));
-    assert_eq!(parameter("base_score", "1.5"), invalid("`base_score`: `1.5` does not fit the objective"));
-    assert_eq!(parameter("base_score", "[NaN]"), invalid("`base_score`: `[NaN]` does not fit the objective"));
-    assert_eq!(parameter("base_score", "[0,0]"), invalid("`base_score`: there are 2 for 1 targets"));
-    assert_eq!(parameter("num_feature", "-1"), invalid("`num_feature`: `-1` is no number"));
-    assert_eq!(parameter("num_feature", "0"), invalid("`num_feature`: a row has no columns"));
-    assert_eq!(parameter("num_feature", "3"), invalid("`feature_names`: there are 2 for 3 columns"));
+    assert_eq!(parameter("base_score", "[1E0,x]"), invalid("`base_score`: expected a number, got `x`"));
+    assert_eq!(
+        parameter("base_score", "1.5"),
+        invalid("`base_score`: `1.5` is out of range for the objective")
+    );
+    assert_eq!(
+        parameter("base_score", "[NaN]"),
+        invalid("`base_score`: `[NaN]` is out of range for the objective")
+    );
+    assert_eq!(
+        parameter("base_score", "[0,0]"),
+        invalid("`base_score`: expected one value, or one per target (1), got 2")
+    );
+    assert_eq!(
+        parameter("num_feature", "-1"),
+        invalid("`num_feature`: expected an unsigned integer, got `-1`")
+    );
+    assert_eq!(parameter("num_feature", "0"), invalid("`num_feature`: expected at least 1, got 0"));
+    assert_eq!(parameter("num_feature", "3"), invalid("`feature_names`: expected 3 names, got 2"));
     let classes = parameter("num_class", "4294967295");
     assert_eq!(classes, "the number of classes or targets is 4294967295, over the limit of 65536");
 }
@@ -294,15 +318,18 @@ fn categories_that_do_not_fit_are_refused() {
     };
     let invalid = |text: &str| format!("invalid model: tree 0: {text}");
     let overlap = of(json!([1, 2]), json!([0, 0]), json!([2, 2]));
-    assert_eq!(overlap, invalid("its nodes have more categories than the 2 of the tree"));
-    assert_eq!(of(json!([1, 2]), json!([2, 0]), json!([1, 1])), invalid("it has no 1 categories from 2 on"));
+    assert_eq!(overlap, invalid("`categories_sizes` must be non-negative and sum to at most 2"));
+    assert_eq!(
+        of(json!([1, 2]), json!([2, 0]), json!([1, 1])),
+        invalid("the segment of length 1 at 2 is outside `categories`")
+    );
     assert_eq!(
         of(json!([1, 2]), json!([-1, 0]), json!([1, 1])),
-        invalid("it has no 1 categories from -1 on")
+        invalid("the segment of length 1 at -1 is outside `categories`")
     );
-    assert_eq!(of(json!([-1, 2]), json!([0, 1]), json!([1, 1])), invalid("-1 is no category"));
+    assert_eq!(of(json!([-1, 2]), json!([0, 1]), json!([1, 1])), invalid("category -1 is negative"));
     let negative = of(json!([1, 2]), json!([0, 1]), json!([-1, 1]));
-    assert_eq!(negative, invalid("its nodes have more categories than the 2 of the tree"));
+    assert_eq!(negative, invalid("`categories_sizes` must be non-negative and sum to at most 2"));
 }
 
 #[test]
@@ -311,7 +338,7 @@ fn what_is_no_model_is_refused_by_name() {
     let starts = "not a readable XGBoost model: ";
     assert_eq!(of(b""), format!("{starts}the file is empty"));
     assert_eq!(of(b" \n"), format!("{starts}the file is empty"));
-    assert!(of(b"[{\"nodeid\":0}]").starts_with(&format!("{starts}it is a list: a dump")));
+    assert!(of(b"[{\"nodeid\":0}]").starts_with(&format!("{starts}it is a JSON array: a tree dump")));
     assert!(of(b"tree\nversion=v4\n").starts_with(&format!("{starts}it is neither JSON nor UBJSON")));
     assert_eq!(of(b"{}"), format!("{starts}missing field `version` at line 1 column 2"));
     let mut file = squared();
@@ -341,11 +368,11 @@ fn nesting_and_claims_are_refused_before_memory_is_taken() {
     assert_eq!(of(&deep), format!("{starts}it is nested deeper than 32 levels at byte 71"));
     let begin = [&b"{"[..], &key("learner"), b"{", &key("feature_names")].concat();
     let claim = |kind: &[u8], count: i64| of(&[&begin[..], kind, &count.to_be_bytes()].concat());
-    let text = "an array of 2147483648 elements, of 4 bytes each or more, is said to follow, and 0 bytes do at byte 53";
+    let text = "an array of 2147483648 elements of at least 4 bytes each exceeds the 0 bytes left at byte 53";
     assert_eq!(claim(b"[$d#L", 1 << 31), format!("{starts}{text}"));
     assert!(claim(b"[#L", i64::MAX).contains("an array of 9223372036854775807 elements"));
-    assert_eq!(claim(b"[#L", -1), format!("{starts}the length -1 is no length at byte 51"));
-    assert_eq!(claim(b"[$Z#L", 1), format!("{starts}an array of elements `Z` is not known at byte 43"));
+    assert_eq!(claim(b"[#L", -1), format!("{starts}invalid length -1 at byte 51"));
+    assert_eq!(claim(b"[$Z#L", 1), format!("{starts}unknown array element type `Z` at byte 43"));
     let claim = claim(b"[#L\0\0\0\0\0\0\0\x01SL", 1 << 40);
     assert!(claim.contains("the length of a string in bytes is 1099511627776, over the limit of"), "{claim}");
     let over = |limits| {
@@ -353,7 +380,7 @@ fn nesting_and_claims_are_refused_before_memory_is_taken() {
         for bytes in forms(&squared()) {
             let error =
                 Model::load(&bytes, Format::Xgboost, &options).expect_err("over the limit").to_string();
-            assert!(error.contains(", over the limit of ") || error.contains("; the most is "), "{error}");
+            assert!(error.contains(", over the limit of "), "{error}");
         }
     };
     let all = Limits::default();

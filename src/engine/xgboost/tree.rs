@@ -36,11 +36,13 @@ impl Tree {
                 tree.weights.push(Weight { target, value });
                 continue;
             }
-            let child = |node: i32| u32::try_from(node).map_err(|_| invalid(format!("{node} is no child")));
+            let child =
+                |node: i32| u32::try_from(node).map_err(|_| invalid(format!("invalid child index {node}")));
             let (left, right) = (child(left)?, child(self.right_children[index])?);
             let feature = u32::try_from(self.split_indices[index]).ok();
             let Some(feature) = feature.filter(|&feature| (feature as usize) < columns) else {
-                let reason = format!("it compares column {} of {columns}", self.split_indices[index]);
+                let reason =
+                    format!("expected a feature index below {columns}, got {}", self.split_indices[index]);
                 return Err(invalid(reason));
             };
             let missing_left = self.default_left[index].0;
@@ -55,14 +57,14 @@ impl Tree {
                 },
                 Some(1) => Node::Member {
                     feature,
-                    set: *numbers
-                        .get(&(index as i64))
-                        .ok_or_else(|| invalid("it splits by category and has none".to_owned()))?,
+                    set: *numbers.get(&(index as i64)).ok_or_else(|| {
+                        invalid("categorical split is missing from `categories_nodes`".to_owned())
+                    })?,
                     on_true: right,
                     on_false: left,
                     missing_true: !missing_left,
                 },
-                Some(other) => return Err(invalid(format!("it splits in a way that is not known: {other}"))),
+                Some(other) => return Err(invalid(format!("unknown `split_type` {other}"))),
             });
         }
         Ok(tree)
@@ -94,15 +96,17 @@ impl Tree {
         if begins.len() != nodes.len() || sizes.len() != nodes.len() {
             let (begins, sizes) = (begins.len(), sizes.len());
             return Err(invalid(format!(
-                "{} nodes have {begins} and {sizes} lists of categories",
+                "expected {} entries in `categories_segments` and `categories_sizes`, got {begins} and {sizes}",
                 nodes.len()
             )));
         }
         let total =
             sizes.iter().try_fold(0_usize, |total, &size| total.checked_add(usize::try_from(size).ok()?));
         if total.is_none_or(|total| total > self.categories.len()) {
-            let reason =
-                format!("its nodes have more categories than the {} of the tree", self.categories.len());
+            let reason = format!(
+                "`categories_sizes` must be non-negative and sum to at most {}",
+                self.categories.len()
+            );
             return Err(invalid(reason));
         }
         let mut sets = Vec::with_capacity(nodes.len());
@@ -110,10 +114,12 @@ impl Tree {
             let range = usize::try_from(begin).ok().zip(usize::try_from(size).ok());
             let range = range.and_then(|(begin, size)| self.categories.get(begin..begin.checked_add(size)?));
             let Some(range) = range else {
-                return Err(invalid(format!("it has no {size} categories from {begin} on")));
+                return Err(invalid(format!(
+                    "the segment of length {size} at {begin} is outside `categories`"
+                )));
             };
             if let Some(category) = range.iter().find(|category| **category < 0) {
-                return Err(invalid(format!("{category} is no category")));
+                return Err(invalid(format!("category {category} is negative")));
             }
             let mut categories: Vec<i64> = range.to_vec();
             categories.sort_unstable();

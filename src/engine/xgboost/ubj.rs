@@ -76,7 +76,7 @@ impl<'de> Reader<'de> {
             _ if self.skip(marker) => Ok(()),
             Some(other) => {
                 let [expected, other] = [marker, other].map(|byte| byte.escape_ascii());
-                Err(Fault(format!("`{other}` where `{expected}` is expected")))
+                Err(Fault(format!("expected `{expected}`, got `{other}`")))
             }
             None => Err(ended()),
         }
@@ -100,10 +100,10 @@ impl<'de> Reader<'de> {
             b'L' => i64::from_be_bytes(self.take()?),
             other => {
                 self.at = start;
-                return Err(Fault(format!("`{}` where a length is expected", other.escape_ascii())));
+                return Err(Fault(format!("expected a length, got `{}`", other.escape_ascii())));
             }
         };
-        usize::try_from(length).map_err(|_| Fault(format!("the length {length} is no length")))
+        usize::try_from(length).map_err(|_| Fault(format!("invalid length {length}")))
     }
 
     fn string(&mut self) -> Result<&'de str, Fault> {
@@ -112,7 +112,7 @@ impl<'de> Reader<'de> {
         within("the number of strings", self.strings, self.limits.texts)?;
         within("the length of a string in bytes", length, self.limits.text)?;
         let Some((text, _)) = self.rest().split_at_checked(length) else {
-            return Err(Fault(format!("a string of {length} bytes is said to follow and does not")));
+            return Err(Fault(format!("a string of {length} bytes exceeds the rest of the file")));
         };
         let text = str::from_utf8(text).map_err(|_| Fault("a string is not UTF-8".to_owned()))?;
         self.at += length;
@@ -132,10 +132,7 @@ impl<'de> Reader<'de> {
                 b'd' | b'l' => 4,
                 b'D' | b'L' => 8,
                 other => {
-                    return Err(Fault(format!(
-                        "an array of elements `{}` is not known",
-                        other.escape_ascii()
-                    )));
+                    return Err(Fault(format!("unknown array element type `{}`", other.escape_ascii())));
                 }
             };
             marker = Some(kind);
@@ -147,7 +144,7 @@ impl<'de> Reader<'de> {
         if count.checked_mul(size).is_none_or(|bytes| bytes > self.rest().len()) {
             let left = self.rest().len();
             return Err(Fault(format!(
-                "an array of {count} elements, of {size} bytes each or more, is said to follow, and {left} bytes do"
+                "an array of {count} elements of at least {size} bytes each exceeds the {left} bytes left"
             )));
         }
         within("the number of values", self.values.saturating_add(count), self.limits.parameters)?;
@@ -220,7 +217,7 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
             b'{' => reader.deeper(|reader| visitor.visit_map(Entries { reader })),
             other => {
                 reader.at = start;
-                Err(Fault(format!("`{}` is no marker that XGBoost writes", other.escape_ascii())))
+                Err(Fault(format!("unknown type marker `{}`", other.escape_ascii())))
             }
         }
     }
@@ -264,11 +261,7 @@ impl Elements<'_, '_> {
     }
 
     fn end(&mut self) -> Result<(), Fault> {
-        if self.more() {
-            Err(Fault("an array has more elements than belong there".to_owned()))
-        } else {
-            Ok(())
-        }
+        if self.more() { Err(Fault("an array has more elements than expected".to_owned())) } else { Ok(()) }
     }
 }
 

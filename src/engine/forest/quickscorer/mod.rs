@@ -7,7 +7,7 @@
 //! 2016). The cost grows with the number of leaves, whereas a descent's grows with the depth: it pays off
 //! with 512-bit vectors and at most [`LEAVES`] leaves.
 
-#![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "there are no such registers"))]
+#![cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "AVX-512 exists only on x86-64"))]
 
 use super::layout::{Cell, Index};
 use super::scalar::Scalar;

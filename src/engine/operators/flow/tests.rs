@@ -69,7 +69,7 @@ fn loops_end_after_so_many_rounds_together() {
         Ok(Tensor::f32([], vec![202.0]))
     );
     let error = run(graph, Limits { steps: 109, ..Limits::default() }).unwrap_err().to_string();
-    assert!(error.ends_with("the number of rounds of all loops is 110, over the limit of 109"), "{error}");
+    assert!(error.ends_with("the total number of loop iterations is 110, over the limit of 109"), "{error}");
 }
 
 #[test]
@@ -134,6 +134,6 @@ fn graphs_are_nested_as_deep_as_they_may_be_and_no_deeper() {
     };
     let most = Limits::default().nesting;
     assert_eq!(run(nested(most), Limits::default()), Ok(Tensor::f32([], vec![-2.0])));
-    let text = format!("the depth of graphs in each other is {}, over the limit of {}", most + 2, most + 1);
+    let text = format!("the nesting depth of graphs is {}, over the limit of {}", most + 2, most + 1);
     assert_eq!(refused(nested(most + 1)).to_string(), text);
 }
