@@ -113,7 +113,7 @@ impl DeviceTensor {
     /// The same elements in another shape; copies nothing.
     pub(crate) fn reshape(&self, shape: &[usize]) -> Result<Self, Fault> {
         if count(shape) != self.len() {
-            return Err(format!("shape {:?} does not become {shape:?}", self.shape).into());
+            return Err(format!("cannot reshape {:?} to {shape:?}", self.shape).into());
         }
         let handle = match stored(shape) {
             same if same == stored(&self.shape) => Arc::clone(&self.handle),
