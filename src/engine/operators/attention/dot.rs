@@ -1,4 +1,4 @@
-//! Attention by scaled products of queries and keys.
+//! Attention and FlexAttention: scaled dot-product attention.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -19,7 +19,7 @@ use super::{
     mask::{Bounds, Mask, lay},
 };
 
-/// What is given of the scores.
+/// The attribute `qk_matmul_output_mode`: the stage at which `qk_matmul_output` captures the scores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Product,
@@ -29,31 +29,31 @@ enum Mode {
 }
 
 struct Attention {
-    /// Heads of the queries and of the keys, where they are packed.
+    /// `q_num_heads` and `kv_num_heads`, which 3-D inputs need.
     heads: Option<usize>,
     of_keys: Option<usize>,
     scale: Option<f64>,
     cap: f64,
     bounds: Bounds,
-    /// What is read of the scores.
+    /// The stage of `qk_matmul_output`, if that output is used.
     gives: Option<Mode>,
-    /// Whether the keys and values are read.
+    /// Whether to output `present_key` and `present_value`.
     gives_present: bool,
-    /// Whether weights are computed in 64 bits also for narrower floats.
+    /// Whether the softmax runs in `f64` for narrower inputs too (`softmax_precision`).
     is_wide: bool,
     /// The device for the two matrix products.
     device: &'static dyn Device,
     limit: usize,
 }
 
-/// Input 6 holds numbers of keys, and input 3 may be a mask of bools.
+/// All inputs have the type of `Q`, except that `nonpad_kv_seqlen` is `i64` and `attn_mask` may be `bool`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+        return Err(Refusal::invalid(format!("expected a floating-point `Q`, got {dtype}")));
     }
     if spec.mixes_halves() {
-        return Err(Refusal::unsupported("values of another type than the queries"));
+        return Err(Refusal::unsupported("a `V` of a different type than `Q`"));
     }
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         let given = spec.dtype(input)?;
@@ -63,24 +63,26 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
             _ => given == dtype,
         };
         if !fits {
-            return Err(Refusal::unsupported(format!("input {input} of {given} beside queries of {dtype}")));
+            return Err(Refusal::unsupported(format!(
+                "input {input} of type {given} with a `Q` of type {dtype}"
+            )));
         }
     }
     if spec.has(4) != spec.has(5) || (spec.has(4) && spec.has(6)) {
         return Err(Refusal::invalid(
-            "it has keys of the past without their values, or counts what is no padding too",
+            "expected `past_key` and `past_value` together, and neither with `nonpad_kv_seqlen`",
         ));
     }
     Ok(vec![dtype; 4])
 }
 
-/// A number of heads.
+/// Reads an optional attribute that holds a positive number of heads.
 pub(super) fn heads(spec: &Spec<'_>, name: &str) -> Result<Option<usize>, Refusal> {
     match (spec.has_attribute(name), spec.int(name, 0)?) {
         (false, _) => Ok(None),
         (true, heads) => match usize::try_from(heads) {
             Ok(heads) if heads > 0 => Ok(Some(heads)),
-            _ => Err(Refusal::invalid(format!("attribute `{name}` is {heads}"))),
+            _ => Err(Refusal::invalid(format!("expected a positive `{name}`, got {heads}"))),
         },
     }
 }
@@ -90,7 +92,7 @@ fn window(spec: &Spec<'_>, name: &str) -> Result<Option<usize>, Refusal> {
         -1 => Ok(None),
         size => match usize::try_from(size) {
             Ok(size) => Ok(Some(size)),
-            Err(_) => Err(Refusal::invalid(format!("attribute `{name}` is {size}"))),
+            Err(_) => Err(Refusal::invalid(format!("expected `{name}` to be at least -1, got {size}"))),
         },
     }
 }
@@ -101,7 +103,11 @@ pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal
         1 => Mode::Capped,
         2 => Mode::Masked,
         3 => Mode::Weights,
-        other => return Err(Refusal::invalid(format!("attribute `qk_matmul_output_mode` is {other}"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `qk_matmul_output_mode` from 0 to 3, got {other}"
+            )));
+        }
     };
     let bounds = Bounds {
         is_causal: spec.flag("is_causal", false)?,
@@ -120,10 +126,10 @@ pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal
     attention.kernel(spec)
 }
 
-/// Attention without masks, whose scores and weights graphs may change.
+/// FlexAttention, which has no masks. The subgraphs that modify its scores and probabilities are not supported.
 pub(in crate::operators) fn flex(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if let Some(graph) = ["score_mod", "prob_mod"].into_iter().find(|name| spec.has_attribute(name)) {
-        return Err(Refusal::unsupported(format!("its `{graph}`")));
+        return Err(Refusal::unsupported(format!("attribute `{graph}`")));
     }
     Attention::plain(spec)?.kernel(spec)
 }
@@ -131,7 +137,7 @@ pub(in crate::operators) fn flex(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 type Softmax<T> = fn(&mut [T], usize);
 
 impl Attention {
-    /// What every kind has.
+    /// Reads the attributes that Attention and FlexAttention share.
     fn plain(spec: &Spec<'_>) -> Result<Attention, Refusal> {
         Ok(Attention {
             heads: None,
@@ -184,7 +190,7 @@ impl Attention {
         Ok(outputs)
     }
 
-    /// The weights of all keys for each query, and what is given of the scores.
+    /// Returns the attention weights of each query, and `qk_matmul_output` if it is used.
     fn weights<T: Float>(
         &self,
         args: &Args<'_, '_>,
@@ -222,7 +228,7 @@ impl Attention {
         Ok((scores, given))
     }
 
-    /// Keeps each query from the keys that it does not see; the queries that see none.
+    /// Masks the scores in place. Returns the rows in which every key is masked.
     fn mask<T: Float>(
         &self,
         args: &Args<'_, '_>,
@@ -233,7 +239,7 @@ impl Attention {
         let mask = if args.has(3) { Some(Mask::new(args.view(3)?, scores.shape())?) } else { None };
         let counts = args.optional::<i64>(6)?;
         if counts.is_some_and(|counts| counts.len() != batches) {
-            return Err(format!("its numbers of keys are not for {batches} batches"));
+            return Err(format!("expected `nonpad_kv_seqlen` to have {batches} entries, one per batch item"));
         }
         if mask.is_none() && counts.is_none() && self.bounds.are_open() {
             return Ok(Vec::new());
@@ -259,14 +265,15 @@ fn in_64_bits<T: Float>(row: &mut [T]) {
     row.iter_mut().zip(wide).for_each(|(score, wide)| *score = T::nearest(wide));
 }
 
-/// The product of each query with each key. Queries of several heads may share those of one.
+/// Computes `Q * K^T`. Several query heads may share one key head (grouped-query attention).
 fn products<T: Float>(
     device: &'static dyn Device,
     queries: Heads<T>,
     keys: &Heads<T>,
     limit: usize,
 ) -> Result<Heads<T>, Reason> {
-    let misfit = || format!("queries of shape {:?} do not fit keys of {:?}", queries.shape(), keys.shape());
+    let misfit =
+        || format!("`Q` of shape {:?} is incompatible with `K` of shape {:?}", queries.shape(), keys.shape());
     let Heads { batch, heads, length, size, .. } = queries;
     if batch != keys.batch || size != keys.size || keys.heads == 0 || !heads.is_multiple_of(keys.heads) {
         return Err(misfit());
@@ -287,7 +294,7 @@ fn products<T: Float>(
     Ok(scores)
 }
 
-/// The values, weighted for each query.
+/// Multiplies the attention weights by `V`.
 fn weighted<T: Float>(
     device: &'static dyn Device,
     weights: Heads<T>,
@@ -297,7 +304,11 @@ fn weighted<T: Float>(
     let Heads { batch, heads, length, size: keys, .. } = weights;
     let fits = values.batch == batch && values.length == keys && values.heads > 0;
     if !fits || !heads.is_multiple_of(values.heads) {
-        return Err(format!("values of shape {:?} do not fit {:?} weights", values.shape(), weights.shape()));
+        return Err(format!(
+            "`V` of shape {:?} is incompatible with attention weights of shape {:?}",
+            values.shape(),
+            weights.shape()
+        ));
     }
     let count = elements(&[batch, heads, length, values.size], limit)?;
     budget::products(count, keys)?;

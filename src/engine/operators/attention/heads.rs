@@ -1,11 +1,11 @@
-//! Rows of several heads: packed side by side in three dimensions, or apart in four.
+//! Multi-head tensors, converted between the packed 3-D layout and the 4-D layout with an axis for the heads.
 
 use super::super::{
     super::{Tensor, plan::Reason},
     float::Float,
 };
 
-/// Rows `[batch, heads, length, size]`.
+/// A tensor of shape `[batch, heads, length, size]`.
 #[derive(Clone, Debug)]
 pub(super) struct Heads<T> {
     pub(super) batch: usize,
@@ -16,7 +16,7 @@ pub(super) struct Heads<T> {
 }
 
 impl<T: Float> Heads<T> {
-    /// Of a tensor `[batch, heads, length, size]`, or `[batch, length, heads * size]` if their number is known.
+    /// Copies a tensor of shape `[batch, heads, length, size]`, or `[batch, length, heads * size]` if `heads` is given.
     pub(super) fn new(shape: &[usize], data: &[T], heads: Option<usize>) -> Result<Self, Reason> {
         match (shape, heads) {
             (&[batch, heads, length, size], _) => {
@@ -27,7 +27,12 @@ impl<T: Float> Heads<T> {
                 let data = swapped(data, [batch, length, heads, size]);
                 Ok(Heads { batch, heads, length, size, data })
             }
-            _ => Err(format!("a tensor of shape {shape:?} has no {heads:?} heads")),
+            (_, Some(heads)) => Err(format!(
+                "expected a 4-D input, or a 3-D one divisible into {heads} heads, got shape {shape:?}"
+            )),
+            (_, None) => {
+                Err(format!("expected a 4-D input since no number of heads is given, got shape {shape:?}"))
+            }
         }
     }
 
@@ -39,7 +44,7 @@ impl<T: Float> Heads<T> {
         &self.data[((batch * self.heads + head) * self.length + step) * self.size..][..self.size]
     }
 
-    /// The tensor with the heads apart, or packed.
+    /// Converts to a 3-D tensor if `packed`, else to a 4-D one.
     pub(super) fn tensor(self, packed: bool) -> Tensor {
         let [batch, heads, length, size] = self.shape();
         if !packed {
@@ -49,12 +54,12 @@ impl<T: Float> Heads<T> {
         Tensor { shape: vec![batch, length, heads * size], data: T::data(data) }
     }
 
-    /// Each head's rows followed by those of `other`.
+    /// Appends `other` along the sequence axis.
     pub(super) fn followed_by(self, other: &Heads<T>) -> Result<Self, Reason> {
         let [batch, heads, length, size] = self.shape();
         if [other.batch, other.heads, other.size] != [batch, heads, size] {
             return Err(format!(
-                "rows of shape {:?} do not follow those of {:?}",
+                "cannot append keys or values of shape {:?} to past ones of shape {:?}",
                 other.shape(),
                 self.shape()
             ));
@@ -68,7 +73,7 @@ impl<T: Float> Heads<T> {
     }
 }
 
-/// Swaps the middle two of four dimensions.
+/// Transposes the middle two of four axes.
 fn swapped<T: Copy>(data: &[T], [outer, rows, columns, size]: [usize; 4]) -> Vec<T> {
     let mut swapped = Vec::with_capacity(data.len());
     for block in 0..outer {

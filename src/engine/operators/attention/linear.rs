@@ -1,4 +1,4 @@
-//! Linear attention: a matrix from keys to values that each step changes, and each query reads.
+//! LinearAttention: each step updates a state matrix that maps keys to values, and each query reads that state.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -21,7 +21,7 @@ struct Linear {
     of_keys: usize,
     /// Whether the state decays with each step.
     gated: bool,
-    /// Whether a step corrects what the state holds for its key, instead of adding to it.
+    /// Whether to use the delta rule: a step corrects the value stored for its key instead of adding to it.
     delta: bool,
     scale: Option<f64>,
     limit: usize,
@@ -29,11 +29,11 @@ struct Linear {
 
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if spec.mixes_halves() {
-        return Err(Refusal::unsupported("a state of another type than the queries"));
+        return Err(Refusal::unsupported("a `past_state` of a different type than `query`"));
     }
     match shared_float(spec)? {
         DType::F32 => Ok(vec![DType::F32; 2]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected inputs of type f16 or f32, got {dtype}"))),
     }
 }
 
@@ -43,15 +43,24 @@ pub(in crate::operators) fn linear(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         "gated" => (true, false),
         "delta" => (false, true),
         "gated_delta" => (true, true),
-        other => return Err(Refusal::invalid(format!("attribute `update_rule` is `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `update_rule` to be linear, gated, delta or gated_delta, got `{other}`"
+            )));
+        }
     };
     if spec.has(4) != gated || spec.has(5) != delta {
-        return Err(Refusal::invalid("its decay and rate are not those that its `update_rule` takes"));
+        return Err(Refusal::invalid(
+            "expected `decay` exactly if `update_rule` is gated, and `beta` exactly if it is a delta rule",
+        ));
     }
-    let of = |name| heads(spec, name)?.ok_or_else(|| Refusal::invalid(format!("it has no `{name}`")));
+    let of =
+        |name| heads(spec, name)?.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is missing")));
     let (heads, of_keys) = (of("q_num_heads")?, of("kv_num_heads")?);
     if !heads.is_multiple_of(of_keys) {
-        return Err(Refusal::invalid(format!("{heads} heads do not share those of {of_keys} keys")));
+        return Err(Refusal::invalid(format!(
+            "expected `q_num_heads` to be a multiple of `kv_num_heads` ({of_keys}), got {heads}"
+        )));
     }
     let scale = Some(f64::from(spec.float("scale", 0.0)?)).filter(|&scale| scale != 0.0);
     let linear = Linear { heads, of_keys, gated, delta, scale, limit: spec.limits().elements };
@@ -67,14 +76,14 @@ impl Linear {
         elements(&shape, self.limit)?;
         let mut state = match args.optional::<T>(3)? {
             Some(_) if args.shape(3)?[..] != shape => {
-                return Err(format!("a state of shape {:?} is not {shape:?}", args.shape(3)?));
+                return Err(format!("expected `past_state` of shape {shape:?}, got {:?}", args.shape(3)?));
             }
             Some(state) => state.to_vec(),
             None => vec![T::zero(); shape.iter().product()],
         };
         let count = elements(&[batch, heads, length, width], self.limit)?;
         let mut output = Heads { batch, heads, length, size: width, data: vec![T::zero(); count] };
-        // The state is read and changed in each step, for each head.
+        // Each step reads and updates the state once per head.
         budget::products(count.saturating_mul(2), size)?;
         let scale = T::nearest(self.scale.unwrap_or_else(|| (size as f64).sqrt().recip()));
         let shared = heads / self.of_keys;
@@ -99,17 +108,17 @@ impl Linear {
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, Some(heads));
         let (queries, keys, values) = (of(0, self.heads)?, of(1, self.of_keys)?, of(2, self.of_keys)?);
         let [batch, _, length, size] = queries.shape();
-        // With the heads apart, a tensor has a number of its own.
+        // A 4-D input has its own number of heads, which may differ from the attribute.
         if queries.heads != self.heads
             || keys.shape() != [batch, self.of_keys, length, size]
             || values.shape()[..3] != keys.shape()[..3]
         {
             let shapes = (queries.shape(), keys.shape(), values.shape());
-            return Err(format!("queries, keys and values of shapes {shapes:?} do not fit each other"));
+            return Err(format!("`query`, `key` and `value` have incompatible shapes {shapes:?}"));
         }
         let decay = if self.gated { Some(of(4, self.of_keys)?) } else { None };
         let rate = match self.delta {
-            // One rate may be that of all heads.
+            // All heads may share one `beta`.
             true if args.shape(5)?.last() == Some(&1) => Some(of(5, 1)?),
             true => Some(of(5, self.of_keys)?),
             false => None,
@@ -123,7 +132,7 @@ impl Linear {
                     || !sizes.contains(&rates.size))
             {
                 return Err(format!(
-                    "rates of shape {:?} do not fit keys of {:?}",
+                    "`decay` or `beta` of shape {:?} is incompatible with `key` of shape {:?}",
                     rates.shape(),
                     keys.shape()
                 ));
@@ -133,19 +142,19 @@ impl Linear {
     }
 }
 
-/// What all steps bring.
+/// The inputs of all steps.
 struct Steps<T> {
     queries: Heads<T>,
     keys: Heads<T>,
     values: Heads<T>,
-    /// By whose exponentials the state is multiplied, in whole or for each number of the keys.
+    /// The logarithm of the state's decay factor: one per head, or one per key dimension.
     decay: Option<Heads<T>>,
-    /// How much of what is missing in the state for a key is added to it.
+    /// The input `beta`: the fraction of the error in a key's value that the delta rule corrects.
     rate: Option<Heads<T>>,
 }
 
 impl<T: Float> Steps<T> {
-    /// Changes the state, a row for each number of the keys.
+    /// Applies one step to the state, which has a row per key dimension.
     fn change(&self, state: &mut [T], batch: usize, head: usize, step: usize) {
         let (key, value) = (self.keys.row(batch, head, step), self.values.row(batch, head, step));
         let width = value.len();
@@ -168,7 +177,7 @@ impl<T: Float> Steps<T> {
     }
 }
 
-/// What the state holds for a key.
+/// Returns `key * state`, the value that the state stores for a key.
 fn read<T: Float>(state: &[T], key: &[T], width: usize) -> Vec<T> {
     let mut sums = vec![T::zero(); width];
     for (row, &key) in state.chunks_exact(width.max(1)).zip(key) {

@@ -1,4 +1,4 @@
-//! Which keys a query sees, and what is added to its scores.
+//! Attention masks: causal masking, sliding windows and the input `attn_mask`.
 
 use std::ops::Range;
 
@@ -8,11 +8,11 @@ use super::super::{
     float::{Float, nearest},
 };
 
-/// The bounds that hold for all queries.
+/// The causal and sliding-window limits, which apply to all queries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) is_causal: bool,
-    /// Keys that are seen in front of a query's own place, and behind it.
+    /// The number of keys visible before (`left`) and after (`right`) a query's own position.
     pub(super) left: Option<usize>,
     pub(super) right: Option<usize>,
 }
@@ -23,7 +23,7 @@ impl Bounds {
         !self.is_causal && self.left.is_none() && self.right.is_none()
     }
 
-    /// The keys that a query sees of so many, of which `offset` come before the first query's own.
+    /// Returns the range of keys visible to `query`. The first query is at key position `offset`.
     pub(super) fn seen(&self, query: usize, offset: i64, keys: usize) -> Range<usize> {
         let own = (query as i64).saturating_add(offset);
         let mut end = keys as i64;
@@ -39,30 +39,32 @@ impl Bounds {
     }
 }
 
-/// A tensor that is laid over the scores.
+/// The input `attn_mask`, broadcast over the scores.
 pub(super) struct Mask<T> {
     values: Values<T>,
-    /// How far to step for a batch, a head, a query and a key.
+    /// The strides of the batch, head, query and key axes.
     steps: [usize; 4],
-    /// Keys that it holds.
+    /// The length of the mask's key axis.
     keys: usize,
 }
 
 enum Values<T> {
-    /// Whether a key is seen.
+    /// A boolean mask: true where a key is visible.
     Seen(Vec<bool>),
-    /// What is added.
+    /// An additive mask.
     Added(Vec<T>),
 }
 
 impl<T: Float> Mask<T> {
-    /// A mask for scores of this shape. Keys behind its last are not seen.
+    /// Checks the mask against the shape of the scores. Keys past the end of a shorter mask are masked.
     pub(super) fn new(view: TensorView<'_>, scores: [usize; 4]) -> Result<Self, Reason> {
-        let misfit = || format!("a mask of shape {:?} does not fit scores of {scores:?}", view.shape());
+        let misfit = || {
+            format!("`attn_mask` of shape {:?} is incompatible with scores of shape {scores:?}", view.shape())
+        };
         let [batch, heads, queries, all] = scores;
         let &keys = view.shape().last().ok_or_else(misfit)?;
         let wide = [batch, heads, queries, keys];
-        // A single column could be meant for all keys or for the first.
+        // A key axis of length 1 is ambiguous: it could broadcast, or cover only the first key.
         if keys > all || (keys == 1 && all > 1) || broadcast(view.shape(), &wide)?[..] != wide {
             return Err(misfit());
         }
@@ -74,7 +76,7 @@ impl<T: Float> Mask<T> {
         Ok(Mask { values, steps: [steps[0], steps[1], steps[2], steps[3]], keys })
     }
 
-    /// What is added to the score of a key for a query.
+    /// Returns the bias for the score of one query and key.
     fn added(&self, [batch, head, query]: [usize; 3], key: usize) -> T {
         let [of_batch, of_head, of_query, of_key] = self.steps;
         let place = batch * of_batch + head * of_head + query * of_query + key * of_key;
@@ -87,7 +89,7 @@ impl<T: Float> Mask<T> {
     }
 }
 
-/// Adds to a query's scores what keeps it from the keys that it does not see; whether one is left that it sees.
+/// Adds the mask to one query's scores, with `-inf` outside `seen`. Returns whether any key remains visible.
 pub(super) fn lay<T: Float>(
     query: [usize; 3],
     seen: Range<usize>,

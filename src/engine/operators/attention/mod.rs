@@ -1,5 +1,5 @@
-//! Attention: values weighted by how well their keys answer a query. The products of matrices run on burn; what is
-//! done to each score between them is a loop.
+//! Attention, FlexAttention, LinearAttention and RotaryEmbedding. The matrix products of dot-product attention run on
+//! burn; scaling, masking and softmax between them run on the host.
 
 pub(super) mod dot;
 mod heads;

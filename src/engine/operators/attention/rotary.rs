@@ -1,4 +1,4 @@
-//! Rotary embedding: pairs of numbers, turned by an angle that depends on their place.
+//! RotaryEmbedding: rotates pairs of elements by angles that depend on the token's position.
 
 use super::{
     super::{
@@ -15,21 +15,23 @@ use super::{
 
 struct Rotary {
     heads: Option<usize>,
-    /// Numbers of a row that are turned; all if 0.
+    /// `rotary_embedding_dim`: the number of elements to rotate in each head, or 0 for all.
     turned: usize,
-    /// Whether the numbers of a pair are neighbours, instead of half a row apart.
+    /// Whether the elements of a pair are adjacent, instead of half the rotated length apart.
     interleaved: bool,
 }
 
-/// Input 3 holds places.
+/// All inputs share a float type, except that `position_ids` is `i64`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+        return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
     let places = !spec.has(3) || spec.dtype(3)? == DType::I64;
     if spec.dtype(1)? != dtype || spec.dtype(2)? != dtype || !places {
-        return Err(Refusal::invalid("its angles or places are of other types than it takes"));
+        return Err(Refusal::invalid(format!(
+            "expected `cos_cache` and `sin_cache` of type {dtype}, and `position_ids` of type i64"
+        )));
     }
     Ok(vec![dtype])
 }
@@ -38,8 +40,9 @@ pub(in crate::operators) fn rotary(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let turned = spec.int("rotary_embedding_dim", 0)?;
     let rotary = Rotary {
         heads: heads(spec, "num_heads")?,
-        turned: usize::try_from(turned)
-            .map_err(|_| Refusal::invalid(format!("attribute `rotary_embedding_dim` is {turned}")))?,
+        turned: usize::try_from(turned).map_err(|_| {
+            Refusal::invalid(format!("expected a non-negative `rotary_embedding_dim`, got {turned}"))
+        })?,
         interleaved: spec.flag("interleaved", false)?,
     };
     Ok(Kernel::host(move |args| match args.dtype(0)? {
@@ -54,7 +57,10 @@ impl Rotary {
         let mut rows = Heads::<T>::new(&shape, args.elements(0)?, self.heads)?;
         let turned = if self.turned == 0 { rows.size } else { self.turned };
         if turned > rows.size || !turned.is_multiple_of(2) {
-            return Err(format!("{turned} of {} numbers are no pairs", rows.size));
+            return Err(format!(
+                "expected an even `rotary_embedding_dim` of at most the head size {}, got {turned}",
+                rows.size
+            ));
         }
         let half = turned / 2;
         let angles = Angles::new(args, &rows, half)?;
@@ -74,14 +80,14 @@ impl Rotary {
     }
 }
 
-/// The cosines and sines of `half` angles for each place.
+/// `cos_cache` and `sin_cache`, with `half` angles per position.
 struct Angles<'a, T> {
     cos: &'a [T],
     sin: &'a [T],
     half: usize,
-    /// Steps of a batch.
+    /// The sequence length.
     length: usize,
-    /// The place of each step in the tables, which otherwise have a row for each.
+    /// `position_ids`: each token's row in the caches. Without it the caches have one row per token.
     places: Option<&'a [i64]>,
 }
 
@@ -94,7 +100,10 @@ impl<'a, T: Float> Angles<'a, T> {
             false => cos[..] == [rows.batch, rows.length, half],
         };
         if cos != sin || !fits {
-            return Err(format!("angles of shape {cos:?} and {sin:?} are not {half} for each of {steps:?}"));
+            return Err(format!(
+                "expected `cos_cache` and `sin_cache` to hold {half} angles for each of \
+                 {steps:?} positions, got shapes {cos:?} and {sin:?}"
+            ));
         }
         let places = args.optional(3)?;
         Ok(Angles { cos: args.elements(1)?, sin: args.elements(2)?, half, length: rows.length, places })
@@ -109,6 +118,8 @@ impl<'a, T: Float> Angles<'a, T> {
         let start = row.and_then(|row| row.checked_mul(self.half));
         let range = start.and_then(|start| Some(start..start.checked_add(self.half)?));
         let pair = range.and_then(|range| Some((self.cos.get(range.clone())?, self.sin.get(range)?)));
-        pair.ok_or_else(|| format!("step {step} of batch {batch} is at a place without angles"))
+        pair.ok_or_else(|| {
+            format!("`position_ids[{batch}, {step}]` is out of range for `cos_cache` and `sin_cache`")
+        })
     }
 }

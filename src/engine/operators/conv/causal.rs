@@ -1,4 +1,4 @@
-//! Convolution of each channel with what came before, of which the last is kept for the next call.
+//! CausalConvWithState: a depthwise causal 1-D convolution that outputs its last inputs as the state for the next call.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -20,7 +20,11 @@ pub(in crate::operators) fn causal(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let swish = match spec.text("activation", "none")? {
         "none" => false,
         "silu" | "swish" => true,
-        other => return Err(Refusal::invalid(format!("attribute `activation` is `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `activation` to be none, silu or swish, got `{other}`"
+            )));
+        }
     };
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| each_float!(args.dtype(0)?, F => convolved::<F>(args, swish, limit))))
@@ -33,15 +37,19 @@ fn convolved<T: Float>(
 ) -> Result<SmallVec<[Tensor; 2]>, Reason> {
     let (input, weights) = (args.shape(0)?, args.shape(1)?);
     let (&[batch, channels, length], &[filters, 1, kernel]) = (&input[..], &weights[..]) else {
-        return Err(format!("filters of shape {weights:?} do not fit an input of shape {input:?}"));
+        return Err(format!(
+            "expected a 3-D `input` and `weight` of shape [channels, 1, k], got {input:?} and {weights:?}"
+        ));
     };
     let kept = kernel.checked_sub(1).filter(|_| filters == channels);
-    let kept = kept.ok_or_else(|| format!("filters of shape {weights:?} do not fit {channels} channels"))?;
+    let kept = kept.ok_or_else(|| {
+        format!("expected `weight` of shape [{channels}, 1, k] with k > 0, got {weights:?}")
+    })?;
     let state = vec![batch, channels, kept];
     let fits =
         |index: usize, shape: &[usize]| Ok::<_, Reason>(!args.has(index) || args.shape(index)?[..] == *shape);
     if !fits(2, &[channels])? || !fits(3, &state)? {
-        return Err(format!("its bias or its past does not fit {channels} channels and {kernel} weights"));
+        return Err(format!("expected `bias` of shape [{channels}] and `past_state` of shape {state:?}"));
     }
     budget::products(elements(&[batch, channels, kept + length], limit)?, kernel)?;
     let (data, weights) = (args.elements::<T>(0)?, args.elements::<T>(1)?);

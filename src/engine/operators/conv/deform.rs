@@ -1,4 +1,4 @@
-//! Convolution whose window is deformed: each of its elements is moved by an offset of its own.
+//! DeformConv: a convolution in which each kernel element samples the input at its own offset.
 
 use super::{
     super::{
@@ -43,7 +43,8 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     })
 }
 
-/// Checks the offsets, the bias and the mask. Returns the number of elements of all windows, which burn lays out at once.
+/// Checks the shapes of `offset`, `B` and `mask`. Returns the element count of the im2col matrix, which burn allocates
+/// at once.
 fn check(
     args: &Args<'_, '_>,
     shapes: &Shapes,
@@ -52,11 +53,13 @@ fn check(
     limit: usize,
 ) -> Result<usize, Reason> {
     let (&[batch, filters, height, width], [y, x]) = (shape, shapes.axes.as_slice()) else {
-        return Err(format!("it has {} spatial dimensions", shapes.axes.len()));
+        return Err(format!("expected 2 spatial axes, got {}", shapes.axes.len()));
     };
     let channels = shapes.groups * shapes.channels;
     if !channels.is_multiple_of(of_offsets) {
-        return Err(format!("{of_offsets} groups of offsets do not share {channels} channels"));
+        return Err(format!(
+            "expected `offset_group` to divide the {channels} input channels, got {of_offsets}"
+        ));
     }
     let columns = elements(&[channels, y.kernel, x.kernel, batch, height, width], limit)?;
     let of_window = of_offsets * y.kernel * x.kernel;
@@ -67,7 +70,10 @@ fn check(
     ];
     for (index, expected) in expected {
         if (index == 2 || args.has(index)) && args.shape(index)?[..] != *expected {
-            return Err(format!("argument {index} is of shape {:?}, not {expected:?}", args.shape(index)?));
+            return Err(format!(
+                "expected input {index} to have shape {expected:?}, got {:?}",
+                args.shape(index)?
+            ));
         }
     }
     Ok(columns)

@@ -1,4 +1,4 @@
-//! Direct convolution: a loop for every type of number and any number of spatial dimensions.
+//! Direct convolution: a plain loop for any numeric type and any number of spatial axes.
 
 use super::{
     super::{
@@ -8,7 +8,7 @@ use super::{
     Shapes,
 };
 
-/// Slides the filters over the input, from `bias` for each filter or from zero.
+/// Convolves `input` with `filters`. Each sum starts at its filter's bias, or at zero without one.
 pub(in crate::operators) fn convolve<T: Number>(
     shapes: &Shapes,
     input: &[T],

@@ -1,4 +1,4 @@
-//! Filters that never change, packed when a model is loaded.
+//! Constant Conv weights, packed for SIMD when the model is loaded.
 
 use std::sync::OnceLock;
 
@@ -15,13 +15,13 @@ use super::{
     sweep::{Convolve, Layout},
 };
 
-/// Filters of a group from which on it pays to pack them: fewer leave too much of a register empty.
+/// The minimum number of filters per group worth packing: fewer leave too many lanes unused.
 const LEAST: usize = 4;
 
-/// Registers that a block of filters takes at each place.
+/// The width of a block of filters, in vectors.
 pub(super) const WIDE: usize = 2;
 
-/// Whether filters `[groups * n, channels, ..]` can be packed, and are worth it.
+/// Whether weights of shape `[groups * n, channels, ..]` can be packed, and benefit from it.
 pub(crate) fn packs(filters: &Tensor, groups: usize) -> bool {
     let (&[count, _, ref kernel @ ..], Data::F32(data)) = (filters.shape.as_slice(), &filters.data) else {
         return false;
@@ -30,39 +30,39 @@ pub(crate) fn packs(filters: &Tensor, groups: usize) -> bool {
     (1..=RANK).contains(&kernel.len()) && !data.is_empty() && of_group.is_some_and(|count| count >= LEAST)
 }
 
-/// Bytes that filters take at most once they are packed.
+/// An upper bound on the size of the packed weights, in bytes.
 pub(in crate::operators) fn packed_bytes(filters: &Tensor, groups: usize) -> usize {
     let of_group = (filters.shape[0] / groups).max(1);
     let size = filters.data.len() / of_group;
     size.saturating_mul(of_group.next_multiple_of(MAX_LANES) * size_of::<f32>())
 }
 
-/// Filters and what becomes of their sums.
+/// Packed filters, with an optional fused Relu and MaxPool.
 pub(in crate::operators) struct Filters {
     arch: Arch,
-    /// Those of each group in turn.
+    /// The blocks of each group, in group order.
     pub(super) blocks: Vec<Block>,
-    /// Whether what is negative becomes zero.
+    /// Whether to apply Relu.
     pub(super) relu: bool,
-    /// The shape of the windows, side by side, of which the largest result alone is given; empty without such a pool.
+    /// The kernel shape of a fused MaxPool whose strides equal its kernel. Empty without one.
     pub(super) pool: Vec<usize>,
-    /// That of the first input: most models are given images of one size.
+    /// The layout of the first input, cached because most models see only one image size.
     layout: OnceLock<Layout>,
 }
 
-/// Filters of one group that share the registers of a place.
+/// Filters of one group that are computed together, one per lane.
 pub(super) struct Block {
-    /// The first one's number in its group.
+    /// The index of the block's first filter within its group.
     pub(super) first: usize,
     pub(super) count: usize,
-    /// Filled up with zeros.
+    /// One bias per filter, zero-padded to whole vectors.
     pub(super) bias: Vec<f32>,
-    /// For each element of the window that of every filter, filled up with zeros.
+    /// The weights as `[kernel element, filter]`, with the filters zero-padded to whole vectors.
     pub(super) weights: AVec<f32>,
 }
 
 impl Filters {
-    /// Packs row-major filters that [`packs`] is true of, with a bias for each.
+    /// Packs row-major weights that satisfy [`packs`], with one bias per filter.
     pub(in crate::operators) fn new(weights: &[f32], bias: &[f32], groups: usize) -> Filters {
         let arch = Arch::new();
         let lanes = lanes(arch);
@@ -72,7 +72,7 @@ impl Filters {
         Filters { arch, blocks, relu: false, pool: Vec::new(), layout: OnceLock::new() }
     }
 
-    /// Slides them over an input.
+    /// Convolves `input` with the filters.
     pub(in crate::operators) fn convolve(&self, shapes: &Shapes, input: &[f32]) -> Vec<f32> {
         let kept = self.layout.get_or_init(|| Layout::new(shapes, &self.pool));
         let made;
@@ -101,14 +101,14 @@ impl Block {
     }
 }
 
-/// Packs row-major filters of one group, in blocks of at most `wide` registers.
+/// Packs the row-major weights of one group into blocks of at most `wide` vectors.
 pub(super) fn blocks(weights: &[f32], bias: &[f32], lanes: usize, wide: usize) -> Vec<Block> {
     let (width, size) = (wide * lanes, weights.len() / bias.len());
     let blocks = weights.chunks(width * size).zip(bias.chunks(width)).enumerate();
     blocks.map(|(number, (weights, bias))| Block::new(number * width, weights, bias, lanes)).collect()
 }
 
-/// How many floats a register holds.
+/// The number of `f32` lanes in a vector.
 pub(super) fn lanes(arch: Arch) -> usize {
     arch.dispatch(Lanes)
 }

@@ -1,4 +1,4 @@
-//! Columns of blocks, added up to the image that they were cut from.
+//! Col2Im: adds column blocks back into the image that they were extracted from.
 
 use super::super::{
     super::{
@@ -13,11 +13,11 @@ use super::super::{
     sliding::{Axes, Sliding, each_element, scatter, volume},
 };
 
-/// Input 0 holds numbers, the others shapes.
+/// Input 0 is numeric; `image_shape` and `block_shape` are shapes.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::unsupported(format!("blocks of {dtype}")))
+            Err(Refusal::unsupported(format!("an input of type {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -29,7 +29,13 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (image, block) = (sizes(args.i64(1)?, rank)?, sizes(args.i64(2)?, rank)?);
         let view = args.view(0)?;
-        let misfit = || format!("blocks {block:?} of shape {:?} do not make up {image:?}", view.shape());
+        let misfit = || {
+            format!(
+                "input of shape {:?} is incompatible with `block_shape` \
+                 {block:?} and `image_shape` {image:?}",
+                view.shape()
+            )
+        };
         elements(&image, limit)?;
         let axes = sliding.over(&image, &block)?;
         let count = volume(&axes, |axis| axis.out);
@@ -41,7 +47,7 @@ pub(in crate::operators) fn fold(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = [&[batch, width / size], &image[..]].concat();
         elements(&shape, limit)?;
         let data = each_number!(view, data => Element::data(folded(data, &axes, &shape)), other => {
-            return Err(format!("it does not add up {}", other.dtype()));
+            return Err(format!("expected a numeric input, got {}", other.dtype()));
         });
         Ok(Tensor { shape, data })
     }))

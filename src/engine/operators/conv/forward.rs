@@ -1,4 +1,4 @@
-//! Convolution.
+//! Conv: chooses among the packed kernels, burn and the direct loop.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = shapes.output(limit)?;
         if args.has(2) && args.shape(2)?[..] != shape[1..2] {
             let bias = args.shape(2)?;
-            return Err(format!("a bias of shape {bias:?} does not fit {} filters", shape[1]).into());
+            return Err(format!("expected `B` of shape [{}], got {bias:?}", shape[1]).into());
         }
         if shapes.axes.len() <= 3 && !shape.contains(&0) && shapes.channels > 0 {
             return on_device(operands, &shapes, &shape);
@@ -43,14 +43,14 @@ pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     })
 }
 
-/// Convolution with filters that never change, and with what a pass found behind it.
+/// Conv with constant weights, and with the Relu and MaxPool that a graph pass fused into it.
 pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (Some(weights), bias) = (spec.constant(1), spec.constant(2)) else {
-        return Err(Refusal::invalid("its filters may change"));
+        return Err(Refusal::invalid("expected a constant `W`"));
     };
     let none = Data::F32(vec![0.0; weights.shape[0]]);
     let Data::F32(bias) = bias.as_ref().map_or(&none, |bias| &bias.data) else {
-        return Err(Refusal::invalid("its bias is not of 32-bit floats"));
+        return Err(Refusal::invalid("expected `B` of type f32"));
     };
     let groups = groups(spec)?;
     if spec.flag("tiled", false)? && groups == 1 && tiles(&weights) {
@@ -61,7 +61,7 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             budget::hold(packed_bytes(&weights, groups)).map_err(Refusal::invalid)?;
             Filters::new(data, bias, groups)
         }
-        _ => return Err(Refusal::invalid("its filters are not to be packed")),
+        _ => return Err(Refusal::invalid("`W` has a shape or type that cannot be packed")),
     };
     filters.relu = spec.flag("relu", false)?;
     filters.pool = counts(spec, "pool", 1)?.unwrap_or_default();
@@ -76,7 +76,7 @@ pub(in crate::operators) fn packed(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kernel, Refusal> {
     let pool = counts(spec, "pool", 1)?.unwrap_or_default();
     let (sliding, of_filters, limit) = (Sliding::new(spec)?, weights.shape.clone(), spec.limits().elements);
-    // They may be kept as they are and transformed, which makes 16 weights of nine.
+    // Both the plain and the Winograd-transformed weights may be kept; the transform turns 9 weights into 16.
     budget::hold(packed_bytes(&weights, 1).saturating_mul(3)).map_err(Refusal::invalid)?;
     let mut filters = Tiled::new(weights, bias);
     filters.relu = spec.flag("relu", false)?;
@@ -90,11 +90,11 @@ fn by_tiles(spec: &Spec<'_>, weights: Arc<Tensor>, bias: &[f32]) -> Result<Kerne
     }))
 }
 
-/// The shape of the largest results alone, whose windows lie side by side.
+/// The output shape after a MaxPool whose strides equal its kernel shape `pool`.
 fn pooled(mut shape: Vec<usize>, pool: &[usize]) -> Result<Vec<usize>, Reason> {
     for (size, pool) in shape[2..].iter_mut().zip(pool) {
         if *size < *pool {
-            return Err(format!("a pool of {pool} does not fit into {size}"));
+            return Err(format!("pooling kernel of size {pool} is larger than the axis of size {size}"));
         }
         *size /= pool;
     }

@@ -1,43 +1,44 @@
-//! An input laid out for a window: wherever the window stands, each of its elements is as far from the first, and its
-//! places follow each other. A convolution of any padding, stride and dilation is then a sum of whole stretches.
+//! An input layout in which every kernel element is at a constant offset from the window's origin, and consecutive
+//! window positions are adjacent in memory. A convolution with any padding, stride and dilation then becomes a sum of
+//! contiguous runs.
 //!
-//! Padding is written out as zeros. Along a dimension in which the window moves by several elements, those that are so
-//! many apart lie side by side.
+//! Padding is stored as zeros. An axis with stride `s` is split into `s` tracks, each holding every `s`-th element (a
+//! polyphase decomposition).
 
 use super::super::sliding::Axis;
 
-/// Dimensions of a frame. An input of fewer has some of one element in front.
+/// The number of spatial axes of a frame. An input with fewer gets leading axes of size 1.
 pub(super) const RANK: usize = 3;
-/// Elements of a line of the cache.
+/// Elements per cache line.
 const LINE: usize = 16;
 
-/// One dimension of the input.
+/// One spatial axis of the input.
 #[derive(Clone, Copy)]
 pub(super) struct Track {
     pub(super) axis: Axis,
-    /// How far the window moves: so many tracks lie beside each other.
+    /// The window's stride, which is also the number of tracks.
     stride: usize,
     /// Elements of a track.
     length: usize,
-    /// From one place of the window to the next.
+    /// The distance between consecutive window positions.
     pub(super) step: usize,
-    /// From one track to the next.
+    /// The distance between consecutive tracks.
     leap: usize,
 }
 
 impl Track {
     fn new(axis: Axis) -> Track {
-        // A window of a single place never moves.
+        // The stride is irrelevant if there is only one window position.
         let stride = if axis.out > 1 { axis.stride } else { 1 };
         let length = match stride {
-            // The padding behind a row is that in front of the next.
+            // The padding after one row doubles as the padding before the next.
             1 => axis.size + axis.before.max(axis.after),
             _ => (axis.before + axis.size + axis.after).div_ceil(stride),
         };
         Track { axis, stride, length, step: 0, leap: 0 }
     }
 
-    /// Where an element is, counted from the start of the padding.
+    /// The offset of an element, whose index counts from the start of the padding.
     fn at(&self, element: usize) -> usize {
         element / self.stride * self.step + element % self.stride * self.leap
     }
@@ -48,9 +49,9 @@ pub(super) struct Frame {
     pub(super) tracks: [Track; RANK],
     /// Elements of a channel.
     pub(super) channel: usize,
-    /// From the window's first place to each of its elements there.
+    /// The offset of each kernel element from the window's origin.
     pub(super) taps: Vec<usize>,
-    /// Where the rows of a channel begin, behind the padding of the dimensions in front of the last.
+    /// The offset of each input row in a channel, including the leading padding of all axes but the last.
     rows: Vec<usize>,
 }
 
@@ -70,7 +71,7 @@ impl Frame {
             track.leap = channel;
             channel *= track.stride;
         }
-        // An odd number of lines: channels that began at the same place of the cache would drive each other out.
+        // An odd number of cache lines, so that channels do not map to the same cache sets and evict each other.
         let channel = channel.next_multiple_of(LINE) | LINE;
         let taps = combined(&tracks, |axis| (0, axis.dilation, axis.kernel));
         let [planes, rows, _] = tracks;
@@ -78,12 +79,12 @@ impl Frame {
         Frame { tracks, channel, taps, rows }
     }
 
-    /// Elements that are read: from the first one on, of so many channels, to the end of a stretch of `places`.
+    /// The buffer length needed to read `channels` channels at the given number of consecutive window positions.
     pub(super) fn extent(&self, channels: usize, places: usize) -> usize {
         channels * self.channel + self.taps.iter().max().unwrap_or(&0) + places
     }
 
-    /// Lays out a channel. Its padding is zero already.
+    /// Copies one channel into a frame whose padding is already zero.
     pub(super) fn fill(&self, channel: &[f32], frame: &mut [f32]) {
         let columns = &self.tracks[RANK - 1];
         let before = columns.axis.before;
@@ -99,8 +100,8 @@ impl Frame {
     }
 }
 
-/// Where the elements are that each dimension lists, counted from the start of the padding; those of the last dimension
-/// follow each other.
+/// The offsets of a grid of elements, in row-major order. `listed` returns `(first, step, count)` for each axis,
+/// counted from the start of the padding.
 fn combined<const N: usize>(
     tracks: &[Track; N],
     listed: impl Fn(&Axis) -> (usize, usize, usize),

@@ -1,6 +1,8 @@
-//! Convolutions. Filters that never change are packed and slid by loops of our own, those of three by three in a way of
-//! their own; `benches/engine.rs` holds them beside burn's. Other floats of one to three spatial dimensions go
-//! through burn, everything else through a loop.
+//! Conv, ConvTranspose, DeformConv, CausalConvWithState and Col2Im.
+//!
+//! Constant Conv weights are packed and run on native SIMD kernels, with a dedicated path for 3x3 filters;
+//! `benches/engine.rs` compares them with burn's. Other float convolutions with one to three spatial axes run on burn,
+//! and the rest use a plain loop.
 
 #[cfg(feature = "media")]
 pub(super) mod causal;

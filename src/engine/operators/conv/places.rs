@@ -1,27 +1,27 @@
-//! Which places of a window give results, and how a pool makes one of several.
+//! Maps Conv outputs to window positions in a frame, including the positions that a fused MaxPool combines.
 
 use std::ops::Range;
 
 use super::frame::{Frame, RANK};
 
-/// Places that are summed at once: their sums stay in the nearest cache until they are written.
+/// Window positions accumulated at a time, so that their sums stay in L1 cache until they are written.
 const STRIP: usize = 120;
 
-/// The results of a convolution, or of the pool of largest ones behind it, whose windows lie side by side.
+/// The outputs of a convolution, or of a fused MaxPool with non-overlapping windows.
 pub(super) struct Places {
-    /// The first place of each row of results.
+    /// The first position of each output row.
     pub(super) rows: Vec<usize>,
-    /// Results in a row.
+    /// Outputs per row.
     pub(super) width: usize,
-    /// Places from one result to the next.
+    /// The distance between the positions of consecutive outputs.
     pub(super) step: usize,
-    /// From a result's first place to the others of which it is the largest.
+    /// The offsets from an output's first position to the others in its pooling window.
     pub(super) others: Vec<usize>,
-    /// All rows, as many at once as are close enough to each other.
+    /// All rows, grouped into strips of nearby rows.
     pub(super) strips: Vec<Strip>,
 }
 
-/// Rows of results whose places are summed at once.
+/// Output rows that are accumulated together.
 pub(super) struct Strip {
     pub(super) rows: Range<usize>,
     pub(super) start: usize,
@@ -29,7 +29,7 @@ pub(super) struct Strip {
 }
 
 impl Places {
-    /// Those of a frame, pooled by windows of this shape, which fit.
+    /// Locates the outputs in `frame`. The pooling kernel `pool` must fit into the convolution's output.
     pub(super) fn new(frame: &Frame, pool: &[usize]) -> Places {
         let missing = RANK - pool.len();
         let pool: [usize; RANK] = std::array::from_fn(|at| if at < missing { 1 } else { pool[at - missing] });
@@ -57,13 +57,13 @@ impl Places {
         self.rows.len() * self.width
     }
 
-    /// Places of the longest strip.
+    /// The length of the longest strip.
     pub(super) fn longest(&self) -> usize {
         self.strips.iter().map(|strip| strip.length).max().unwrap_or(0)
     }
 }
 
-/// Cuts rows of so many places into strips.
+/// Groups rows of `length` positions into strips.
 fn strips(rows: &[usize], length: usize) -> Vec<Strip> {
     let mut strips: Vec<Strip> = Vec::new();
     for (number, &start) in rows.iter().enumerate() {

@@ -7,7 +7,7 @@ use super::super::{
     sliding::{Axes, Axis, Sliding, volume},
 };
 
-/// Places of the window for which a backend lays out the input at once.
+/// The number of window positions that a backend unfolds (im2col) at a time.
 const TILE: usize = 512;
 
 /// Filters `[groups * filters, channels, ..]` over an input `[batch, groups * channels, ..]`.
@@ -30,7 +30,10 @@ impl Shapes {
         sliding: &Sliding,
     ) -> Result<Shapes, Reason> {
         let misfit = || {
-            format!("filters of shape {filters:?} in {groups} groups do not fit an input of shape {input:?}")
+            format!(
+                "weights of shape {filters:?} with `group` {groups} are \
+                 incompatible with an input of shape {input:?}"
+            )
         };
         let (&[batch, width, ref sizes @ ..], &[count, channels, ref kernel @ ..]) = (input, filters) else {
             return Err(misfit());
@@ -42,7 +45,7 @@ impl Shapes {
         Ok(Shapes { batch, groups, channels, filters: count / groups, axes })
     }
 
-    /// The spatial dimensions as burn takes them.
+    /// The spatial axes in burn's representation.
     pub(super) fn windows(&self) -> Vec<Window> {
         let window = |&Axis { stride, dilation, before, after, .. }: &Axis| Window {
             stride,
@@ -60,7 +63,7 @@ impl Shapes {
             * volume(&self.axes, |axis| axis.size + axis.before + axis.after)
     }
 
-    /// The shape of the output, if it and what is needed on the way is within the limit.
+    /// Returns the output shape. Fails if the output or an intermediate buffer exceeds `limit` elements.
     pub(in crate::operators) fn output(&self, limit: usize) -> Result<Vec<usize>, Reason> {
         let padded = |axis: &Axis| axis.size + axis.before + axis.after;
         let mut shape = vec![self.batch, self.groups * self.channels];
@@ -78,15 +81,15 @@ impl Shapes {
     }
 }
 
-/// The number of groups.
+/// Reads the attribute `group`.
 pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Result<usize, Refusal> {
     count(spec, "group")
 }
 
-/// A number of groups.
+/// Reads an attribute that holds a number of groups, 1 by default.
 pub(super) fn count(spec: &Spec<'_>, name: &str) -> Result<usize, Refusal> {
     let given = spec.int(name, 1)?;
     let most = spec.limits().elements;
     let count = usize::try_from(given).ok().filter(|count| (1..=most).contains(count));
-    count.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is {given}, not from 1 to {most}")))
+    count.ok_or_else(|| Refusal::invalid(format!("expected `{name}` from 1 to {most}, got {given}")))
 }

@@ -1,8 +1,8 @@
-//! Packed filters slide over an input.
+//! The SIMD kernel for Conv with packed filters.
 //!
-//! The sums of a block of filters at several places stay in registers while the weights stream by, and no window is
-//! copied into a matrix: Georganas et al., "Anatomy of high-performance deep learning convolutions on SIMD
-//! architectures" (SC 2018). Registers are as wide as the processor has them.
+//! The accumulators of a block of filters at several positions stay in registers while the weights stream by, and there
+//! is no im2col copy: Georganas et al., "Anatomy of high-performance deep learning convolutions on SIMD architectures"
+//! (SC 2018). It uses the widest vectors that the processor supports.
 
 use aligned_vec::avec;
 use pulp::{Simd, WithSimd, bytemuck};
@@ -15,26 +15,26 @@ use super::{
     places::{Places, Strip},
 };
 
-/// Registers that hold sums: so many that none waits for the one before it, and that weights and input fit beside them.
+/// Accumulator vectors: enough to hide the latency of multiply-add, while leaving registers for weights and input.
 const SUMS: usize = 12;
-/// Elements of the window that are added to all sums of a strip before the next: their weights stay in the nearest cache.
+/// Kernel elements applied to a whole strip in one pass, so that their weights stay in L1 cache.
 const PASS: usize = 144;
-/// Results that are written together.
+/// Outputs that are written together.
 const RUN: usize = 16;
 
-/// Where everything is for inputs of one size.
+/// Precomputed offsets for inputs of one size.
 pub(super) struct Layout {
     pub(super) axes: Axes,
     frame: Frame,
     places: Places,
-    /// Where the elements of the window are that one pass takes: those of as many channels.
+    /// The offsets of the kernel elements of one pass, which covers as many channels as fit.
     taps: Vec<usize>,
-    /// From the channels of one pass to those of the next.
+    /// The distance from the channels of one pass to those of the next.
     pass: usize,
 }
 
 impl Layout {
-    /// For results that are pooled by windows of the shape `pool`.
+    /// Computes the layout for outputs that are max-pooled with the kernel shape `pool`.
     pub(super) fn new(shapes: &Shapes, pool: &[usize]) -> Layout {
         let frame = Frame::new(&shapes.axes);
         let places = Places::new(&frame, pool);
@@ -45,7 +45,7 @@ impl Layout {
     }
 }
 
-/// One call.
+/// The arguments of one call, for SIMD dispatch.
 pub(super) struct Convolve<'a> {
     pub(super) filters: &'a Filters,
     pub(super) shapes: &'a Shapes,
@@ -61,7 +61,7 @@ impl WithSimd for Convolve<'_> {
         let Shapes { batch, groups, channels, filters, ref axes } = *self.shapes;
         let Layout { frame, places, .. } = self.layout;
         let (size, count) = (volume(axes, |axis| axis.size), places.count());
-        // Sums are made of as many places as the registers hold, so some are behind the last.
+        // Positions are accumulated in whole tiles, so some lie past the last output.
         let longest = places.longest().next_multiple_of(SUMS);
         let mut sums = avec![0.0; WIDE * S::F32_LANES * longest];
         let mut framed = vec![0.0; frame.extent(channels, places.rows.last().unwrap_or(&0) + longest)];
@@ -89,7 +89,7 @@ impl WithSimd for Convolve<'_> {
 }
 
 impl Convolve<'_> {
-    /// The results of one strip, of `R` registers of filters and `P` places at a time.
+    /// Computes one strip, `R` vectors of filters and `P` positions at a time.
     #[inline(always)]
     fn strip<S: Simd, const R: usize, const P: usize>(
         &self,
@@ -125,7 +125,7 @@ impl Convolve<'_> {
         }
     }
 
-    /// Makes a row of results of its sums, and writes it for each filter.
+    /// Applies MaxPool and Relu to one row of sums, and writes it to each filter's output plane.
     #[inline(always)]
     fn row<S: Simd, const R: usize>(&self, simd: S, sums: &[[S::f32s; R]], row: usize, output: &mut [f32]) {
         let Places { width, step, ref others, .. } = self.layout.places;
@@ -150,14 +150,14 @@ impl Convolve<'_> {
     }
 }
 
-/// The larger of each two; NaN if either is.
+/// The lane-wise maximum; NaN if either operand is NaN.
 #[inline(always)]
 pub(super) fn larger<S: Simd>(simd: S, one: S::f32s, other: S::f32s) -> S::f32s {
     let larger = simd.select_f32s(simd.less_than_or_equal_f32s(other, one), one, other);
     simd.select_f32s(simd.equal_f32s(one, one), larger, one)
 }
 
-/// Zero instead of what is negative; NaN stays.
+/// Lane-wise Relu that propagates NaN.
 #[inline(always)]
 pub(super) fn positive<S: Simd>(simd: S, value: S::f32s) -> S::f32s {
     let zero = simd.splat_f32s(0.0);

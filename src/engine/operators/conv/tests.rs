@@ -1,4 +1,4 @@
-//! Convolutions of small whole numbers are exact, so every way to compute one gives the same to the bit.
+//! Convolutions of small integers are exact, so all implementations must agree bit for bit.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::{
     forward,
 };
 
-/// A window that fits, with one place at least.
+/// An axis with at least one window position.
 fn axis() -> impl Strategy<Value = Axis> {
     (1..4_usize, 1..4_usize, 1..3_usize, 0..3_usize, 0..3_usize, 0..5_usize).prop_map(
         |(kernel, stride, dilation, before, after, rest)| {
@@ -51,7 +51,7 @@ impl Shapes {
     }
 }
 
-/// Whole numbers from -3 to 3.
+/// A tensor of integers from -3 to 3.
 fn tensor(shape: Vec<usize>, seed: usize) -> Tensor {
     let count = shape.iter().product::<usize>();
     let number = |index: usize| ((index + seed).wrapping_mul(2_654_435_761) >> 16) % 7;
@@ -79,7 +79,7 @@ fn convolved(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
     run(move |operands| forward::on_device(operands, &shapes, &shapes.output(1 << 20)?), inputs)
 }
 
-/// The convolution turned around: from its output back to its input.
+/// The transposed convolution, which maps the output shape back to the input shape.
 #[cfg(feature = "media")]
 fn transposed(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
     let rest = |axis: &Axis| {
@@ -99,7 +99,7 @@ fn dot(left: &Tensor, right: &Tensor) -> f32 {
     numbers(left).iter().zip(numbers(right)).map(|(left, right)| left * right).sum()
 }
 
-/// The convolution by packed filters, with Relu and a pool of largest ones.
+/// Conv, Relu and MaxPool with packed filters.
 pub(super) fn packed(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize]) -> Vec<f32> {
     let [x, w, b] = inputs.each_ref().map(numbers);
     let mut filters = Filters::new(w, b, shapes.groups);
@@ -107,7 +107,7 @@ pub(super) fn packed(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize]) -> V
     filters.convolve(shapes, x)
 }
 
-/// The same by the loop, element by element.
+/// Conv, Relu and MaxPool with the direct loop, as the reference.
 pub(super) fn by_the_loop(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize]) -> Vec<f32> {
     let [x, w, b] = inputs.each_ref().map(numbers);
     let sums = convolve(shapes, x, w, Some(b));

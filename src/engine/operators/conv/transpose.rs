@@ -1,4 +1,4 @@
-//! Transposed convolution: each element of the input is spread over the output by the filter.
+//! ConvTranspose: each input element adds a scaled copy of the kernel to the output.
 
 use smallvec::SmallVec;
 
@@ -18,21 +18,21 @@ use super::{
     shapes::groups,
 };
 
-/// One spatial dimension of the output.
+/// One spatial axis of the output.
 #[derive(Clone, Copy)]
 struct Spread {
     stride: usize,
     dilation: usize,
-    /// Elements that the filter covers.
+    /// The number of output elements that the kernel covers.
     natural: usize,
-    /// Elements behind these that nothing is spread over.
+    /// The number of elements after those, which no input contributes to.
     extra: usize,
-    /// The elements that are wanted.
+    /// The range that remains after cropping.
     from: usize,
     to: usize,
 }
 
-/// What the attributes ask for.
+/// The attributes of a ConvTranspose node.
 pub(super) struct Transposed {
     pub(super) sliding: Sliding,
     pub(super) groups: usize,
@@ -57,13 +57,16 @@ pub(in crate::operators) fn conv_transpose(spec: &Spec<'_>) -> Result<Kernel, Re
     on_burn::always(spec, move |operands| transposed.call(operands, limit))
 }
 
-/// Why padding is refused that would have to be negative.
+/// The error for SAME padding that would have to be negative.
 fn narrow(span: usize, stride: usize) -> Reason {
-    format!("SAME padding of {span} elements in steps of {stride}, on which ONNX and its runtime differ")
+    format!(
+        "SAME `auto_pad` with a kernel extent of {span} below the stride {stride}, \
+         on which ONNX and ONNX Runtime differ"
+    )
 }
 
 impl Transposed {
-    /// Refuses at load what padding would be refused at the first run, if the filters are known.
+    /// Rejects negative SAME padding at load instead of at the first run, if the kernel shape is known.
     fn check_same(&self, spec: &Spec<'_>) -> Result<(), Refusal> {
         let constant = spec.constant(1);
         let kernel = self.sliding.kernel.as_deref();
@@ -84,7 +87,9 @@ impl Transposed {
         let (input, filters) = (args.shape(0)?, args.shape(1)?);
         let misfit = || {
             let groups = self.groups;
-            format!("filters of shape {filters:?} in {groups} groups do not fit an input of shape {input:?}")
+            format!(
+                "`W` of shape {filters:?} with `group` {groups} is incompatible with `X` of shape {input:?}"
+            )
         };
         let (&[batch, channels, ref sizes @ ..], &[depth, count, ref kernel @ ..]) =
             (&input[..], &filters[..])
@@ -100,7 +105,7 @@ impl Transposed {
         }
         let count = count.checked_mul(self.groups).ok_or_else(misfit)?;
         if args.has(2) && args.shape(2)?[..] != [count] {
-            return Err(format!("a bias of shape {:?} does not fit {count} filters", args.shape(2)?).into());
+            return Err(format!("expected `B` of shape [{count}], got {:?}", args.shape(2)?).into());
         }
         let spreads = (0..sizes.len()).map(|at| self.spread(at, sizes, kernel));
         let spreads = spreads.collect::<Result<SmallVec<[Spread; 3]>, _>>()?;
@@ -110,7 +115,7 @@ impl Transposed {
             elements(&shape, limit).map(|count| (shape, count))
         };
         let (whole, _) = shaped(|spread| spread.natural + spread.extra)?;
-        // Each element of the input is spread by all filters of its group.
+        // Each input element is multiplied by all filters of its group.
         budget::products(input.iter().product(), filters[1..].iter().product())?;
         let (shape, count) = shaped(|spread| spread.to - spread.from)?;
         if count == 0 {
@@ -124,10 +129,10 @@ impl Transposed {
         let of = |values: &Option<Vec<usize>>, name: &str| match values {
             None => Ok(None),
             Some(values) if values.len() == rank => Ok(Some(values[at])),
-            Some(values) => Err(format!("its {name} {values:?} is not for {rank} dimensions")),
+            Some(values) => Err(format!("expected `{name}` to have {rank} entries, got {values:?}")),
         };
         if self.sliding.kernel.as_deref().is_some_and(|described| described != kernel) {
-            return Err(format!("its kernel_shape is not that of its filters, {kernel:?}"));
+            return Err(format!("expected `kernel_shape` to match the spatial shape of `W`, {kernel:?}"));
         }
         let (size, kernel) = (sizes[at], kernel[at]);
         let (stride, dilation) = (self.sliding.stride(at, rank)?, self.sliding.dilation(at, rank)?);
@@ -135,8 +140,9 @@ impl Transposed {
         let span = Axis::span(kernel, dilation)?;
         let steps = size.checked_sub(1).and_then(|steps| steps.checked_mul(stride));
         let natural = steps.and_then(|steps| steps.checked_add(span));
-        let natural =
-            natural.ok_or_else(|| format!("{size} elements are not spread by steps of {stride}"))?;
+        let natural = natural.ok_or_else(|| {
+            format!("an input axis of size {size} with stride {stride} has no valid output size")
+        })?;
         let same = if self.sliding.is_same() { size.checked_mul(stride) } else { None };
         if same.is_some() && span < stride {
             return Err(narrow(span, stride));
@@ -149,7 +155,7 @@ impl Transposed {
             None => whole.saturating_sub(after),
         };
         if to <= before {
-            return Err(format!("its pads {before} and {after} leave nothing of {whole} elements"));
+            return Err(format!("`pads` {before} and {after} crop all {whole} elements of an output axis"));
         }
         let extra = to.saturating_sub(natural);
         Ok(Spread { stride, dilation, natural, extra, from: before, to })

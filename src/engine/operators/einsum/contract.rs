@@ -1,4 +1,4 @@
-//! Products of two tensors over the dimensions that they share, and sums over those that nobody asks for any more.
+//! Einsum's pairwise contraction: multiplies two tensors, and sums over the labels that are no longer needed.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{
     equation::{Label, Labels},
 };
 
-/// How often each dimension is still asked for, by tensors to come and the result.
+/// Counts the uses of each label by the remaining operands and the output.
 pub(super) struct Remaining(BTreeMap<Label, usize>);
 
 impl Remaining {
@@ -23,14 +23,14 @@ impl Remaining {
         Remaining(count)
     }
 
-    /// A tensor's turn has come.
+    /// Removes the uses of an operand that is being consumed.
     pub(super) fn pass(&mut self, labels: &[Label]) {
         for label in labels {
             self.0.entry(*label).and_modify(|count| *count -= 1);
         }
     }
 
-    /// What is asked for by another tensor too.
+    /// Returns a copy that also counts the uses in `labels`.
     fn and(&self, labels: &[Label]) -> Remaining {
         let mut count = self.0.clone();
         labels.iter().for_each(|label| *count.entry(*label).or_default() += 1);
@@ -42,7 +42,7 @@ impl Remaining {
     }
 }
 
-/// A tensor whose dimensions are named, each by another label.
+/// A tensor with a distinct label for each axis.
 pub(super) struct Labelled<T> {
     labels: Vec<Label>,
     shape: Dims,
@@ -50,7 +50,7 @@ pub(super) struct Labelled<T> {
 }
 
 impl<T: Number> Labelled<T> {
-    /// Of dimensions of one name only the diagonal is taken, and those that are stretched are left out.
+    /// Takes the diagonal of axes with the same label, and drops axes of size 1 that are broadcast.
     pub(super) fn new(labels: &[Label], shape: &[usize], data: &[T], sizes: &BTreeMap<Label, usize>) -> Self {
         let mut named: Vec<(Label, usize, usize)> = Vec::new();
         for ((label, &size), &step) in labels.iter().zip(shape).zip(&row_major(shape)) {
@@ -67,7 +67,7 @@ impl<T: Number> Labelled<T> {
         Labelled { labels: named.into_iter().map(|(label, ..)| label).collect(), shape, data: taken }
     }
 
-    /// The same in another order of dimensions.
+    /// Returns the data with its axes permuted into `order`.
     fn arranged(&self, order: &[usize]) -> Vec<T> {
         let steps = row_major(&self.shape);
         let shape: Dims = order.iter().map(|&at| self.shape[at]).collect();
@@ -77,7 +77,7 @@ impl<T: Number> Labelled<T> {
         out
     }
 
-    /// The dimensions for which something holds.
+    /// The axes whose labels satisfy `holds`.
     fn places(&self, holds: impl Fn(Label) -> bool) -> Vec<usize> {
         (0..self.labels.len()).filter(|&at| holds(self.labels[at])).collect()
     }
@@ -90,7 +90,7 @@ impl<T: Number> Labelled<T> {
         self.labels.iter().position(|other| *other == label)
     }
 
-    /// Sums over what nobody asks for any more.
+    /// Sums over the labels that are no longer needed.
     pub(super) fn reduced(self, remaining: &Remaining) -> Self {
         let kept = self.places(|label| remaining.asked(label));
         let summed = self.places(|label| !remaining.asked(label));
@@ -104,7 +104,7 @@ impl<T: Number> Labelled<T> {
         self.named(&kept, sums)
     }
 
-    /// A tensor of some of the dimensions.
+    /// Wraps `data` in a tensor with a subset of this one's axes.
     fn named(&self, places: &[usize], data: Vec<T>) -> Self {
         Labelled {
             labels: places.iter().map(|&at| self.labels[at]).collect(),
@@ -113,9 +113,9 @@ impl<T: Number> Labelled<T> {
         }
     }
 
-    /// The product with another, summed over what both have and nobody asks for any more.
+    /// Multiplies by `other`, summing over the shared labels that are no longer needed.
     pub(super) fn times(self, other: Self, remaining: &Remaining, limits: &Limits) -> Result<Self, Reason> {
-        // What neither the other one has nor anybody asks for is summed over first.
+        // First sum over the labels that only one operand has and nothing else needs.
         let (of_left, of_right) = (remaining.and(&other.labels), remaining.and(&self.labels));
         let (left, right) = (self.reduced(&of_left), other.reduced(&of_right));
         let shared = left.places(|label| right.place(label).is_some());
@@ -136,19 +136,19 @@ impl<T: Number> Labelled<T> {
         Ok(product)
     }
 
-    /// The result: shape and data.
+    /// Returns the shape and data, with the axes in the order of `output`.
     pub(super) fn ordered(self, output: &[Label], limits: &Limits) -> Result<(Vec<usize>, Vec<T>), Reason> {
         let order: Vec<usize> = output.iter().filter_map(|label| self.place(*label)).collect();
         let shape: Vec<usize> = order.iter().map(|&at| self.shape[at]).collect();
         if shape.len() != output.len() {
-            return Err("a dimension of its result is given by no tensor".to_owned());
+            return Err("an output label of `equation` appears in no input".to_owned());
         }
         bounded(&shape, limits)?;
         Ok((shape, self.arranged(&order)))
     }
 }
 
-/// For each of a batch the sums of products of rows of both.
+/// Batched matrix product of `a` `[batch, rows, inner]` and the transpose of `b` `[batch, columns, inner]`.
 fn multiplied<T: Number>(a: &[T], b: &[T], [batch, rows, columns, inner]: [usize; 4]) -> Vec<T> {
     let mut out = Vec::with_capacity(batch * rows * columns);
     for entry in 0..batch {

@@ -1,18 +1,18 @@
-//! The equation: which dimensions of which tensor are the same.
+//! Parses Einsum's `equation` and matches its labels to the axes of the inputs.
 
 use std::collections::BTreeMap;
 
 use super::super::super::plan::Reason;
 
-/// A dimension: a letter, or the place in an ellipsis counted from its end.
+/// The label of an axis: a letter, or a position within an ellipsis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Label {
-    /// From the last: those of two ellipses are laid along each other as shapes are that are stretched.
+    /// Counted from the end, because ellipses align at their last axes, as in broadcasting.
     Stretched(std::cmp::Reverse<usize>),
     Letter(char),
 }
 
-/// The dimensions of one tensor. An ellipsis stands before the letter of the given number.
+/// The subscripts of one tensor. `ellipsis` is the number of letters before the ellipsis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Term {
     letters: Vec<char>,
@@ -25,7 +25,7 @@ pub(super) struct Equation {
     output: Term,
 }
 
-/// The equation for tensors of known shapes.
+/// The equation, resolved for inputs of known shapes.
 pub(super) struct Labels {
     pub(super) inputs: Vec<Vec<Label>>,
     pub(super) output: Vec<Label>,
@@ -44,13 +44,15 @@ impl Term {
                 term.letters.push(letter);
                 rest = &rest[1..];
             } else {
-                return Err(format!("`{text}` names no dimensions"));
+                return Err(format!(
+                    "expected letters and at most one ellipsis in a term of `equation`, got `{text}`"
+                ));
             }
         }
         Ok(term)
     }
 
-    /// The labels, if the ellipsis stands for so many dimensions.
+    /// The labels of all axes, given the number of axes that the ellipsis covers.
     fn labels(&self, stretched: usize) -> Vec<Label> {
         let mut labels: Vec<Label> = self.letters.iter().copied().map(Label::Letter).collect();
         let at = self.ellipsis.unwrap_or(0);
@@ -61,7 +63,7 @@ impl Term {
 }
 
 impl Equation {
-    /// Reads an equation for so many tensors.
+    /// Parses an equation for `tensors` inputs.
     pub(super) fn parse(text: &str, tensors: usize) -> Result<Equation, Reason> {
         let text: String = text.chars().filter(|letter| !letter.is_whitespace()).collect();
         let (left, right) = match text.split_once("->") {
@@ -70,7 +72,10 @@ impl Equation {
         };
         let inputs = left.split(',').map(Term::parse).collect::<Result<Vec<_>, _>>()?;
         if inputs.len() != tensors {
-            return Err(format!("`{text}` names {} tensors, not {tensors}", inputs.len()));
+            return Err(format!(
+                "expected {tensors} input terms in `equation` `{text}`, got {}",
+                inputs.len()
+            ));
         }
         let output = match right {
             Some(right) => Term::parse(right)?,
@@ -79,18 +84,25 @@ impl Equation {
         let known = |letter: &char| inputs.iter().any(|input| input.letters.contains(letter));
         let once = |letter: &char| output.letters.iter().filter(|other| *other == letter).count() == 1;
         if !output.letters.iter().all(|letter| known(letter) && once(letter)) {
-            return Err(format!("`{text}` gives a dimension that is not known, or twice"));
+            return Err(format!(
+                "`equation` `{text}` has an output label that is repeated or appears in no input"
+            ));
         }
         Ok(Equation { inputs, output })
     }
 
-    /// Lays the equation along the shapes of its tensors.
+    /// Matches the equation to the input shapes, and finds the size of each label.
     pub(super) fn labels(&self, shapes: &[&[usize]]) -> Result<Labels, Reason> {
         let mut most = 0;
         let mut inputs = Vec::with_capacity(shapes.len());
         let mut sizes = BTreeMap::new();
         for (term, shape) in self.inputs.iter().zip(shapes) {
-            let misfit = || format!("a tensor of shape {shape:?} has other dimensions than `{term:?}`");
+            let misfit = || {
+                format!(
+                    "an input of shape {shape:?} does not match the rank of its \
+                     term in `equation`, `{term:?}`"
+                )
+            };
             let stretched = shape.len().checked_sub(term.letters.len()).ok_or_else(misfit)?;
             if stretched > 0 && term.ellipsis.is_none() {
                 return Err(misfit());
@@ -103,21 +115,25 @@ impl Equation {
                     (Some(other), Label::Stretched(_)) if other == 1 || size == 1 => {
                         sizes.insert(*label, if size == 1 { other } else { size });
                     }
-                    (Some(other), _) => return Err(format!("a dimension is of size {other} and {size}")),
+                    (Some(other), _) => {
+                        return Err(format!(
+                            "axes with the same label have different sizes, {other} and {size}"
+                        ));
+                    }
                     (None, _) => {}
                 }
             }
             inputs.push(labels);
         }
         if most > 0 && self.output.ellipsis.is_none() {
-            return Err("the dimensions of an ellipsis are not given".to_owned());
+            return Err("expected an ellipsis in the output of `equation`, since an input has one".to_owned());
         }
         let stretched = if self.output.ellipsis.is_some() { most } else { 0 };
         Ok(Labels { inputs, output: self.output.labels(stretched), sizes })
     }
 }
 
-/// Without an output, the letters that occur once, in their order; an ellipsis comes first.
+/// The output of an implicit equation: the ellipsis, then the letters that occur once, in alphabetical order.
 fn implied(inputs: &[Term]) -> Term {
     let mut count: BTreeMap<char, usize> = BTreeMap::new();
     inputs.iter().flat_map(|input| &input.letters).for_each(|letter| *count.entry(*letter).or_default() += 1);

@@ -1,4 +1,4 @@
-//! Einsum: sums of products over named dimensions, one tensor after the other.
+//! Einsum: sums of products over labelled axes, contracting the inputs from left to right.
 
 mod contract;
 mod equation;
@@ -25,12 +25,12 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     for input in 1..spec.inputs() {
         if spec.dtype(input)? != dtype {
-            return Err(Refusal::invalid("its inputs are of different types"));
+            return Err(Refusal::invalid("expected all inputs to have the same type"));
         }
     }
     match dtype {
         DType::F16 | DType::Bool | DType::Str => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected numeric inputs, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -44,7 +44,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         match args.dtype(0)? {
             DType::F32 => evaluate::<f32>(&equation, &views, &limits),
             DType::F64 => evaluate::<f64>(&equation, &views, &limits),
-            // Sums and products wrap, so those in 64 bits serve every type of integers.
+            // Sums and products wrap, so computing in `i64` is correct for every integer type.
             dtype => {
                 budget::ask(views.iter().map(TensorView::len).sum())?;
                 let wide = views.iter().map(|view| convert(view.to_tensor(), DType::I64));
@@ -63,7 +63,7 @@ fn evaluate<T: Number + Element>(
 ) -> Result<Tensor, Reason> {
     let mut operands = Vec::with_capacity(views.len());
     for view in views {
-        operands.push((view.shape(), T::of(*view).ok_or("its inputs are of different types")?));
+        operands.push((view.shape(), T::of(*view).ok_or("expected all inputs to have the same type")?));
     }
     let (shape, data) = summed(equation, &operands, limits)?;
     Ok(Tensor { shape, data: T::data(data) })
@@ -81,7 +81,7 @@ pub(crate) fn einsum_labels(equation: &str, shapes: &[&[usize]]) -> Option<(Vec<
     Some((numbered.collect::<Option<_>>()?, order.iter().map(|label| labels.sizes[label]).collect()))
 }
 
-/// The sum of products that an equation asks for.
+/// Evaluates the equation. Returns the output's shape and data.
 fn summed<T: Number>(
     equation: &Equation,
     operands: &[(&[usize], &[T])],
@@ -99,7 +99,7 @@ fn summed<T: Number>(
             Some(product) => product.times(operand, &remaining, limits)?,
         });
     }
-    let product = product.ok_or("it has no inputs")?;
+    let product = product.ok_or("expected at least one input")?;
     product.ordered(&labels.output, limits)
 }
 

@@ -1,4 +1,5 @@
-//! Elementary functions in `f64`, and those of `f32` that are computed in it. The polynomials are Taylor's.
+//! Elementary functions of `f64`, and the `f32` functions that are computed in `f64`. The polynomials are Taylor
+//! series.
 
 use std::f64::consts::{FRAC_1_PI, FRAC_1_SQRT_2, LOG2_E};
 
@@ -19,13 +20,13 @@ fn cubic(x: f64, c: [f64; 4]) -> f64 {
     (c[0] + c[1] * x) + (c[2] + c[3] * x) * (x * x)
 }
 
-/// A register of 64-bit floats.
+/// A vector of `f64`.
 type F64s<S> = <S as Simd>::f64s;
 
-/// `exp(x) = 2^n * (1 + rest)`: returns `n` in the low bits, and the rest.
+/// Decomposes `exp(x)` as `2^n * (1 + rest)`. Returns `n` in the low bits, and `rest`.
 #[inline(always)]
 fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
-    /// From 13 down to 2. Odd and even powers are summed side by side.
+    /// 13! down to 2!. Odd and even powers are summed independently.
     const FACTORIALS: [[f64; 2]; 6] = [
         [6_227_020_800.0, 479_001_600.0],
         [39_916_800.0, 3_628_800.0],
@@ -47,7 +48,7 @@ fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
     (bits, simd.mul_add_e_f64s(square, simd.mul_add_e_f64s(odd, r, even), r))
 }
 
-/// NaN stays.
+/// `min(x, bound)`, propagating NaN.
 #[inline(always)]
 fn at_most<S: Simd>(simd: S, x: F64s<S>, bound: f64) -> F64s<S> {
     let bound = simd.splat_f64s(bound);
@@ -57,7 +58,7 @@ fn at_most<S: Simd>(simd: S, x: F64s<S>, bound: f64) -> F64s<S> {
 #[inline(always)]
 fn exp<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
     let (n, rest) = parts(simd, f64::at_least(simd, at_most(simd, x, 710.0), simd.splat_f64s(-746.0)));
-    // Two powers of two, so that the result may be subnormal or infinite.
+    // Scale by `2^n` in two steps, so that the result can be subnormal or infinite.
     let low = each(n, |n: u64| (n.wrapping_add(2046) / 2) << 52);
     let high = each(n, |n: u64| (n.wrapping_add(2047) / 2) << 52);
     simd.mul_f64s(simd.mul_add_e_f64s(low, rest, low), high)
@@ -81,7 +82,7 @@ fn tanh<S: Simd>(simd: S, x: F64s<S>) -> F64s<S> {
     )
 }
 
-/// A function of each number of a slice.
+/// An element-wise function of an `f64` slice.
 #[derive(Clone, Copy)]
 pub(crate) enum Double {
     Exp,
@@ -131,7 +132,7 @@ pub(crate) fn ln(x: f64) -> f64 {
     if x == f64::INFINITY { x } else { ln }
 }
 
-/// Each base to its exponent, computed in `f64` and rounded once.
+/// Raises each base to its exponent, computing in `f64` and rounding once.
 pub(crate) fn powers(bases: &[f32], exponents: &[f32], out: &mut [f32]) {
     const CHUNK: usize = 64;
     for (out, (bases, exponents)) in

@@ -1,10 +1,10 @@
-//! Elementary functions of as many numbers at a time as a register holds.
+//! Vectorized elementary functions of `f32`: Exp, Log, Tanh, Sigmoid, Erf and the activations built on them.
 //!
-//! Most rest on one exponential: `x = n * ln 2 + r` with `n` whole, so that `exp(x) = 2^n * exp(r)` and `r` is small enough
-//! for a short polynomial. `n * ln 2` is taken away in two parts, the first of which is exact (Cody and Waite, "Software
-//! Manual for the Elementary Functions", 1980). The polynomial is of `exp(r) - 1`, which keeps its digits near zero, as a
-//! hyperbolic tangent needs them; its coefficients are the best of their number (Remez's exchange), to 0.12 units in the last
-//! place. What the functions are off by is in the tests.
+//! Most share one exponential. With `x = n * ln 2 + r` for an integer `n`, `exp(x) = 2^n * exp(r)`, and `r` is small
+//! enough for a short polynomial. The range reduction subtracts `n * ln 2` in two parts, the first of which is exact
+//! (Cody and Waite, "Software Manual for the Elementary Functions", 1980). The polynomial approximates `exp(r) - 1`,
+//! which stays accurate near zero, as tanh requires. Its coefficients are a minimax fit (Remez exchange) with an error
+//! of 0.12 ULP. The tests state each function's error bound.
 
 pub(super) mod double;
 
@@ -12,18 +12,18 @@ use pulp::{Simd, WithSimd};
 
 use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 
-/// A register of 32-bit floats.
+/// A vector of `f32`.
 type F32s<S> = <S as Simd>::f32s;
 
-/// Added to a number, and taken away again, it leaves the nearest whole one, for there is no room for a fraction beside it.
-/// Its last bits then count from zero.
+/// `1.5 * 2^23`. Adding and then subtracting it rounds to the nearest integer, because the sum has no fraction bits.
+/// The low bits of the sum hold that integer.
 const WHOLE: f32 = 12_582_912.0;
-/// `ln 2` in two parts. Of the first, products with whole numbers of up to 14 bits are exact.
+/// `ln 2` in two parts. Products of the first with integers of up to 14 bits are exact.
 const LN_2: (f32, f32) = (0.693_359_4, -2.121_944_4e-4);
-/// Of `(exp(r) - 1 - r) / r^2` for `r` within `ln 2 / 2` of zero, from the highest power down.
+/// Coefficients of `(exp(r) - 1 - r) / r^2` for `|r| <= ln 2 / 2`, from the highest power down.
 const POWERS: [f32; 5] = [1.394_759_9e-3, 8.367_247e-3, 4.166_626_6e-2, 0.166_665_38, 0.5];
 
-/// `value`, but `low` where `x` is below and `high` where it is above the bounds; neither where it is NaN.
+/// Returns `low.1` where `x < low.0`, `high.1` where `x > high.0`, and `value` elsewhere, including where `x` is NaN.
 #[inline(always)]
 fn beyond<S: Simd>(simd: S, x: F32s<S>, value: F32s<S>, low: (f32, f32), high: (f32, f32)) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
@@ -41,7 +41,7 @@ fn polynomial<S: Simd, const N: usize>(simd: S, x: F32s<S>, coefficients: [f32; 
     sum
 }
 
-/// `exp(x) = 2^n * (1 + rest)`: gives the bits of `n + bias` and the rest.
+/// Decomposes `exp(x)` as `2^n * (1 + rest)`. Returns `n + bias` in the low bits, and `rest`.
 #[inline(always)]
 fn parts<S: Simd>(simd: S, x: F32s<S>, bias: f32) -> (S::u32s, F32s<S>) {
     let of = |value| simd.splat_f32s(value);
@@ -53,7 +53,7 @@ fn parts<S: Simd>(simd: S, x: F32s<S>, bias: f32) -> (S::u32s, F32s<S>) {
     (bits, simd.mul_add_e_f32s(simd.mul_f32s(r, r), polynomial(simd, r, POWERS), r))
 }
 
-/// The float of which these are the bits of the exponent.
+/// The power of two with the given biased exponent.
 #[inline(always)]
 fn power<S: Simd>(simd: S, exponent: S::u32s) -> F32s<S> {
     simd.transmute_f32s_u32s(simd.wrapping_dyn_shl_u32s(exponent, simd.splat_u32s(23)))
@@ -63,24 +63,24 @@ fn power<S: Simd>(simd: S, exponent: S::u32s) -> F32s<S> {
 #[inline(always)]
 pub(super) fn exp<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let (n, rest) = parts(simd, x, 254.0);
-    // Neither the largest nor the least results are one power times a number near one, but two powers are.
+    // `2^n` is not representable for the largest and smallest results, so scale in two steps.
     let half = simd.wrapping_dyn_shr_u32s(n, simd.splat_u32s(1));
     let (low, high) = (power(simd, half), power(simd, simd.sub_u32s(n, half)));
     let exp = simd.mul_f32s(simd.mul_add_e_f32s(low, rest, low), high);
     beyond(simd, x, exp, (-104.0, 0.0), (89.0, f32::INFINITY))
 }
 
-/// `1 / (1 + exp(-x))`. What is improbable keeps its digits.
+/// `1 / (1 + exp(-x))`. Results near zero keep their relative accuracy.
 #[inline(always)]
 pub(super) fn logistic<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
-    // Half the exponential, for the whole one would be infinite too early.
+    // Compute half the exponential, because the full one would overflow too early.
     let (n, rest) = parts(simd, simd.neg_f32s(x), 126.0);
     let (half, power) = (simd.splat_f32s(0.5), power(simd, n));
     let exp = simd.mul_add_e_f32s(power, rest, power);
     beyond(simd, x, simd.div_f32s(half, simd.add_f32s(half, exp)), (-88.722_84, 0.0), (80.0, 1.0))
 }
 
-/// The hyperbolic tangent, of `exp(2 * x) - 1`.
+/// The hyperbolic tangent, computed from `exp(2 * x) - 1`.
 #[inline(always)]
 pub(super) fn tanh<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     let of = |value| simd.splat_f32s(value);
@@ -120,7 +120,7 @@ fn ln_of_parts<S: Simd>(simd: S, n: F32s<S>, f: F32s<S>) -> F32s<S> {
     simd.mul_add_e_f32s(n, simd.splat_f32s(LN_2.0), simd.add_f32s(f, small))
 }
 
-/// The natural logarithm, of `x = 2^n * (1 + f)`.
+/// The natural logarithm, computed from `x = 2^n * (1 + f)`.
 #[inline(always)]
 fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     const LEAST: u32 = std::f32::consts::FRAC_1_SQRT_2.to_bits();
@@ -141,10 +141,10 @@ fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
 #[inline(always)]
 fn erf<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     const SEAM: f32 = 0.9;
-    /// Of `erf(x) / x - 1` in `x^2`.
+    /// Coefficients of `erf(x) / x - 1` in `x^2`.
     const NEAR: [f32; 6] =
         [-6.090_298e-4, 5.011_951_6e-3, -2.677_890_1e-2, 0.112_821_41, -0.376_125_25, 0.128_379_15];
-    /// Of `ln(1 - erf(x))` in `x - SEAM`, up to 4.
+    /// Coefficients of `ln(1 - erf(x))` in `x - SEAM`, for `x` up to 4.
     const FAR: [f32; 7] = [
         1.971_840_5e-4,
         -1.990_836_6e-3,
@@ -209,7 +209,7 @@ fn elu<S: Simd>(simd: S, x: F32s<S>, [above, below, width]: [f32; 3]) -> F32s<S>
     if_less(simd, x, of(0.0), negative, simd.mul_f32s(of(above), x))
 }
 
-/// A function of each number of a slice.
+/// An element-wise function of an `f32` slice.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Elementary {
     Exp,
@@ -233,7 +233,7 @@ pub(super) enum Elementary {
 }
 
 impl Elementary {
-    /// Replaces each number by what the function gives for it.
+    /// Applies the function in place.
     pub(super) fn apply(self, values: &mut [f32]) {
         dispatch_interleaved(Apply { function: self, values });
     }
@@ -272,23 +272,23 @@ impl WithSimd for Apply<'_> {
     }
 }
 
-/// `1 / (1 + exp(-x))` of each number, computed in 64 bits and rounded once: the last digits of a probability may be compared
-/// with those of the library that trained the model.
+/// Applies `1 / (1 + exp(-x))` in place, computing in `f64` and rounding once: users may compare the last digits of a
+/// probability with those from the library that trained the model.
 pub(super) fn probabilities(scores: &mut [f32]) {
     vectorized!(for score in scores {
         *score = (1.0 / (1.0 + exp_in_64(-f64::from(*score)))) as f32;
     });
 }
 
-/// `exp(x)` within `1e-11` of it, in steps that a compiler does for a register of numbers at a time; beyond what 32 bits can
-/// tell from zero and infinity as at the bound. The polynomial is Taylor's.
+/// `exp(x)` to a relative error of `1e-11`, by a Taylor polynomial that the compiler can vectorize. Clamps `x` to a
+/// range beyond which `f32` results are zero or infinite anyway.
 #[inline(always)]
 fn exp_in_64(x: f64) -> f64 {
     use double::WHOLE;
     let x = x.clamp(-200.0, 200.0);
     let n = x * std::f64::consts::LOG2_E + WHOLE;
     let r = x - (n - WHOLE) * std::f64::consts::LN_2;
-    // Written out, for a compiler takes no loop that has another in it a register at a time.
+    // Unrolled by hand, because the compiler does not vectorize a loop that contains another.
     let sum = ((r * (1.0 / 3_628_800.0) + 1.0 / 362_880.0) * r + 1.0 / 40_320.0) * r + 1.0 / 5_040.0;
     let sum = ((sum * r + 1.0 / 720.0) * r + 1.0 / 120.0) * r + 1.0 / 24.0;
     let sum = (((sum * r + 1.0 / 6.0) * r + 0.5) * r + 1.0) * r + 1.0;
@@ -299,8 +299,8 @@ fn exp_in_64(x: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// How far `function` is from `exact`, in units in the last place, over all magnitudes of either sign. What is less than
-    /// the least number that keeps all digits may be off by that.
+    /// The largest error of `function` in ULPs, over all magnitudes of either sign. For subnormal results the unit is
+    /// the smallest normal number.
     fn error(function: impl Fn(&mut [f32]), exact: impl Fn(f64) -> f64) -> f64 {
         let inputs = (0..=u32::MAX).step_by(9_973).map(f32::from_bits).filter(|x| !x.is_nan());
         let inputs: Vec<f32> = inputs.collect();
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn results_are_off_by_a_few_units_in_the_last_place() {
         let of = |function: Elementary| move |values: &mut [f32]| function.apply(values);
-        // Where a probability begins to be more than zero.
+        // The logistic function returns zero below this input.
         let least = f64::from(-88.722_84_f32);
         let errors = [
             error(of(Elementary::Exp), f64::exp),
@@ -340,7 +340,7 @@ mod tests {
     fn the_other_functions_are_within_four_units_in_the_last_place() {
         let of = |function: Elementary| move |values: &mut [f32]| function.apply(values);
         let softplus = |x: f64| x.max(0.0) + (-x.abs()).exp().ln_1p();
-        // Further down the exponential is subnormal.
+        // Below -87 the exponential is subnormal.
         let mish = |values: &mut [f32]| {
             values.iter_mut().for_each(|x| *x = x.max(-87.0));
             Elementary::Mish.apply(values);

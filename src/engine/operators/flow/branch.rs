@@ -1,4 +1,4 @@
-//! If: one of two graphs, by a condition.
+//! If: runs `then_branch` or `else_branch`, depending on a condition.
 
 use smallvec::SmallVec;
 
@@ -12,13 +12,17 @@ use super::{
 
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if spec.dtype(0)? != DType::Bool {
-        return Err(Refusal::invalid("its condition is not bool"));
+        return Err(Refusal::invalid("expected `cond` of type bool"));
     }
     let yes = given(spec.body("then_branch")?, 0)?;
     let no = given(spec.body("else_branch")?, 0)?;
     if yes != no {
         let list = |dtypes: &[DType]| dtypes.iter().map(|dtype| dtype.name()).collect::<Vec<_>>().join(", ");
-        let reason = format!("its branches give different types: {} or {}", list(&yes), list(&no));
+        let reason = format!(
+            "expected `then_branch` and `else_branch` to have the same output types, got [{}] and [{}]",
+            list(&yes),
+            list(&no)
+        );
         return Err(Refusal::invalid(reason));
     }
     Ok(yes)
@@ -28,7 +32,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let (yes, no) = (Inner::new(spec, "then_branch")?, Inner::new(spec, "else_branch")?);
     Ok(Kernel::host_many(move |args| {
         let TensorView::Bool { data: &[condition], .. } = args.view(0)? else {
-            return Err("its condition is not one bool".to_owned());
+            return Err("expected `cond` to hold exactly one bool".to_owned());
         };
         let taken = if condition { &yes } else { &no };
         taken.run(args, []).map(SmallVec::from_vec)

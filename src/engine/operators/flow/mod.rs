@@ -1,5 +1,5 @@
-//! Operators that hold graphs: branches and loops. A graph inside of a node is a routine of its own, which the node's
-//! kernel executes with slots of its own.
+//! Control flow: If, Loop and Scan. Each subgraph is compiled to its own routine, which the node's kernel executes with
+//! separate slots.
 
 pub(super) mod branch;
 pub(super) mod repeat;
@@ -17,40 +17,47 @@ use super::{
     Refusal, Spec,
 };
 
-/// The types of what an operator gives the graphs inside of its node, before what those capture.
+/// The types of the inputs that an operator passes to its subgraphs, not including captured values.
 pub(crate) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     match spec.op().parts() {
         ("ai.onnx", "If") => Ok(Vec::new()),
         ("ai.onnx", "Loop") => repeat::formals(spec),
         ("ai.onnx", "Scan") => scan::formals(spec),
-        _ => Err(Refusal::unsupported("it is not known")),
+        _ => Err(Refusal::unsupported("an unknown operator with a subgraph")),
     }
 }
 
-/// The types that a body gives, if it takes as many inputs as its operator gives it.
+/// Returns the output types of a subgraph. Fails unless it declares `formals` inputs.
 fn given(body: &Body, formals: usize) -> Result<Vec<DType>, Refusal> {
     if body.formals() != formals {
-        let reason = format!("its graph takes {} inputs, not {formals}", body.formals());
+        let reason = format!("expected a subgraph with {formals} inputs, got {}", body.formals());
         return Err(Refusal::invalid(reason));
     }
     let dtype = |output: &Output| match &body.graph.value(output.value).kind {
         Type::Tensor(dtype) => Ok(*dtype),
         Type::Foreign(kind) => {
-            Err(Refusal::unsupported(format!("its graph gives `{}`, {kind}", output.name)))
+            Err(Refusal::unsupported(format!("subgraph output `{}` is {kind}", output.name)))
         }
-        Type::Unknown => Err(Refusal::invalid(format!("the type of `{}` is not known", output.name))),
+        Type::Unknown => {
+            Err(Refusal::invalid(format!("the type of subgraph output `{}` is unknown", output.name)))
+        }
     };
     body.graph.outputs.iter().map(dtype).collect()
 }
 
-/// Checks that values which go from one round of a loop to the next keep their types.
+/// Checks that loop-carried values keep their types from one iteration to the next.
 fn carried(body: &Body, first: usize, given: &[DType]) -> Result<(), Refusal> {
     for ((id, port), dtype) in body.graph.inputs[first..body.formals()].iter().zip(given) {
         let kind = &body.graph.value(*id).kind;
         if *kind != Type::Tensor(*dtype) {
-            let reason = format!("`{}` is not of the type {dtype} that a round makes of it", port.name);
+            let reason = format!(
+                "expected loop-carried `{}` to have the type of its `body` output, {dtype}",
+                port.name
+            );
             return Err(match kind {
-                Type::Foreign(kind) => Refusal::unsupported(format!("it carries `{}`, {kind}", port.name)),
+                Type::Foreign(kind) => {
+                    Refusal::unsupported(format!("loop-carried `{}` is {kind}", port.name))
+                }
                 _ => Refusal::invalid(reason),
             });
         }
@@ -58,15 +65,15 @@ fn carried(body: &Body, first: usize, given: &[DType]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The shape that an output declares, where nothing gives it another: of a size that is not declared there is none.
+/// An output's declared shape, with 0 for each unknown size. Used when no iteration runs.
 fn declared(shape: &[Dim]) -> Vec<usize> {
     shape.iter().map(|dim| if let Dim::Fixed(size) = dim { *size } else { 0 }).collect()
 }
 
-/// A graph inside of a node, ready to run.
+/// A compiled subgraph.
 struct Inner {
     routine: Routine,
-    /// Which of the node's inputs it captures.
+    /// The indices of the node's inputs that the subgraph captures.
     captures: Vec<usize>,
 }
 
@@ -80,7 +87,7 @@ impl Inner {
         Ok(Inner { routine, captures: body.captures.clone() })
     }
 
-    /// Executes it with what the operator gives; what it captures are arguments of the node.
+    /// Runs the subgraph on `given`, followed by the captured values from `args`.
     fn run<'v>(
         &self,
         args: &'v Args<'_, '_>,

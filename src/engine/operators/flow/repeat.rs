@@ -1,4 +1,4 @@
-//! Loop: a graph executed again and again, as often as it is asked to or as long as its condition holds.
+//! Loop: runs `body` until the trip count is reached or the condition becomes false.
 
 use smallvec::SmallVec;
 
@@ -15,7 +15,7 @@ use super::{
     stack::Stack,
 };
 
-/// Inputs before the values that are carried: how often, and the first condition.
+/// The number of inputs before the loop-carried values: `M` and `cond`.
 const FIRST: usize = 2;
 
 pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
@@ -28,7 +28,7 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     let body = spec.body("body")?;
     for (input, dtype) in [(0, DType::I64), (1, DType::Bool)] {
         if has_own(spec, body, input) && spec.dtype(input)? != dtype {
-            return Err(Refusal::invalid(format!("input {input} is not {dtype}")));
+            return Err(Refusal::invalid(format!("expected input {input} to have type {dtype}")));
         }
     }
     let count = body.own.saturating_sub(FIRST);
@@ -38,16 +38,18 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
             carried(body, FIRST, &types[..count])?;
             Ok(types.to_vec())
         }
-        _ => Err(Refusal::invalid("its graph does not give a condition and what it carries")),
+        _ => Err(Refusal::invalid(format!(
+            "expected `body` to output a bool condition and {count} loop-carried values"
+        ))),
     }
 }
 
-/// Whether one of the node's own inputs is given.
+/// Whether `input` is present and is an explicit input, not a captured value.
 fn has_own(spec: &Spec<'_>, body: &Body, input: usize) -> bool {
     input < body.own && spec.has(input)
 }
 
-/// Whether a round always gives the condition that it is given, or true.
+/// Whether `body` always outputs its input condition or the constant true.
 fn goes_on(body: &Body) -> bool {
     let (Some((condition, _)), Some(next)) = (body.graph.inputs.get(1), body.graph.outputs.first()) else {
         return false;
@@ -59,9 +61,11 @@ fn goes_on(body: &Body) -> bool {
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let body = spec.body("body")?;
     let has_condition = has_own(spec, body, 1);
-    // The specification ignores what the rounds say then; the runtimes that there are do not.
+    // Without `cond`, the specification ignores the body's condition, but existing runtimes obey it.
     if !has_condition && !goes_on(body) {
-        return Err(Refusal::unsupported("its rounds give a condition, and none is given to the first"));
+        return Err(Refusal::unsupported(
+            "a `body` that computes a condition while the input `cond` is omitted",
+        ));
     }
     let outputs = &body.graph.outputs;
     let count = body.own.saturating_sub(FIRST);
@@ -82,14 +86,14 @@ struct Repeat {
     has_count: bool,
     has_condition: bool,
     carried: usize,
-    /// What the rounds give to be collected: the type, and the shape that is declared.
+    /// The type and declared shape of each scan output.
     collected: Vec<(DType, Vec<usize>)>,
     limits: Limits,
 }
 
 impl Repeat {
     fn run(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
-        let most = if self.has_count { *one(args.i64(0)?, "number of rounds")? } else { i64::MAX };
+        let most = if self.has_count { *one(args.i64(0)?, "`M`")? } else { i64::MAX };
         let mut condition = !self.has_condition || condition(args.view(1)?)?;
         let mut carried = args.take_all(FIRST..FIRST + self.carried)?;
         let mut stacks: Vec<Stack> =
@@ -100,7 +104,7 @@ impl Repeat {
             let counters = [Tensor::i64([], vec![round]), Tensor::new([], Data::Bool(vec![condition]))];
             let given = counters.into_iter().chain(std::mem::take(&mut carried)).map(Slot::Host);
             let mut outputs = self.inner.run(args, given)?.into_iter();
-            condition = self::condition(outputs.next().ok_or("a round gave no condition")?.view())?;
+            condition = self::condition(outputs.next().ok_or("`body` returned no condition")?.view())?;
             carried.extend(outputs.by_ref().take(self.carried));
             for (stack, tensor) in stacks.iter_mut().zip(outputs) {
                 stack.push(&tensor)?;
@@ -117,13 +121,13 @@ impl Repeat {
 fn one<'v, T>(data: &'v [T], what: &str) -> Result<&'v T, Reason> {
     match data {
         [one] => Ok(one),
-        _ => Err(format!("its {what} is not one element")),
+        _ => Err(format!("expected {what} to have one element, got {}", data.len())),
     }
 }
 
 fn condition(view: TensorView<'_>) -> Result<bool, Reason> {
     match view {
-        TensorView::Bool { data, .. } => one(data, "condition").copied(),
-        other => Err(format!("its condition is {}", other.dtype())),
+        TensorView::Bool { data, .. } => one(data, "the condition").copied(),
+        other => Err(format!("expected a condition of type bool, got {}", other.dtype())),
     }
 }

@@ -1,4 +1,4 @@
-//! Scan: a graph executed for each slice of its inputs along a dimension, which hands on a state.
+//! Scan: runs `body` on each slice of the scan inputs along an axis, carrying state variables between iterations.
 
 use smallvec::SmallVec;
 
@@ -18,10 +18,10 @@ use super::{
     stack::Stack,
 };
 
-/// The version since which there is no batch and no input of lengths.
+/// The first opset in which Scan has no batch axis and no `sequence_lens` input.
 const WITHOUT_BATCH: i64 = 9;
 
-/// The first input that is a state: before it, version 8 has the lengths of the sequences in the batch.
+/// The index of the first state variable. In opset 8, `sequence_lens` precedes it.
 fn first(spec: &Spec<'_>) -> usize {
     usize::from(spec.version() < WITHOUT_BATCH)
 }
@@ -30,40 +30,44 @@ pub(super) fn formals(spec: &Spec<'_>) -> Result<Vec<Type>, Refusal> {
     (first(spec)..spec.body("body")?.own).map(|input| spec.kind(input)).collect()
 }
 
-/// How many states and how many inputs it has.
+/// Returns the numbers of state variables and of scan inputs.
 fn parts(spec: &Spec<'_>) -> Result<(usize, usize), Refusal> {
     let both = spec.body("body")?.own.saturating_sub(first(spec));
     let inputs = usize::try_from(spec.int("num_scan_inputs", 0)?).unwrap_or(0);
     match both.checked_sub(inputs) {
         Some(states) if inputs > 0 => Ok((states, inputs)),
-        _ => Err(Refusal::invalid(format!("it does not scan {inputs} of {both} inputs"))),
+        _ => Err(Refusal::invalid(format!("expected `num_scan_inputs` from 1 to {both}, got {inputs}"))),
     }
 }
 
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     if first(spec) == 1 && spec.has(0) {
-        return Err(Refusal::unsupported("sequences of different lengths"));
+        return Err(Refusal::unsupported("the input `sequence_lens`"));
     }
     let (states, inputs) = parts(spec)?;
     let body = spec.body("body")?;
     let types = given(body, states + inputs)?;
     if types.len() < states {
-        return Err(Refusal::invalid("its graph does not give the state"));
+        return Err(Refusal::invalid(format!(
+            "expected `body` to output at least the {states} state variables"
+        )));
     }
     carried(body, 0, &types[..states])?;
     Ok(types)
 }
 
-/// One of a list for each input or output; none where the list is missing.
+/// Reads an attribute with one entry per scan input or output. Defaults to zeros.
 fn listed(spec: &Spec<'_>, name: &str, count: usize) -> Result<Vec<i64>, Refusal> {
     match spec.ints(name)? {
         None => Ok(vec![0; count]),
         Some(list) if list.len() == count => Ok(list.to_vec()),
-        Some(list) => Err(Refusal::invalid(format!("its `{name}` has {} entries, not {count}", list.len()))),
+        Some(list) => {
+            Err(Refusal::invalid(format!("expected `{name}` to have {count} entries, got {}", list.len())))
+        }
     }
 }
 
-/// For each input or output whether it is gone through from its end.
+/// Reads whether each scan input or output is traversed in reverse.
 fn directions(spec: &Spec<'_>, name: &str, count: usize) -> Result<Vec<bool>, Refusal> {
     Ok(listed(spec, name, count)?.into_iter().map(|direction| direction != 0).collect())
 }
@@ -100,10 +104,10 @@ struct Scan {
     inner: Inner,
     first: usize,
     states: usize,
-    /// For each input and output the dimension, and whether it is gone through from its end.
+    /// The axis of each scan input and output, and whether it is traversed in reverse.
     inputs: Vec<(i64, bool)>,
     outputs: Vec<(i64, bool)>,
-    /// The type of each result, and the shape that a round's is declared to have.
+    /// The type and declared shape of each output of `body`.
     given: Vec<(DType, Vec<usize>)>,
     limits: Limits,
 }
@@ -116,14 +120,14 @@ impl Scan {
         self.sequence(args, states, &inputs)
     }
 
-    /// Each entry of the batch by itself; the batch is the first dimension of everything.
+    /// Opset 8: scans each batch item separately. Axis 0 of every input and output is the batch.
     fn batch(&self, args: &mut Args<'_, '_>) -> Result<Vec<Tensor>, Reason> {
         let view = |input: usize| args.view(self.first + input);
         let views = (0..self.states + self.inputs.len()).map(view).collect::<Result<Vec<_>, _>>()?;
         let sizes = views.iter().map(|view| view.shape().first().copied()).collect::<Option<Vec<_>>>();
         let size = match sizes.as_deref() {
             Some([size, rest @ ..]) if rest.iter().all(|other| other == size) => *size,
-            _ => return Err("its inputs are not of one batch".to_owned()),
+            _ => return Err("expected all inputs to have the same batch size".to_owned()),
         };
         let mut stacks: Vec<Stack> =
             self.given.iter().map(|(dtype, _)| Stack::new(Data::empty(*dtype), self.limits)).collect();
@@ -139,7 +143,7 @@ impl Scan {
         stacks.into_iter().zip(&self.given).map(finish).collect()
     }
 
-    /// Goes through one sequence.
+    /// Scans one sequence.
     fn sequence(
         &self,
         args: &Args<'_, '_>,
@@ -152,9 +156,11 @@ impl Scan {
         }
         let length = |(view, at): (&TensorView<'_>, &usize)| view.shape()[*at];
         let lengths: Vec<usize> = inputs.iter().zip(&axes).map(length).collect();
-        let &[length, ref rest @ ..] = &lengths[..] else { return Err("it scans nothing".to_owned()) };
+        let &[length, ref rest @ ..] = &lengths[..] else {
+            return Err("expected at least one scan input".to_owned());
+        };
         if rest.iter().any(|other| *other != length) {
-            return Err(format!("its inputs are of different lengths: {lengths:?}"));
+            return Err(format!("expected scan inputs of equal length, got {lengths:?}"));
         }
         let collected = &self.given[self.states..];
         let mut stacks: Vec<Stack> =
@@ -179,7 +185,7 @@ impl Scan {
     }
 }
 
-/// Copies a slice of each tensor, once the budget has room for all of them.
+/// Copies one slice of each tensor, after checking that all of them fit the memory budget.
 fn slices<'a>(
     of: impl Iterator<Item = (TensorView<'a>, usize, usize)> + Clone,
 ) -> Result<Vec<Tensor>, Reason> {
@@ -193,7 +199,7 @@ fn slice_bytes(view: TensorView<'_>, at: usize, place: usize) -> usize {
     before * after * view.dtype().size() + blocks.flatten().map(String::len).sum::<usize>()
 }
 
-/// What is at one place of a dimension, without that dimension.
+/// Copies the slice at one index of axis `at`, and removes that axis.
 fn slice(view: TensorView<'_>, at: usize, place: usize) -> Tensor {
     let mut shape = view.shape().to_vec();
     let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &[place])));

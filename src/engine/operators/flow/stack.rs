@@ -1,4 +1,4 @@
-//! Tensors of the rounds of a loop that become one.
+//! Stacks the values of all iterations into a scan output of Loop or Scan.
 
 use super::super::{
     super::{
@@ -11,9 +11,9 @@ use super::super::{
     pick::{pick, walked},
 };
 
-/// Tensors of one type and shape, along a new first dimension.
+/// Tensors of one type and shape, stacked along a new leading axis.
 pub(super) struct Stack {
-    /// The shape of each.
+    /// The shape of each tensor, known after the first push.
     shape: Option<Vec<usize>>,
     data: Data,
     count: usize,
@@ -29,7 +29,10 @@ impl Stack {
     pub(super) fn push(&mut self, tensor: &Tensor) -> Result<(), Reason> {
         let shape = self.shape.get_or_insert_with(|| tensor.shape.clone());
         if *shape != tensor.shape {
-            return Err(format!("a round gives shape {:?} after {shape:?}", tensor.shape));
+            return Err(format!(
+                "expected a scan output of shape {shape:?} in every iteration, got {:?}",
+                tensor.shape
+            ));
         }
         self.count += 1;
         limited(&[self.count, tensor.data.len()], self.limits.elements)?;
@@ -38,12 +41,12 @@ impl Stack {
         self.bytes += bytes;
         each_data!(&mut self.data, held => match tensor.view().like(held) {
             Some(more) => held.extend_from_slice(more),
-            None => return Err(format!("a round gives {}", tensor.dtype())),
+            None => return Err(format!("a scan output changed its type to {}", tensor.dtype())),
         });
         Ok(())
     }
 
-    /// All of them, along dimension `at`; of the shape that is declared if there are none.
+    /// Returns the tensors stacked along axis `at`. If there are none, `declared` stands in for their shape.
     pub(super) fn finish(self, at: i64, reversed: bool, declared: &[usize]) -> Result<Tensor, Reason> {
         let each = self.shape.unwrap_or_else(|| declared.to_vec());
         let at = axis(at, each.len() + 1)?;

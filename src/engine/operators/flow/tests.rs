@@ -1,4 +1,4 @@
-//! Loops and branches of whole models.
+//! Tests of Loop and If in complete models.
 
 use crate::{
     Error, Format, Limits, Model, Options, Tensor, TensorView,
@@ -18,7 +18,7 @@ fn constant(name: &str, data_type: i32, value: i64) -> TensorProto {
     tensor
 }
 
-/// What a round of a loop does with `v`: `nodes` make `w` of it, and `next` of the condition.
+/// A Loop body whose `nodes` compute `w` from the loop-carried `v`, and the condition `next`.
 fn round(nodes: Vec<NodeProto>) -> AttributeProto {
     let input: Vec<ValueInfoProto> =
         vec![port("i", element::INT64), port("c", element::BOOL), port("v", element::FLOAT)];
@@ -30,7 +30,7 @@ fn round(nodes: Vec<NodeProto>) -> AttributeProto {
     attribute
 }
 
-/// Adds `x` to itself for `rounds`.
+/// A Loop of `rounds` iterations whose loop-carried value starts as `x`.
 fn repeated(rounds: i64, condition: &str, nodes: Vec<NodeProto>) -> GraphProto {
     let mut repeat = node("Loop", &["n", condition, "x"], "y");
     repeat.attribute.push(round(nodes));
@@ -86,8 +86,8 @@ fn what_is_carried_keeps_its_type() {
     let to = i64::from(element::DOUBLE);
     cast.attribute =
         vec![AttributeProto { name: "to".into(), kind: attribute::INT, i: to, ..AttributeProto::default() }];
-    let text =
-        "invalid model: node `make_y` (ai.onnx:Loop): `v` is not of the type f64 that a round makes of it";
+    let text = "invalid model: node `make_y` (ai.onnx:Loop): expected loop-carried `v` to \
+         have the type of its `body` output, f64";
     assert_eq!(refused(repeated(3, "t", vec![cast, node("Identity", &["c"], "next")])).to_string(), text);
 }
 

@@ -1,4 +1,5 @@
-//! Reads a tree ensemble of version 5: splits and leaves in arrays of their own, sets among the splits.
+//! Parses the attributes of TreeEnsemble (opset 5), which has separate arrays for splits and leaves, and splits on set
+//! membership.
 
 use super::{
     super::super::{
@@ -9,7 +10,7 @@ use super::{
     ensemble::small,
 };
 
-/// The attributes, each list as long as it is to be.
+/// The attribute arrays, with their lengths checked.
 struct Arrays<'g> {
     modes: &'g [u8],
     features: &'g [i64],
@@ -17,19 +18,19 @@ struct Arrays<'g> {
     on_true: Branches<'g>,
     on_false: Branches<'g>,
     missing: &'g [i64],
-    /// For each split by membership, in their order, the members that lead to true, sorted.
+    /// The sorted members of each `BRANCH_MEMBER` split, in node order. Members take the true branch.
     sets: Vec<Vec<f64>>,
     targets: &'g [i64],
     weights: Vec<f64>,
 }
 
-/// Where one side of each split leads: to a leaf, or to another split.
+/// The children on one side of all splits: their indices, and whether each is a leaf.
 struct Branches<'g> {
     places: &'g [i64],
     leaves: &'g [i64],
 }
 
-/// How the file numbers the comparisons.
+/// The value of `BRANCH_MEMBER` in `nodes_modes`.
 const MEMBER: u8 = 6;
 
 fn mode(number: u8) -> Option<Mode> {
@@ -44,7 +45,7 @@ fn mode(number: u8) -> Option<Mode> {
     })
 }
 
-/// Numbers of the type that rows have.
+/// Reads a tensor attribute, which must have the input's type `dtype`.
 fn numbers(spec: &Spec<'_>, name: &str, dtype: DType) -> Result<Vec<f64>, Refusal> {
     match spec.tensor(name)?.map(|tensor| &tensor.data) {
         None => Ok(Vec::new()),
@@ -52,9 +53,10 @@ fn numbers(spec: &Spec<'_>, name: &str, dtype: DType) -> Result<Vec<f64>, Refusa
             Ok(values.iter().map(|&value| value.into()).collect())
         }
         Some(Data::F64(values)) if dtype == DType::F64 => Ok(values.clone()),
-        Some(other) => {
-            Err(Refusal::invalid(format!("attribute `{name}` is {}, its input {dtype}", other.dtype())))
-        }
+        Some(other) => Err(Refusal::invalid(format!(
+            "expected `{name}` to have the input's type {dtype}, got {}",
+            other.dtype()
+        ))),
     }
 }
 
@@ -67,7 +69,7 @@ fn fits(name: &str, given: usize, count: usize) -> Result<(), Refusal> {
     if given == count {
         return Ok(());
     }
-    Err(Refusal::invalid(format!("attribute `{name}` has {given} entries where {count} are needed")))
+    Err(Refusal::invalid(format!("expected `{name}` to have {count} entries, got {given}")))
 }
 
 impl<'g> Arrays<'g> {
@@ -75,7 +77,7 @@ impl<'g> Arrays<'g> {
         let dtype = spec.dtype(0)?;
         let modes = match spec.tensor("nodes_modes")?.map(|tensor| &tensor.data) {
             Some(Data::U8(modes)) => modes.as_slice(),
-            _ => return Err(Refusal::invalid("attribute `nodes_modes` is not given in bytes")),
+            _ => return Err(Refusal::invalid("expected `nodes_modes` to be a tensor of type u8")),
         };
         let count = modes.len();
         let thresholds = numbers(spec, "nodes_splits", dtype)?;
@@ -102,10 +104,10 @@ impl<'g> Arrays<'g> {
     }
 }
 
-/// Cuts the members of all sets at the NaN behind each.
+/// Splits `membership_values` into sets at the NaN that ends each.
 fn sets(members: &[f64], modes: &[u8]) -> Result<Vec<Vec<f64>>, Refusal> {
     let mut sets: Vec<Vec<f64>> = members.split(|member| member.is_nan()).map(<[f64]>::to_vec).collect();
-    // What follows the last NaN is a set only if its own is missing.
+    // Values after the last NaN form a set whose terminator is omitted; an empty remainder is not a set.
     if sets.last().is_some_and(Vec::is_empty) {
         sets.pop();
     }
@@ -119,7 +121,7 @@ fn sets(members: &[f64], modes: &[u8]) -> Result<Vec<Vec<f64>>, Refusal> {
 
 fn index(value: i64, count: usize, what: &str) -> Result<usize, Refusal> {
     let index = usize::try_from(value).ok().filter(|&index| index < count);
-    index.ok_or_else(|| Refusal::invalid(format!("{what} {value} is none of {count}")))
+    index.ok_or_else(|| Refusal::invalid(format!("expected a {what} index in 0..{count}, got {value}")))
 }
 
 /// Reads the ensemble.
@@ -134,17 +136,19 @@ pub(super) fn ensemble(spec: &Spec<'_>) -> Result<Ensemble, Refusal> {
         1 => Aggregate::Sum,
         2 => Aggregate::Min,
         3 => Aggregate::Max,
-        other => return Err(Refusal::invalid(format!("aggregate_function {other} does not exist"))),
+        other => {
+            return Err(Refusal::invalid(format!("expected `aggregate_function` from 0 to 3, got {other}")));
+        }
     };
     Ok(Ensemble { trees, targets, aggregate, base: Vec::new() })
 }
 
-/// Takes the trees out of the arrays, each node once.
+/// Builds trees from the arrays, visiting each node once.
 struct Growth<'a> {
     arrays: &'a Arrays<'a>,
-    /// For each split by membership the number of its set.
+    /// The index of each membership split's set.
     sets: Vec<usize>,
-    /// For each split its place in the tree that has it, and that tree.
+    /// The tree of each visited split, and its node index in that tree.
     places: Vec<Option<(usize, u32)>>,
     trees: usize,
 }
@@ -175,19 +179,19 @@ impl<'a> Growth<'a> {
                     tree.nodes[place as usize] = test.compare(mode, self.arrays.thresholds[split]);
                 }
                 (None, MEMBER) => test.find(&self.arrays.sets[self.sets[split]], place, &mut tree.nodes)?,
-                (None, other) => return Err(Refusal::unsupported(format!("nodes of mode {other}"))),
+                (None, other) => return Err(Refusal::unsupported(format!("`nodes_modes` value {other}"))),
             }
         }
         self.trees += 1;
         Ok(tree)
     }
 
-    /// The place of a split in the tree. What is met for the first time is yet to be read.
+    /// Returns a split's node index in `tree`. A split seen for the first time is queued in `open`.
     fn split(&mut self, split: i64, tree: &mut Tree, open: &mut Vec<(usize, u32)>) -> Result<u32, Refusal> {
         let split = index(split, self.places.len(), "node")?;
         match self.places[split] {
             Some((owner, place)) if owner == self.trees => Ok(place),
-            Some(_) => Err(Refusal::invalid(format!("node {split} is in two trees"))),
+            Some(_) => Err(Refusal::invalid(format!("node {split} belongs to two trees"))),
             None => {
                 let place = push(&mut tree.nodes, Node::Leaf { first: 0, count: 0 })?;
                 self.places[split] = Some((self.trees, place));
@@ -221,7 +225,7 @@ fn push(nodes: &mut Vec<Node>, node: Node) -> Result<u32, Refusal> {
     Ok(place)
 }
 
-/// A question to a feature, and where its answers lead.
+/// The feature that a split tests, and its children.
 #[derive(Clone, Copy)]
 struct Test {
     feature: u32,
@@ -236,8 +240,8 @@ impl Test {
         Node::Split { feature, threshold, mode, on_true, on_false, missing_true }
     }
 
-    /// Finds a feature among the members by halving them, from the node at `place` on. NaN goes by the greater half to
-    /// the last member, and is told there where it belongs.
+    /// Expands a membership test into a binary search rooted at the given node. NaN follows the upper halves to the
+    /// last member, whose node applies `missing_true`.
     fn find(self, members: &[f64], place: u32, nodes: &mut Vec<Node>) -> Result<(), Refusal> {
         nodes[place as usize] = match members {
             [] => self.compare(Mode::Eq, f64::NAN),
@@ -266,7 +270,7 @@ mod tests {
         *,
     };
 
-    /// What a tree of one set gives: 1 for its members.
+    /// Evaluates a tree with one membership split, which outputs 1 for members.
     fn member(set: &[f64], missing_true: bool, values: &[f64]) -> Vec<f64> {
         let mut tree = Tree {
             nodes: [0, 0, 1].map(|first| Node::Leaf { first, count: 1 }).to_vec(),

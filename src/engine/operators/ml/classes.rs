@@ -1,4 +1,4 @@
-//! A classifier's classes.
+//! The class labels of the classifier operators.
 
 use super::{
     super::super::{DType, Data, Labels, Tensor},
@@ -6,12 +6,12 @@ use super::{
 };
 use crate::columnar::{Builder, Lines, Order, Term};
 
-/// The classes that a classifier names, as the attributes of either kind.
+/// Reads the labels from `classlabels_strings`, or else from the integer attribute named `ints`.
 pub(super) fn classes(spec: &Spec<'_>, ints: &str) -> Result<Labels, Refusal> {
     match (spec.ints(ints)?, spec.texts("classlabels_strings")?) {
         (_, Some(strings)) if !strings.is_empty() => Ok(Labels::Strings(strings.to_vec())),
         (Some(ints), _) if !ints.is_empty() => Ok(Labels::Ints(ints.to_vec())),
-        _ => Err(Refusal::invalid("it names no classes")),
+        _ => Err(Refusal::invalid(format!("expected class labels in `classlabels_strings` or `{ints}`"))),
     }
 }
 
@@ -30,13 +30,13 @@ impl Labels {
         builder.take(&all, 1, class)
     }
 
-    /// The label of the first of the greatest scores.
+    /// The columnar form of [`greatest`], mapped to its label.
     pub(super) fn lower_greatest(&self, builder: &mut Builder, scores: &[Term]) -> Option<Vec<Term>> {
         let class = builder.best_index(Order::Largest, scores, Lines::one(scores))?;
         self.lower(builder, &class)
     }
 
-    /// The labels of the classes of that many rows.
+    /// Maps one class index per row to a tensor of labels.
     pub(super) fn of(&self, classes: &[usize]) -> Tensor {
         let data = match self {
             Labels::Ints(labels) => Data::I64(classes.iter().map(|&class| labels[class]).collect()),
@@ -48,7 +48,7 @@ impl Labels {
     }
 }
 
-/// The first of the greatest scores.
+/// The index of the highest score; the first one on a tie.
 pub(super) fn greatest(scores: &[f32]) -> usize {
     let mut best = 0;
     for (index, score) in scores.iter().enumerate().skip(1) {

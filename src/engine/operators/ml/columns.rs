@@ -1,4 +1,4 @@
-//! Operators that choose and join columns.
+//! ArrayFeatureExtractor and FeatureVectorizer: select and concatenate columns.
 
 use super::{
     super::super::{DType, Tensor, plan::Kernel, tensor::Element, width::each_width},
@@ -10,11 +10,11 @@ use crate::columnar::{Builder, Call, Lowered, Precision};
 pub(in crate::operators) fn extractor_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(1)? {
         DType::I64 => Ok(vec![spec.dtype(0)?]),
-        dtype => Err(Refusal::invalid(format!("its indices are {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected indices `Y` of type i64, got {dtype}"))),
     }
 }
 
-/// Picks along the last axis. A vector gives one row.
+/// ArrayFeatureExtractor: gathers along the last axis. A 1-D input yields one row.
 pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
@@ -24,7 +24,7 @@ pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal
         let size = shape[last];
         let place = |&index: &i64| {
             let place = usize::try_from(index).ok().filter(|&place| place < size);
-            place.ok_or_else(|| format!("index {index} is outside of {size}"))
+            place.ok_or_else(|| format!("index {index} is out of range for an axis of size {size}"))
         };
         let places = indices.iter().map(place).collect::<Result<Vec<_>, _>>()?;
         let around = (shape[..last].iter().product(), size, 1);
@@ -41,20 +41,20 @@ pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal
 pub(in crate::operators) fn vectorizer_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..spec.inputs() {
         if let dtype @ (DType::F16 | DType::Bool | DType::Str) = spec.dtype(input)? {
-            return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+            return Err(Refusal::invalid(format!("expected numeric inputs, got {dtype}")));
         }
     }
     Ok(vec![DType::F32])
 }
 
-/// Joins columns; each input is cut or filled up with zeros to its declared width.
+/// FeatureVectorizer: concatenates the inputs, each truncated or zero-padded to its width in `inputdimensions`.
 pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let Some(widths) = spec.ints("inputdimensions")? else {
         return Err(Refusal::invalid("attribute `inputdimensions` is missing"));
     };
     let widths = widths.iter().map(|&width| usize::try_from(width)).collect::<Result<Vec<_>, _>>();
     let Some(widths) = widths.ok().filter(|widths| widths.len() == spec.inputs()) else {
-        return Err(Refusal::invalid("attribute `inputdimensions` does not fit its inputs"));
+        return Err(Refusal::invalid("expected `inputdimensions` to hold one non-negative width per input"));
     };
     let (total, limit) =
         (widths.iter().fold(0, |sum: usize, width| sum.saturating_add(*width)), spec.limits().elements);
@@ -67,7 +67,7 @@ pub(in crate::operators) fn vectorizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
             let view = args.view(index)?;
             let (other, columns) = matrix(view.shape())?;
             if other != rows {
-                return Err(format!("input {index} has {other} rows, input 0 {rows}"));
+                return Err(format!("expected input {index} to have {rows} rows like input 0, got {other}"));
             }
             let taken = width.min(columns);
             let values = cast::to_f32(view)?;

@@ -1,19 +1,19 @@
-//! Probabilities of classes from those of pairs: the second method of Wu, Lin and Weng, "Probability Estimates for
-//! Multi-class Classification by Pairwise Coupling" (2004), to the tolerance and the number of rounds of libsvm.
+//! Class probabilities for SVMClassifier from pairwise ones: the second method of Wu, Lin and Weng, "Probability
+//! Estimates for Multi-class Classification by Pairwise Coupling" (2004), with libsvm's tolerance and iteration limit.
 
 use smallvec::{SmallVec, smallvec};
 
 /// One number for each class or pair: on the stack for few classes.
 pub(super) type Numbers = SmallVec<[f64; 16]>;
 
-/// Probabilities are kept this far from certainty.
+/// Pairwise probabilities are clamped to this distance from 0 and 1.
 const LEAST: f64 = 1e-7;
-/// Rounds after which the estimate is taken as it is.
+/// The maximum number of iterations.
 pub(super) fn rounds(classes: usize) -> usize {
     classes.max(100)
 }
 
-/// The parameters of a sigmoid over the score of one pair of classes.
+/// Platt scaling: the parameters of a sigmoid over the score of one pair of classes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Platt {
     pub(super) a: f64,
@@ -21,13 +21,13 @@ pub(super) struct Platt {
 }
 
 impl Platt {
-    /// How probable the first class of the pair is.
+    /// The probability of the pair's first class.
     pub(super) fn first(self, score: f64) -> f64 {
         (1.0 / (1.0 + (self.a * score + self.b).exp())).clamp(LEAST, 1.0 - LEAST)
     }
 }
 
-/// For each of `classes` its probability, where `first(i, j)` tells how probable class `i` is against `j`.
+/// Returns each class's probability. `first(i, j)` is the probability of class `i` against class `j`, for `i < j`.
 pub(super) fn couple(classes: usize, first: impl Fn(usize, usize) -> f64) -> Numbers {
     let against = |i: usize, j: usize| if i < j { first(i, j) } else { 1.0 - first(j, i) };
     let mut numbers: Numbers = smallvec![0.0; classes * (classes + 1)];

@@ -1,4 +1,4 @@
-//! Reads a tree ensemble from the attributes of its node.
+//! Parses the attributes of TreeEnsembleRegressor and TreeEnsembleClassifier.
 
 use std::collections::HashMap;
 
@@ -10,16 +10,16 @@ use super::{
     Refusal, Spec,
 };
 
-/// An ensemble as its node states it, before targets are chosen.
+/// An ensemble as the attributes describe it, before the number of targets is set.
 pub(super) struct Stated {
     pub(super) ensemble: Ensemble,
     /// Whether no weight is negative.
     pub(super) all_positive: bool,
-    /// Whether it computes in 64 bits: its numbers are given as tensors of such.
+    /// Whether to compute in `f64`, because an `_as_tensor` attribute has that type.
     pub(super) wide: bool,
 }
 
-/// Numbers given as a list of floats, or in later versions as a tensor.
+/// Reads the float list `name`, or the tensor `{name}_as_tensor` of later opsets. Sets `wide` if it is `f64`.
 fn numbers(spec: &Spec<'_>, name: &str, wide: &mut bool) -> Result<Vec<f64>, Refusal> {
     if let Some(tensor) = spec.tensor(&format!("{name}_as_tensor"))? {
         return match &tensor.data {
@@ -28,20 +28,23 @@ fn numbers(spec: &Spec<'_>, name: &str, wide: &mut bool) -> Result<Vec<f64>, Ref
                 Ok(values.clone())
             }
             Data::F32(values) => Ok(values.iter().map(|&value| value.into()).collect()),
-            other => Err(Refusal::invalid(format!("attribute `{name}_as_tensor` is of {}", other.dtype()))),
+            other => Err(Refusal::invalid(format!(
+                "expected `{name}_as_tensor` of type f32 or f64, got {}",
+                other.dtype()
+            ))),
         };
     }
     Ok(spec.floats(name)?.unwrap_or_default().iter().map(|&value| value.into()).collect())
 }
 
-/// A list with one entry a node.
+/// Reads an integer list that must have `count` entries.
 fn each<'g>(spec: &Spec<'g>, name: &str, count: usize) -> Result<&'g [i64], Refusal> {
     let values = spec.ints(name)?.unwrap_or_default();
     if values.len() == count { Ok(values) } else { Err(uneven(name, values.len(), count)) }
 }
 
 fn uneven(name: &str, given: usize, count: usize) -> Refusal {
-    Refusal::invalid(format!("attribute `{name}` has {given} entries for {count} nodes"))
+    Refusal::invalid(format!("expected `{name}` to have {count} entries, got {given}"))
 }
 
 fn mode(name: &str) -> Result<Option<Mode>, Refusal> {
@@ -53,15 +56,15 @@ fn mode(name: &str) -> Result<Option<Mode>, Refusal> {
         "BRANCH_GTE" => Mode::Gte,
         "BRANCH_EQ" => Mode::Eq,
         "BRANCH_NEQ" => Mode::Neq,
-        other => return Err(Refusal::unsupported(format!("nodes of mode `{other}`"))),
+        other => return Err(Refusal::unsupported(format!("`nodes_modes` value `{other}`"))),
     }))
 }
 
 pub(super) fn small(value: i64, what: &str) -> Result<u32, Refusal> {
-    u32::try_from(value).map_err(|_| Refusal::invalid(format!("{what} {value} is no index")))
+    u32::try_from(value).map_err(|_| Refusal::invalid(format!("{what} index {value} is out of range")))
 }
 
-/// Where each node of the file is: its tree, and its place in it.
+/// Maps the node ids of the file to a tree and a node index in it.
 struct Places {
     trees: Vec<Vec<usize>>,
     of: HashMap<(i64, i64), (usize, u32)>,
@@ -80,7 +83,7 @@ impl Places {
             let place = small(trees[tree].len() as i64, "node")?;
             trees[tree].push(index);
             if places.of.insert((tree_id, node_id), (tree, place)).is_some() {
-                return Err(Refusal::invalid(format!("node {node_id} of tree {tree_id} is given twice")));
+                return Err(Refusal::invalid(format!("node {node_id} of tree {tree_id} is defined twice")));
             }
         }
         Ok(places)
@@ -92,7 +95,7 @@ impl Places {
     }
 }
 
-/// The weights of each leaf, by tree and place. `of` is `target` or `class`, the prefix of the attributes.
+/// Returns the leaf weights of each tree, sorted by node index. `of` is the attribute prefix, `target` or `class`.
 fn weights(
     spec: &Spec<'_>,
     of: &str,
@@ -107,7 +110,7 @@ fn weights(
         let (tree, place) = places.node(tree, node)?;
         weights[tree].push((place, Weight { target: small(target, "target")?, value }));
     }
-    // The order of a leaf's weights stays.
+    // The sort is stable, so each leaf's weights keep their order.
     weights.iter_mut().for_each(|weights| weights.sort_by_key(|(place, _)| *place));
     Ok(weights)
 }
@@ -166,13 +169,15 @@ fn aggregate(spec: &Spec<'_>) -> Result<Aggregate, Refusal> {
         "AVERAGE" => Ok(Aggregate::Average),
         "MIN" => Ok(Aggregate::Min),
         "MAX" => Ok(Aggregate::Max),
-        other => Err(Refusal::invalid(format!("aggregate_function `{other}` does not exist"))),
+        other => Err(Refusal::invalid(format!(
+            "expected `aggregate_function` to be SUM, AVERAGE, MIN or MAX, got `{other}`"
+        ))),
     }
 }
 
 impl Ensemble {
-    /// Leaves each leaf the first of its weights: ONNX Runtime counts no other where there is one target, and
-    /// scikit-learn's converter repeats them there.
+    /// Keeps only the first weight of each leaf. With a single target ONNX Runtime ignores the others, and
+    /// scikit-learn's converter emits duplicates.
     pub(super) fn keep_first_weights(&mut self) {
         for node in self.trees.iter_mut().flat_map(|tree| &mut tree.nodes) {
             if let Node::Leaf { count, .. } = node {

@@ -1,4 +1,4 @@
-//! LabelEncoder and CategoryMapper: replace each element by what a table says.
+//! LabelEncoder and CategoryMapper: map each element through a lookup table.
 
 use std::hash::Hash;
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::columnar::{Builder, Call, Lowered};
 
-/// Keys and values, in whichever attributes a version has them.
+/// The lookup table, read from the attributes of any opset.
 struct Table {
     keys: Data,
     values: Data,
@@ -36,13 +36,17 @@ fn listed(spec: &Spec<'_>, what: &str) -> Result<Option<Data>, Refusal> {
     Ok(spec.texts(&name("strings"))?.map(|values| Data::Str(values.to_vec())))
 }
 
-/// Keys and values of an operator that goes from strings to integers and back.
+/// Reads a table that maps strings to integers or the reverse, depending on the input's type.
 fn both_ways(spec: &Spec<'_>) -> Result<(Data, Data), Refusal> {
-    // The first version of LabelEncoder knows places alone, CategoryMapper any numbers.
+    // LabelEncoder 1 maps a string to its index; CategoryMapper maps it to any integer.
     let (texts, numbers) = match (spec.texts("classes_strings")?, spec.texts("cats_strings")?) {
         (Some(classes), _) => (classes, (0..classes.len() as i64).collect()),
         (None, Some(categories)) => (categories, spec.ints("cats_int64s")?.unwrap_or_default().to_vec()),
-        (None, None) => return Err(Refusal::invalid("it has no table")),
+        (None, None) => {
+            return Err(Refusal::invalid(
+                "expected the attributes `keys_*` and `values_*`, `classes_strings`, or `cats_strings`",
+            ));
+        }
     };
     let (texts, numbers) = (Data::Str(texts.to_vec()), Data::I64(numbers));
     Ok(if spec.dtype(0)? == DType::Str { (texts, numbers) } else { (numbers, texts) })
@@ -54,19 +58,28 @@ fn table(spec: &Spec<'_>) -> Result<Table, Refusal> {
         _ => both_ways(spec)?,
     };
     if keys.len() != values.len() {
-        return Err(Refusal::invalid(format!("it has {} keys and {} values", keys.len(), values.len())));
+        return Err(Refusal::invalid(format!(
+            "expected as many values as keys, got {} keys and {} values",
+            keys.len(),
+            values.len()
+        )));
     }
     if keys.dtype() != spec.dtype(0)? {
-        return Err(Refusal::invalid(format!("its keys are {}, its input {}", keys.dtype(), spec.dtype(0)?)));
+        return Err(Refusal::invalid(format!(
+            "expected `X` to have the keys' type {}, got {}",
+            keys.dtype(),
+            spec.dtype(0)?
+        )));
     }
     Ok(Table { keys, default: default(spec, values.dtype())?, values })
 }
 
-/// What stands for elements that are no keys.
+/// Reads the value for elements that match no key.
 fn default(spec: &Spec<'_>, dtype: DType) -> Result<Tensor, Refusal> {
     if let Some(tensor) = spec.tensor("default_tensor")? {
         let fits = tensor.data.len() == 1 && tensor.dtype() == dtype;
-        let given = || Refusal::invalid(format!("its default is not one {dtype}"));
+        let given =
+            || Refusal::invalid(format!("expected `default_tensor` to hold one element of type {dtype}"));
         return if fits { Ok((**tensor).clone()) } else { Err(given()) };
     }
     let data = match dtype {
@@ -76,7 +89,7 @@ fn default(spec: &Spec<'_>, dtype: DType) -> Result<Tensor, Refusal> {
         DType::I32 => Data::I32(vec![-1]),
         DType::I16 => Data::I16(vec![-1]),
         DType::Str => Data::Str(vec![spec.text("default_string", "_Unused")?.to_owned()]),
-        other => return Err(Refusal::unsupported(format!("values of {other}"))),
+        other => return Err(Refusal::unsupported(format!("values of type {other}"))),
     };
     Ok(Tensor::new([1], data))
 }
@@ -86,11 +99,11 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
         DType::Str | DType::I64 | DType::I32 | DType::I16 | DType::F32 | DType::F64 => {
             Ok(vec![table(spec)?.values.dtype()])
         }
-        dtype => Err(Refusal::unsupported(format!("keys of {dtype}"))),
+        dtype => Err(Refusal::unsupported(format!("keys of type {dtype}"))),
     }
 }
 
-/// For each element of a view the place of its key; nothing if the keys are of another type.
+/// Returns the index of each element's key, or `None` if the input's type differs from the keys'.
 type Find = Box<dyn Fn(TensorView<'_>) -> Option<Vec<Option<usize>>> + Send + Sync>;
 
 fn finder(keys: Data) -> Result<Find, Refusal> {
@@ -101,11 +114,11 @@ fn finder(keys: Data) -> Result<Find, Refusal> {
         Data::I16(keys) => exact(keys),
         Data::F32(keys) => by_value(keys),
         Data::F64(keys) => by_value(keys),
-        other => return Err(Refusal::unsupported(format!("keys of {}", other.dtype()))),
+        other => return Err(Refusal::unsupported(format!("keys of type {}", other.dtype()))),
     })
 }
 
-/// For each key its place; the last of several that are equal.
+/// Maps each key to its index. The last duplicate wins.
 pub(super) fn places<K: Eq + Hash>(keys: impl IntoIterator<Item = K>) -> HashMap<K, usize> {
     keys.into_iter().enumerate().map(|(place, key)| (key, place)).collect()
 }
@@ -115,7 +128,7 @@ fn exact<T: Element + Eq + Hash>(keys: Vec<T>) -> Find {
     Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(value).copied()).collect()))
 }
 
-/// Bits by which floats are equal by value, and NaN to NaN.
+/// A hash key for floats under which `-0.0` equals `0.0` and all NaNs are equal.
 #[inline]
 pub(crate) fn float_key(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { (value + 0.0).to_bits() }
@@ -127,7 +140,7 @@ fn by_value<T: Element + Copy + Into<f64>>(keys: Vec<T>) -> Find {
     Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(&key(*value)).copied()).collect()))
 }
 
-/// The values at the places that were found, the default for all others.
+/// Gathers the values at the indices in `found`, with the default for elements that have none.
 fn chosen<T: Element>(values: &[T], found: &[Option<usize>], default: TensorView<'_>) -> Option<Data> {
     let [default] = T::of(default)? else { return None };
     let value = |place: &Option<usize>| place.map_or(default, |place| &values[place]).clone();
@@ -139,9 +152,10 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let find = finder(keys)?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
-        let found = find(view).ok_or_else(|| format!("its keys are not {}", view.dtype()))?;
+        let found =
+            find(view).ok_or_else(|| format!("expected `X` to have the keys' type, got {}", view.dtype()))?;
         let data = each_data!(&values, values => chosen(values, &found, default.view()));
-        let data = data.ok_or("its default is not one of its values' type")?;
+        let data = data.ok_or("expected the default to be one element of the values' type")?;
         Ok(Tensor { shape: view.shape().to_vec(), data })
     }))
 }

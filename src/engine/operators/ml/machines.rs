@@ -1,4 +1,4 @@
-//! Support vector machines: SVMRegressor and SVMClassifier. They are computed in 64 bits, as libsvm does.
+//! SVMRegressor and SVMClassifier: support vector machines, computed in `f64` like libsvm.
 
 use std::ops::Range;
 
@@ -32,7 +32,7 @@ pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DTyp
     Ok(vec![classes(spec, "classlabels_ints")?.dtype(), DType::F32])
 }
 
-/// Gives each row's similarities to `each`; tells how many rows there are.
+/// Calls `each` with every row's kernel values against the support vectors. Returns the number of rows.
 fn rows(
     similarity: &Similarity,
     view: TensorView<'_>,
@@ -41,7 +41,9 @@ fn rows(
     let (rows, columns) = matrix(view.shape())?;
     if columns != similarity.features() {
         let features = similarity.features();
-        return Err(format!("rows of {columns} columns do not fit support vectors of {features}"));
+        return Err(format!(
+            "expected `X` to have {features} features like the support vectors, got {columns}"
+        ));
     }
     let similarities = rows.saturating_mul(similarity.count());
     budget::products(similarities, columns)?;
@@ -61,16 +63,20 @@ fn weighted(similarities: &[f64], coefficients: &[f64]) -> f64 {
 /// The support vectors of a regressor, their coefficients, and the intercept.
 fn regression(spec: &Spec<'_>) -> Result<(Similarity, Vec<f64>, f32), Refusal> {
     if Post::new(spec)? != Post::None {
-        return Err(Refusal::unsupported("post_transform of a single score"));
+        return Err(Refusal::unsupported("`post_transform` on a single score"));
     }
     let coefficients = spec.floats("coefficients")?.unwrap_or_default();
     let (similarity, coefficients) = match usize::try_from(spec.int("n_supports", 0)?) {
         Ok(0) if !coefficients.is_empty() => (Similarity::linear(coefficients), vec![1.0]),
         Ok(count) if count == coefficients.len() => (Similarity::new(spec, count)?, wide(coefficients)),
-        _ => return Err(Refusal::invalid("it has not one coefficient a support vector")),
+        _ => {
+            return Err(Refusal::invalid(
+                "expected `coefficients` to have one entry per support vector (`n_supports`)",
+            ));
+        }
     };
     let Some(&[intercept]) = spec.floats("rho")? else {
-        return Err(Refusal::invalid("it has not one `rho`"));
+        return Err(Refusal::invalid("expected `rho` to have exactly one entry"));
     };
     Ok((similarity, coefficients, intercept))
 }
@@ -92,12 +98,12 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
     }))
 }
 
-/// Machines for each pair of classes, over the same support vectors.
+/// One-vs-one classifiers for all pairs of classes, which share their support vectors.
 struct Pairs {
     similarity: Similarity,
     /// The support vectors of each class.
     vectors: Vec<Range<usize>>,
-    /// Row `r` has for each support vector its coefficient against the `r`-th class that is not its own.
+    /// Row `r` holds each support vector's coefficient against the `r`-th class other than its own.
     coefficients: Vec<Vec<f64>>,
     intercepts: Vec<f64>,
 }
@@ -108,7 +114,8 @@ impl Pairs {
         let mut count = 0_usize;
         for &own in spec.ints("vectors_per_class")?.unwrap_or_default() {
             let end = usize::try_from(own).ok().and_then(|own| count.checked_add(own));
-            let end = end.ok_or_else(|| Refusal::invalid(format!("a class has {own} support vectors")))?;
+            let end =
+                end.ok_or_else(|| Refusal::invalid(format!("invalid count {own} in `vectors_per_class`")))?;
             vectors.push(count..end);
             count = end;
         }
@@ -123,7 +130,10 @@ impl Pairs {
             && coefficients.len() == (classes - 1).saturating_mul(count)
             && intercepts.len() == pair_count(classes);
         if !fits {
-            return Err(Refusal::invalid(format!("its coefficients do not fit {classes} classes")));
+            return Err(Refusal::invalid(format!(
+                "expected at least 2 classes and matching lengths of `vectors_per_class`, \
+                 `coefficients` and `rho`, got {classes} classes"
+            )));
         }
         Ok(Pairs {
             similarity,
@@ -146,7 +156,7 @@ impl Pairs {
     }
 }
 
-/// All pairs of classes, in the order that machines are in.
+/// All pairs of classes, in the order of their classifiers.
 fn pairs(classes: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..classes).flat_map(move |i| (i + 1..classes).map(move |j| (i, j)))
 }
@@ -160,7 +170,7 @@ fn pair_count(classes: usize) -> usize {
     classes.saturating_mul(classes.saturating_sub(1)) / 2
 }
 
-/// The class that wins most pairs, the first of several.
+/// The class that wins the most pairs; the first one on a tie.
 fn winner(classes: usize, scores: &[f64]) -> usize {
     let mut votes = vec![0; classes];
     for ((i, j), score) in pairs(classes).zip(scores) {
@@ -170,9 +180,9 @@ fn winner(classes: usize, scores: &[f64]) -> usize {
     votes.iter().position(|&count: &usize| count == most).unwrap_or(0)
 }
 
-/// What a classifier gives beside its labels.
+/// The contents of the classifier's output `Z`.
 enum Beside {
-    /// The scores of all pairs; of a single pair for and against it.
+    /// The score of each pair. With two classes, the negated score and the score.
     Scores,
     Probabilities(Vec<Platt>),
 }
@@ -184,7 +194,9 @@ impl Beside {
             return Ok(Beside::Scores);
         }
         if [a.len(), b.len()] != [pair_count(classes); 2] {
-            return Err(Refusal::invalid(format!("`prob_a` and `prob_b` do not fit {classes} classes")));
+            return Err(Refusal::invalid(format!(
+                "expected `prob_a` and `prob_b` to have one entry per pair of the {classes} classes"
+            )));
         }
         let platt = |(&a, &b): (&f32, &f32)| Platt { a: a.into(), b: b.into() };
         Ok(Beside::Probabilities(a.iter().zip(b).map(platt).collect()))
@@ -210,7 +222,7 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     let beside = Beside::new(spec, classes)?;
     let post = Post::new(spec)?;
     if classes == 2 && post != Post::None && matches!(beside, Beside::Scores) {
-        return Err(Refusal::unsupported("post_transform of a single score"));
+        return Err(Refusal::unsupported("`post_transform` on a single score"));
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
@@ -278,7 +290,7 @@ fn lower_pairs(math: &mut Math<'_>, machines: &Pairs, row: &[Term]) -> Option<Ve
     math.binary(Binary::Add, &both, &constants(&machines.intercepts))
 }
 
-/// How many pairs each class wins.
+/// Counts the pairs that each class wins.
 fn lower_votes(math: &mut Math<'_>, classes: usize, scores: &[Term]) -> Option<Vec<Term>> {
     let first = math.binary(Binary::Less, &[Term::Constant(0.0)], scores)?;
     let second = math.scalar(Binary::Equal, &first, 0.0)?;

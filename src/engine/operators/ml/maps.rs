@@ -1,4 +1,4 @@
-//! The operators on maps, known so that their refusal says what to do instead.
+//! ZipMap, CastMap and DictVectorizer. Maps are unsupported; these entries exist so that the error can suggest a fix.
 
 use super::{
     super::super::{DType, plan::Kernel},
@@ -13,10 +13,10 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Err(refusal(spec))
 }
 
-/// A ZipMap that gives an output was removed before.
+/// A ZipMap that produces a graph output never gets here: an earlier pass removes it.
 fn refusal(spec: &Spec<'_>) -> Refusal {
     Refusal::unsupported(match spec.op().name.as_str() {
-        "ZipMap" => "maps in the midst of a graph; export with `zipmap=False`",
-        _ => "it reads a map; give it a tensor with a column a key",
+        "ZipMap" => "a map inside the graph; export with `zipmap=False`",
+        _ => "a map as input; use a tensor with one column per key",
     })
 }

@@ -1,4 +1,4 @@
-//! The operators of `ai.onnx.ml`: what converters make of scikit-learn, XGBoost and LightGBM.
+//! The operators of `ai.onnx.ml`, which the converters for scikit-learn, XGBoost and LightGBM emit.
 
 mod arrays;
 mod classes;
@@ -21,26 +21,26 @@ use super::{
 
 pub(crate) use lookup::float_key;
 
-/// Rows and columns of a matrix; a vector is one row.
+/// Returns the rows and columns of a matrix. A 1-D tensor is one row.
 fn matrix(shape: &[usize]) -> Result<(usize, usize), super::super::plan::Reason> {
     match *shape {
         [columns] => Ok((1, columns)),
         [rows, columns] => Ok((rows, columns)),
-        _ => Err(format!("a tensor of shape {shape:?} is no matrix")),
+        _ => Err(format!("expected an input of shape [C] or [N, C], got {shape:?}")),
     }
 }
 
-/// Refuses what is not computed with.
+/// Checks that input 0 has a numeric type that the kernels support.
 fn numbers(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric `X`, got {dtype}")))
         }
         _ => Ok(()),
     }
 }
 
-/// Floats of the file, to be computed with in 64 bits.
+/// Widens a float attribute to `f64`.
 fn wide(values: &[f32]) -> Vec<f64> {
     values.iter().map(|&value| value.into()).collect()
 }

@@ -1,4 +1,4 @@
-//! OneHotEncoder: for each element a row of zeros with a one in the column of its category.
+//! OneHotEncoder: maps each element to a row of zeros with a one in its category's column.
 
 use foldhash::HashMap;
 
@@ -22,7 +22,7 @@ enum Categories {
 }
 
 impl Categories {
-    /// Gives their number, too.
+    /// Returns the categories and their count.
     fn new(spec: &Spec<'_>) -> Result<(Categories, usize), Refusal> {
         match (spec.texts("cats_strings")?, spec.ints("cats_int64s")?) {
             (Some(strings), _) if !strings.is_empty() => {
@@ -31,7 +31,7 @@ impl Categories {
             (_, Some(ints)) if !ints.is_empty() => {
                 Ok((Categories::Ints(places(ints.iter().copied())), ints.len()))
             }
-            _ => Err(Refusal::invalid("it has no categories")),
+            _ => Err(Refusal::invalid("expected categories in `cats_strings` or `cats_int64s`")),
         }
     }
 
@@ -43,14 +43,14 @@ impl Categories {
             (Categories::Ints(columns), TensorView::I64 { data, .. }) => {
                 data.iter().map(|value| columns.get(value).copied()).collect()
             }
-            // Other numbers are cut to integers; NaN is none.
+            // Other numeric types are truncated to integers. NaN matches no category.
             (Categories::Ints(columns), view) => {
                 let whole = |value: f64| (!value.is_nan()).then_some(value as i64);
                 let column = |value| whole(value).and_then(|value| columns.get(&value).copied());
                 cast::to_f64(view)?.into_iter().map(column).collect()
             }
             (Categories::Strings(_), other) => {
-                return Err(format!("its categories are not {}", other.dtype()));
+                return Err(format!("expected `X` of type str for `cats_strings`, got {}", other.dtype()));
             }
         })
     }
@@ -61,7 +61,10 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     match spec.dtype(0)? {
         DType::Str if strings => Ok(vec![DType::F32]),
         DType::I64 | DType::I32 | DType::F32 | DType::F64 if !strings => Ok(vec![DType::F32]),
-        dtype => Err(Refusal::invalid(format!("its categories are not {dtype}"))),
+        dtype => Err(Refusal::invalid(format!(
+            "expected `X` of type str for `cats_strings`, or i32, i64, f32 or \
+             f64 for `cats_int64s`, got {dtype}"
+        ))),
     }
 }
 
@@ -79,7 +82,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             match column {
                 Some(column) => row[column] = 1.0,
                 None if zeros => {}
-                None => return Err(format!("element {at} is of no category that it knows")),
+                None => return Err(format!("element {at} of `X` is an unknown category, and `zeros` is 0")),
             }
         }
         Ok(Tensor::f32(shape, out))

@@ -1,4 +1,4 @@
-//! What a model does with its scores before it gives them.
+//! The `post_transform` that classifiers and regressors apply to their scores.
 
 use super::{Refusal, Spec, probabilities, softmax_f32};
 use crate::columnar::{Builder, Lines, Precision, Term};
@@ -22,8 +22,10 @@ impl Post {
             "SOFTMAX" => Ok(Post::Softmax),
             "SOFTMAX_ZERO" => Ok(Post::SoftmaxZero),
             // Runtimes approximate the inverse error function differently.
-            "PROBIT" => Err(Refusal::unsupported("post_transform PROBIT")),
-            other => Err(Refusal::invalid(format!("post_transform `{other}` does not exist"))),
+            "PROBIT" => Err(Refusal::unsupported("`post_transform` PROBIT")),
+            other => Err(Refusal::invalid(format!(
+                "expected `post_transform` to be NONE, LOGISTIC, SOFTMAX or SOFTMAX_ZERO, got `{other}`"
+            ))),
         }
     }
 
@@ -37,7 +39,7 @@ impl Post {
         }
     }
 
-    /// Applies it to rows of so many scores.
+    /// Transforms rows of `columns` scores in place.
     pub(super) fn apply(self, scores: &mut [f32], columns: usize) {
         match self {
             Post::None => {}
@@ -52,7 +54,7 @@ fn softmax_zero(scores: &mut [f32]) {
     let most = scores.iter().copied().fold(f32::MIN, f32::max);
     let mut sum = 0.0;
     for score in scores.iter_mut() {
-        // ONNX Runtime's idea of zero.
+        // ONNX Runtime uses this threshold for zero.
         if score.abs() > 0.000_000_1 {
             *score = (*score - most).exp();
             sum += *score;

@@ -1,4 +1,4 @@
-//! Linear models, summed in 64 bits: a score near zero decides between classes.
+//! LinearRegressor and LinearClassifier. They accumulate in `f64`, because a score near zero decides between classes.
 
 use pulp::{Arch, Simd, WithSimd, bytemuck};
 use smallvec::smallvec;
@@ -27,14 +27,14 @@ pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DTyp
     Ok(vec![classes(spec, "classlabels_ints")?.dtype(), DType::F32])
 }
 
-/// `scores = rows * coefficients + intercepts`, one column a target.
+/// `scores = rows * coefficients + intercepts`, with one column per target.
 struct Linear {
     arch: Arch,
     features: usize,
-    /// A row a target.
+    /// One row per target.
     coefficients: Vec<f64>,
     intercepts: Vec<f64>,
-    /// Elements of the scores of all rows.
+    /// The maximum number of elements in the output.
     limit: usize,
 }
 
@@ -42,7 +42,10 @@ impl Linear {
     fn new(spec: &Spec<'_>, targets: usize) -> Result<Linear, Refusal> {
         let coefficients = spec.floats("coefficients")?.unwrap_or_default();
         if targets == 0 || coefficients.is_empty() || coefficients.len() % targets != 0 {
-            let reason = format!("{} coefficients do not make {targets} targets", coefficients.len());
+            let reason = format!(
+                "expected a non-empty row of `coefficients` for each of {targets} targets, got {} values",
+                coefficients.len()
+            );
             return Err(Refusal::invalid(reason));
         }
         let intercepts = match spec.floats("intercepts")? {
@@ -50,7 +53,7 @@ impl Linear {
             Some([]) | None => vec![0.0; targets],
             Some(other) => {
                 return Err(Refusal::invalid(format!(
-                    "{} intercepts do not make {targets} targets",
+                    "expected {targets} `intercepts`, one per target, got {}",
                     other.len()
                 )));
             }
@@ -63,7 +66,10 @@ impl Linear {
     fn scores(&self, view: TensorView<'_>) -> Result<(usize, Vec<f32>), Reason> {
         let (rows, columns) = matrix(view.shape())?;
         if columns != self.features {
-            return Err(format!("rows of {columns} columns do not fit coefficients of {}", self.features));
+            return Err(format!(
+                "expected `X` to have {} features like `coefficients`, got {columns}",
+                self.features
+            ));
         }
         let count = elements(&[rows, self.intercepts.len()], self.limit)?;
         budget::products(count, columns)?;
@@ -88,7 +94,7 @@ struct Multiply<'a, T> {
     scores: &'a mut [f32],
 }
 
-/// Rows that are summed at a time, so that no sum waits for the one before it.
+/// Rows accumulated at a time, to hide the latency of multiply-add.
 const ROWS: usize = 4;
 
 impl<T: Copy + Into<f64>> WithSimd for Multiply<'_, T> {
@@ -111,7 +117,7 @@ impl<T: Copy + Into<f64>> WithSimd for Multiply<'_, T> {
 }
 
 impl Linear {
-    /// The scores of so many rows.
+    /// Computes the scores of `ROWS` rows.
     #[inline(always)]
     fn rows<S: Simd, T: Copy + Into<f64>, const ROWS: usize>(&self, simd: S, rows: &[T], scores: &mut [f32]) {
         let (rows, targets): ([&[T]; ROWS], _) =
@@ -127,7 +133,7 @@ impl Linear {
             }
             let last = match self.features.checked_sub(S::F64_LANES) {
                 Some(from) if !last.is_empty() => {
-                    // One register more, which ends with the row. What it has of those before counts for nothing.
+                    // Cover the tail with a vector that ends at the row's end, masking the lanes already summed.
                     let before = (S::F64_LANES - last.len()) as u64;
                     let is_new = simd.mask_between_m64s(before, S::F64_LANES as u64).mask();
                     let weights = widened(simd, &weights[from..]);
@@ -151,7 +157,7 @@ impl Linear {
     }
 }
 
-/// As many numbers as a register holds.
+/// Loads one vector of values as `f64`.
 #[inline(always)]
 fn widened<S: Simd, T: Copy + Into<f64>>(simd: S, values: &[T]) -> S::f64s {
     let mut register = [simd.splat_f64s(0.0)];
@@ -180,7 +186,10 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
         return one_score(labels, linear, post);
     }
     if labels.len() != targets {
-        return Err(Refusal::invalid(format!("it has {targets} targets and {} classes", labels.len())));
+        return Err(Refusal::invalid(format!(
+            "expected {targets} class labels, one per intercept, got {}",
+            labels.len()
+        )));
     }
     Ok(Kernel::host_many(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;
@@ -190,10 +199,10 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     }))
 }
 
-/// One score for two classes: the second if it is positive.
+/// A binary classifier with a single score, which is positive for the second class.
 fn one_score(labels: Labels, linear: Linear, post: Post) -> Result<Kernel, Refusal> {
     if labels.len() != 2 {
-        return Err(Refusal::unsupported(format!("one score for {} classes", labels.len())));
+        return Err(Refusal::unsupported(format!("a single score for {} classes", labels.len())));
     }
     Ok(Kernel::host_many(move |args| {
         let (rows, mut scores) = linear.scores(args.view(0)?)?;

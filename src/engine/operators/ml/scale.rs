@@ -1,4 +1,4 @@
-//! Operators on single features: scaling, thresholds, missing values, norms of rows.
+//! Scaler, Normalizer, Imputer and Binarizer: feature preprocessing.
 
 use super::{
     super::super::{
@@ -13,7 +13,7 @@ use crate::operators::norm::sum;
 pub(in crate::operators) fn same_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compute with {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric `X`, got {dtype}")))
         }
         dtype => Ok(vec![dtype]),
     }
@@ -31,17 +31,17 @@ pub(in crate::operators) fn imputer_types(spec: &Spec<'_>) -> Result<Vec<DType>,
     same_types(spec)
 }
 
-/// The last dimension, which features lie along.
+/// The number of features, which is the size of the last axis.
 fn features(shape: &[usize]) -> Result<usize, Reason> {
-    shape.last().copied().ok_or_else(|| "a scalar has no features".to_owned())
+    shape.last().copied().ok_or_else(|| "expected `X` to have a feature axis, got a scalar".to_owned())
 }
 
-/// A parameter that is one for all features, or one each.
+/// Checks that an attribute has a single value, or one per feature.
 fn fits(parameter: usize, features: usize) -> Result<(), Reason> {
     if parameter == 1 || parameter == features {
         return Ok(());
     }
-    Err(format!("rows of {features} features do not fit {parameter} parameters"))
+    Err(format!("expected 1 or {features} attribute values (one per feature), got {parameter}"))
 }
 
 /// `(x - offset) * scale`.
@@ -49,14 +49,14 @@ pub(in crate::operators) fn scaler(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let offset = spec.floats("offset")?.map_or_else(|| vec![0.0], <[f32]>::to_vec);
     let scale = spec.floats("scale")?.map_or_else(|| vec![1.0], <[f32]>::to_vec);
     if offset.is_empty() || scale.is_empty() {
-        return Err(Refusal::invalid("its offset or scale is empty"));
+        return Err(Refusal::invalid("expected `offset` and `scale` to be non-empty"));
     }
     Ok(Kernel::host(move |args| {
         let features = features(&args.shape(0)?)?;
         fits(offset.len(), features)?;
         fits(scale.len(), features)?;
         let mut tensor = floats(args.take(0)?)?;
-        let Data::F32(data) = &mut tensor.data else { return Err("it holds no floats".to_owned()) };
+        let Data::F32(data) = &mut tensor.data else { return Err("failed to convert `X` to f32".to_owned()) };
         for row in data.chunks_exact_mut(features.max(1)) {
             match offset.as_slice() {
                 [offset] => row.iter_mut().for_each(|value| *value -= offset),
@@ -87,12 +87,12 @@ pub(in crate::operators) fn normalizer(spec: &Spec<'_>) -> Result<Kernel, Refusa
         "MAX" => Norm::Max,
         "L1" => Norm::L1,
         "L2" => Norm::L2,
-        other => return Err(Refusal::invalid(format!("norm `{other}` does not exist"))),
+        other => return Err(Refusal::invalid(format!("expected `norm` to be MAX, L1 or L2, got `{other}`"))),
     };
     Ok(Kernel::host(move |args| {
         let (_, columns) = matrix(&args.shape(0)?)?;
         let mut tensor = floats(args.take(0)?)?;
-        let Data::F32(data) = &mut tensor.data else { return Err("it holds no floats".to_owned()) };
+        let Data::F32(data) = &mut tensor.data else { return Err("failed to convert `X` to f32".to_owned()) };
         data.chunks_exact_mut(columns.max(1)).for_each(|row| normalize(row, norm));
         Ok(tensor)
     }))
@@ -124,7 +124,7 @@ pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
                     let values: Vec<f64> = values.iter().map(|&value| value.into()).collect();
                     replace(data, features, &values, |value| is(value, replaced.into()))
                 }
-                other => Err(format!("it does not compute with {}", other.dtype())),
+                other => Err(format!("expected `X` of type f32, f64, i32 or i64, got {}", other.dtype())),
             }?;
             Ok(tensor)
         }));
@@ -140,7 +140,7 @@ pub(in crate::operators) fn imputer(spec: &Spec<'_>) -> Result<Kernel, Refusal> 
                 let values: Vec<i32> = values.iter().map(|&value| value as i32).collect();
                 replace(data, features, &values, |value| i64::from(value) == replaced)
             }
-            other => Err(format!("it does not compute with {}", other.dtype())),
+            other => Err(format!("expected `X` of type f32, f64, i32 or i64, got {}", other.dtype())),
         }?;
         Ok(tensor)
     }))
@@ -253,6 +253,6 @@ mod tests {
         replace(&mut data, 2, &[8.0, 9.0], |value| is(value.into(), f64::NAN)).unwrap();
         assert_eq!(data, [8.0, 1.0, 2.0, 9.0]);
         let error = replace(&mut data, 2, &[1.0; 3], |_| true).unwrap_err();
-        assert_eq!(error, "rows of 2 features do not fit 3 parameters");
+        assert_eq!(error, "expected 1 or 2 attribute values (one per feature), got 3");
     }
 }

@@ -1,4 +1,4 @@
-//! The kernels of support vector machines: how alike a row is to each support vector.
+//! The kernel functions of SVMRegressor and SVMClassifier, which measure a row's similarity to each support vector.
 
 use super::{Refusal, Spec, wide};
 use crate::columnar::{Binary, Math, Metric, Term};
@@ -11,7 +11,7 @@ enum Kind {
     Sigmoid { gamma: f64, coef0: f64 },
 }
 
-/// Support vectors and the kernel that rows are compared with them by, in 64 bits.
+/// Support vectors in `f64`, and their kernel function.
 #[derive(Debug)]
 pub(super) struct Similarity {
     kind: Kind,
@@ -25,19 +25,19 @@ impl Similarity {
         let vectors = spec.floats("support_vectors")?.unwrap_or_default();
         if count == 0 || vectors.is_empty() || vectors.len() % count != 0 {
             return Err(Refusal::invalid(format!(
-                "{} numbers do not make {count} support vectors",
+                "expected `support_vectors` to hold {count} non-empty vectors of equal length, got {} values",
                 vectors.len()
             )));
         }
         Ok(Similarity { kind: kind(spec)?, features: vectors.len() / count, vectors: wide(vectors) })
     }
 
-    /// One vector of coefficients, which a linear machine is.
+    /// A linear model, represented as a single support vector of coefficients.
     pub(super) fn linear(coefficients: &[f32]) -> Similarity {
         Similarity { kind: Kind::Linear, features: coefficients.len(), vectors: wide(coefficients) }
     }
 
-    /// How many support vectors there are.
+    /// The number of support vectors.
     pub(super) fn count(&self) -> usize {
         self.vectors.len() / self.features
     }
@@ -69,7 +69,7 @@ impl Similarity {
         }
     }
 
-    /// How alike a row of that many features is to each support vector.
+    /// Evaluates the kernel between `row` and each support vector, replacing the contents of `out`.
     pub(super) fn of(&self, row: &[f64], out: &mut Vec<f64>) {
         out.clear();
         out.extend(self.vectors.chunks_exact(self.features).map(|vector| {
@@ -90,7 +90,10 @@ fn kind(spec: &Spec<'_>) -> Result<Kind, Refusal> {
         None | Some([]) => [0.0; 3],
         Some(&[gamma, coef0, degree]) => [gamma, coef0, degree].map(f64::from),
         Some(other) => {
-            return Err(Refusal::invalid(format!("it has {} kernel parameters, not 3", other.len())));
+            return Err(Refusal::invalid(format!(
+                "expected `kernel_params` to have 3 entries, got {}",
+                other.len()
+            )));
         }
     };
     Ok(match spec.text("kernel_type", "LINEAR")? {
@@ -98,7 +101,11 @@ fn kind(spec: &Spec<'_>) -> Result<Kind, Refusal> {
         "POLY" => Kind::Poly { gamma, coef0, degree },
         "RBF" => Kind::Rbf { gamma },
         "SIGMOID" => Kind::Sigmoid { gamma, coef0 },
-        other => return Err(Refusal::invalid(format!("kernel_type `{other}` does not exist"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `kernel_type` to be LINEAR, POLY, RBF or SIGMOID, got `{other}`"
+            )));
+        }
     })
 }
 

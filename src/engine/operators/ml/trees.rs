@@ -22,7 +22,7 @@ use crate::columnar::{Binary, Builder, Call, Lowered, Precision, Term};
 fn numbers(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F16 | DType::Bool | DType::Str) => {
-            Err(Refusal::invalid(format!("it does not compare {dtype}")))
+            Err(Refusal::invalid(format!("expected a numeric `X`, got {dtype}")))
         }
         _ => Ok(()),
     }
@@ -41,21 +41,22 @@ pub(in crate::operators) fn classifier_types(spec: &Spec<'_>) -> Result<Vec<DTyp
 pub(in crate::operators) fn ensemble_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F32 | DType::F64) => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compare {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}"))),
     }
 }
 
-/// A forest in the width that its numbers are compared in.
+/// A compiled forest, by the precision of its comparisons.
 enum Trees {
     F32(Arc<Forest<f32>>),
     F64(Arc<Forest<f64>>),
-    /// Of thresholds in 32 bits and features in 64: features are rounded before they are compared. Such thresholds were rounded for
-    /// features of 32 bits (scikit-learn's trees know no others), and what lies between the two would go the wrong way.
+    /// `f32` thresholds with `f64` features, which are rounded to `f32` before the comparison. Such thresholds were
+    /// chosen for `f32` features (scikit-learn's trees use no others), so an unrounded value close to one could take
+    /// the wrong branch.
     Rounding(Arc<Forest<f64>>),
 }
 
 impl Trees {
-    /// `wide`: the numbers of the ensemble itself have 64 bits.
+    /// `wide` is true if the ensemble's own attributes are `f64`.
     fn compile(spec: &Spec<'_>, ensemble: &Ensemble, wide: bool) -> Result<Trees, Refusal> {
         match (wide, spec.dtype(0)?) {
             (true, _) => compile(ensemble, spec.limits()).map(Arc::new).map(Trees::F64),
@@ -78,11 +79,14 @@ impl Trees {
         }
     }
 
-    /// The numbers of each row, in the forest's own width.
+    /// Returns the number of rows and their scores, in the forest's own precision.
     fn numbers(&self, view: TensorView<'_>, limit: usize) -> Result<(usize, Data), Reason> {
         let (rows, columns) = matrix(view.shape())?;
         if columns < self.features() {
-            return Err(format!("rows of {columns} columns do not fit trees over {}", self.features()));
+            return Err(format!(
+                "expected `X` to have at least the {} features that the trees use, got {columns}",
+                self.features()
+            ));
         }
         match self {
             Trees::F32(forest) => {
@@ -122,12 +126,14 @@ impl Trees {
         }
     }
 
-    /// The scores of each row, in 32 bits whatever was compared.
+    /// Returns the number of rows and their scores as `f32`, whatever the forest's precision.
     fn scores(&self, view: TensorView<'_>, limit: usize) -> Result<(usize, Vec<f32>), Reason> {
         Ok(match self.numbers(view, limit)? {
             (rows, Data::F32(scores)) => (rows, scores),
             (rows, Data::F64(scores)) => (rows, scores.into_iter().map(|score| score as f32).collect()),
-            (_, other) => return Err(format!("a forest gave {}", other.dtype())),
+            (_, other) => {
+                return Err(format!("expected floating-point scores from the trees, got {}", other.dtype()));
+            }
         })
     }
 }
@@ -141,7 +147,9 @@ fn regressor_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
     }
     if stated.ensemble.base.len() != targets && !stated.ensemble.base.is_empty() {
         let given = stated.ensemble.base.len();
-        return Err(Refusal::invalid(format!("it has {given} base values for {targets} targets")));
+        return Err(Refusal::invalid(format!(
+            "expected {targets} `base_values`, one per target, got {given}"
+        )));
     }
     Trees::compile(spec, &stated.ensemble, stated.wide)
 }
@@ -152,7 +160,7 @@ pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal
     let (post, limit) = (Post::new(spec)?, spec.limits().elements);
     Ok(Kernel::host(move |args| {
         let (rows, mut scores) = trees.scores(args.view(0)?, limit)?;
-        // ONNX Runtime leaves the score of a single target as it is.
+        // ONNX Runtime does not apply `post_transform` to a single target.
         if targets > 1 {
             post.apply(&mut scores, targets);
         }
@@ -164,11 +172,11 @@ fn ensemble_trees(spec: &Spec<'_>) -> Result<Trees, Refusal> {
     Trees::compile(spec, &arrays::ensemble(spec)?, spec.dtype(0)? == DType::F64)
 }
 
-/// Regression as version 5 has it: what comes in gives the width.
+/// TreeEnsemble (opset 5): regression in the precision of the input.
 pub(in crate::operators) fn ensemble(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     if spec.int("post_transform", 0)? != 0 {
-        // Runtimes leave a single target as it is, or read the attribute not at all.
-        return Err(Refusal::unsupported("a post_transform in version 5"));
+        // Runtimes either skip it for a single target or ignore the attribute entirely.
+        return Err(Refusal::unsupported("`post_transform` in opset 5"));
     }
     let trees = spec.shared(ensemble_trees)?;
     let limit = spec.limits().elements;
@@ -185,14 +193,14 @@ struct Classifier {
     scores: Scores,
 }
 
-/// What the trees of a classifier give.
+/// The meaning of a classifier's raw scores.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scores {
     PerClass,
-    /// That of the second of two classes: no weight is negative, and nothing is applied to the sum.
+    /// The probability of the second of two classes: no weight is negative, and the sum is not transformed.
     Probability,
-    /// Positive for the second of two classes. With LOGISTIC it is cut at 0, where the probability is one half, even if no weight
-    /// is negative: so do the libraries that such models come from. ONNX Runtime cuts at 0.5 there.
+    /// A margin that is positive for the second of two classes. With LOGISTIC the threshold is 0 (probability 0.5) even
+    /// if no weight is negative, as in the libraries that train such models. ONNX Runtime uses 0.5 in that case.
     Margin,
 }
 
@@ -205,11 +213,11 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
     };
     let (count, bases) = (labels.len(), stated.ensemble.base.len());
     if count < 2 {
-        return Err(Refusal::unsupported("a classifier of one class"));
+        return Err(Refusal::unsupported("a classifier with a single class"));
     }
     if count == 2 && !named(1) {
         if bases > 1 {
-            return Err(Refusal::unsupported("two base values for one score"));
+            return Err(Refusal::unsupported("two `base_values` for a single score"));
         }
         let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
         let scores =
@@ -217,10 +225,10 @@ fn read_classifier(spec: &Spec<'_>) -> Result<Classifier, Refusal> {
         return Ok(Classifier { labels, trees, post, scores });
     }
     if count == 2 && !named(0) {
-        return Err(Refusal::unsupported("two classes and scores for the second alone"));
+        return Err(Refusal::unsupported("two classes with weights for only the second"));
     }
     if bases != 0 && bases != count {
-        return Err(Refusal::invalid(format!("it has {bases} base values for {count} classes")));
+        return Err(Refusal::invalid(format!("expected {count} `base_values`, one per class, got {bases}")));
     }
     stated.ensemble.targets = count;
     let trees = Trees::compile(spec, &stated.ensemble, stated.wide)?;
@@ -242,7 +250,7 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     }))
 }
 
-/// One score for two classes.
+/// A binary classifier with a single score.
 fn one_score(classifier: Arc<Classifier>, limit: usize) -> Kernel {
     let probability = classifier.scores == Scores::Probability;
     Kernel::host_many(move |args| {

@@ -1,4 +1,4 @@
-//! Batch normalisation: of each channel over the whole batch, by statistics that are given or, in training, its own.
+//! BatchNormalization: normalizes each channel with the given statistics or, in training mode, with those of the batch.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -15,24 +15,25 @@ use super::{
     sum,
 };
 
-/// Before version 7 it trained unless it was told not to, before 14 where its statistics were read.
+/// Rejects the implicit training modes: before opset 7 unless `is_test` is set, and before opset 14 if the statistics
+/// outputs are used.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (trains, old) = (spec.flag("training_mode", false)?, spec.version() < 14);
     let read = (1..spec.outputs()).any(|output| spec.gives(output));
     if (old && read) || (spec.version() < 7 && !spec.flag("is_test", false)?) {
-        return Err(Refusal::unsupported("training mode of versions before 14"));
+        return Err(Refusal::unsupported("training mode before opset 14"));
     }
     if !spec.flag("spatial", true)? {
-        return Err(Refusal::unsupported("statistics for each element"));
+        return Err(Refusal::unsupported("per-element statistics (`spatial` is 0)"));
     }
     if read && !trains {
-        return Err(Refusal::invalid("statistics are read that it has in training alone"));
+        return Err(Refusal::invalid("the outputs `running_mean` and `running_var` require `training_mode`"));
     }
     let dtype = spec.dtype(0)?;
-    // The statistics' type may be another one, so that wider floats must not stand for both.
+    // The statistics may have a different type than `X`, so the generic widening of `f16` cannot be used.
     let is_kept = trains && dtype == DType::F16;
     if !dtype.is_float() && !is_kept {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+        return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
     Ok(vec![dtype, spec.dtype(3)?, spec.dtype(4)?])
 }
@@ -55,7 +56,7 @@ pub(in crate::operators) fn batch(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The tensor, normalised; in training with a momentum also the running statistics.
+/// Returns `Y`, followed in training mode by the running mean and variance. `trains` holds the momentum.
 fn normalized<T: Float>(
     args: &Args<'_, '_>,
     tensor: Tensor,
@@ -70,7 +71,9 @@ fn normalized<T: Float>(
         of.push(to_f64(args.view(index)?)?);
     }
     if of.iter().any(|values| values.len() != channels) {
-        return Err(format!("its parameters do not fit {channels} channels"));
+        return Err(format!(
+            "expected `scale`, `B`, `input_mean` and `input_var` to have {channels} entries, one per channel"
+        ));
     }
     let mut data = T::owned(tensor.data)?;
     let mut running = SmallVec::<[Tensor; 2]>::new();

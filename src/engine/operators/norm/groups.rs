@@ -1,4 +1,4 @@
-//! Normalisation of each instance's channels, one by one or in groups.
+//! InstanceNormalization and GroupNormalization: normalize each instance per channel or per group of channels.
 
 use super::{
     super::{
@@ -12,12 +12,12 @@ use super::{
     Moments, check_stash,
 };
 
-/// What is normalised together, and what is scaled alike.
+/// The channels that share their statistics, and those that share a scale.
 #[derive(Clone, Copy)]
 enum Groups {
     /// Each channel, with a scale of its own.
     Channels,
-    /// So many groups of channels. Each group has a scale, or each channel has.
+    /// `count` groups of channels. The scale is per group if `scaled`, else per channel.
     Of { count: usize, scaled: bool },
 }
 
@@ -27,7 +27,7 @@ pub(in crate::operators) fn groups(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         Groups::Channels
     } else {
         let count = usize::try_from(spec.int("num_groups", 0)?).ok().filter(|&count| count > 0);
-        let count = count.ok_or_else(|| Refusal::invalid("it has no number of groups"))?;
+        let count = count.ok_or_else(|| Refusal::invalid("expected a positive `num_groups`"))?;
         Groups::Of { count, scaled: spec.version() < 21 }
     };
     let epsilon = f64::from(spec.float("epsilon", 1e-5)?);
@@ -46,7 +46,7 @@ fn normalized<T: Float>(
     let (scale, bias) = (args.elements::<T>(1)?, args.elements::<T>(2)?);
     let shape = tensor.shape;
     let &[_, channels, ref sizes @ ..] = shape.as_slice() else {
-        return Err(format!("a tensor of shape {shape:?} has no channels"));
+        return Err(format!("expected an input of shape [N, C, ..], got {shape:?}"));
     };
     let (count, scales) = match groups {
         Groups::Channels => (channels, channels),
@@ -55,7 +55,8 @@ fn normalized<T: Float>(
     if count == 0 || !channels.is_multiple_of(count) || [scale.len(), bias.len()] != [scales; 2] {
         let lengths = (scale.len(), bias.len());
         return Err(format!(
-            "{lengths:?} scales and biases do not fit {channels} channels in {count} groups"
+            "expected {channels} channels divisible into {count} groups, and \
+             {scales} scales and biases, got {lengths:?}"
         ));
     }
     let size: usize = sizes.iter().product();

@@ -1,4 +1,4 @@
-//! Layer normalisation: over all dimensions from an axis on.
+//! LayerNormalization: normalizes over all axes from `axis` on.
 
 use pulp::{Arch, Simd, WithSimd};
 use smallvec::smallvec;
@@ -17,7 +17,7 @@ use super::{
     Moments, check_stash, is_half,
 };
 
-/// The moments are 32-bit floats, also those of 16-bit ones.
+/// `Mean` and `InvStdDev` are `f32`, even for an `f16` input.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     check_stash(spec)?;
     let moments = spec.gives(1) || spec.gives(2);
@@ -38,7 +38,10 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let mut kept = tensor.shape.clone();
         kept[at..].fill(1);
         if tensor.shape[at..].contains(&0) {
-            return Err(format!("a tensor of shape {:?} has no moments", tensor.shape));
+            return Err(format!(
+                "expected the normalized axes of `X` to be non-empty, got shape {:?}",
+                tensor.shape
+            ));
         }
         let (means, inverses) =
             each_float!(tensor.dtype(), F => normalize::<F>(args, &mut tensor, at, epsilon))?;
@@ -46,7 +49,7 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Normalises each row in place. Gives their means, and the reciprocals of their deviations.
+/// Normalizes each row in place. Returns the means and the inverse standard deviations.
 fn normalize<T: Float>(
     args: &Args<'_, '_>,
     tensor: &mut Tensor,
@@ -77,7 +80,7 @@ struct Rows<'a, T> {
 impl<T: Float> WithSimd for Rows<'_, T> {
     type Output = Vec<Moments<T>>;
 
-    /// In registers as wide as the processor has them.
+    /// Inlined so that the compiler vectorizes it for the dispatched instruction set.
     #[inline(always)]
     fn with_simd<S: Simd>(self, _: S) -> Vec<Moments<T>> {
         let Rows { data, columns, epsilon, scale, bias } = self;
@@ -94,14 +97,17 @@ impl<T: Float> WithSimd for Rows<'_, T> {
     }
 }
 
-/// A scale or a bias: for each element of a row, or of the whole tensor.
+/// A scale or bias, broadcast to one row or to the whole tensor.
 pub(super) struct Factors<T>(Vec<T>);
 
 impl<T: Float> Factors<T> {
     pub(super) fn new(view: TensorView<'_>, shape: &[usize], at: usize) -> Result<Self, Reason> {
         let wide = if view.shape().len() <= shape.len() - at { &shape[at..] } else { shape };
         if broadcast(view.shape(), wide)?[..] != *wide {
-            return Err(format!("a scale or bias of shape {:?} does not fit {shape:?}", view.shape()));
+            return Err(format!(
+                "cannot broadcast a scale or bias of shape {:?} to `X` of shape {shape:?}",
+                view.shape()
+            ));
         }
         let data = nearest::<T>(view)?;
         if view.shape() == wide {
@@ -112,7 +118,7 @@ impl<T: Float> Factors<T> {
         Ok(Factors(factors))
     }
 
-    /// Those of a row.
+    /// The factors for row `number`.
     pub(super) fn of_row(&self, number: usize, columns: usize) -> &[T] {
         if self.0.len() == columns { &self.0 } else { &self.0[number * columns..][..columns] }
     }

@@ -1,4 +1,4 @@
-//! Normalisation along one axis by a norm, and over several by mean and deviation.
+//! LpNormalization along one axis, and MeanVarianceNormalization over several.
 
 use super::super::{
     super::{
@@ -16,7 +16,7 @@ pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let squares = match spec.int("p", 2)? {
         1 => false,
         2 => true,
-        p => return Err(Refusal::invalid(format!("attribute `p` is {p}, not 1 or 2"))),
+        p => return Err(Refusal::invalid(format!("expected `p` to be 1 or 2, got {p}"))),
     };
     Ok(Kernel::host(move |args| {
         let tensor = args.take(0)?;
@@ -34,7 +34,7 @@ pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Added to a deviation, which may be zero.
+/// Added to the standard deviation, which may be zero.
 pub(in crate::operators) const EPSILON: f64 = 1e-9;
 
 pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -56,10 +56,10 @@ pub(in crate::operators) fn standard(spec: &Spec<'_>) -> Result<Kernel, Refusal>
     }))
 }
 
-/// Which elements of a tensor are normalised together.
+/// The groups of elements that are normalized together.
 struct Groups<'s> {
     shape: &'s [usize],
-    /// The shape with one element where dimensions are folded.
+    /// The shape with size 1 on the reduced axes.
     kept: Vec<usize>,
     /// Elements of a group.
     size: usize,
@@ -75,7 +75,7 @@ impl<'s> Groups<'s> {
         Ok(Groups { shape, kept, size })
     }
 
-    /// For each group the sum of what `of` makes of its elements.
+    /// Sums `of(element)` over each group.
     fn sums<T: Float>(&self, data: &[T], of: impl Fn(f64) -> f64) -> Vec<f64> {
         let mut sums = vec![0.0; self.kept.iter().product()];
         let mut values = data.iter();
@@ -87,7 +87,7 @@ impl<'s> Groups<'s> {
         sums
     }
 
-    /// Replaces each element by what `of` makes of it and its group.
+    /// Replaces each element with `of(group, element)`.
     fn each<T: Float>(&self, data: &mut [T], of: impl Fn(usize, f64) -> f64) {
         let mut values = data.iter_mut();
         walk(self.shape, [&strides(&self.kept, self.shape)], |[group]| {

@@ -1,4 +1,4 @@
-//! Local response normalisation: of each element by those at its place in the channels around its own.
+//! LRN: local response normalization, which divides each element by a sum of squares over neighbouring channels.
 
 use super::super::{
     super::{
@@ -11,10 +11,10 @@ use super::super::{
 };
 
 struct Response {
-    /// Channels in front of an element's own that count, and behind it.
+    /// The number of channels in the window before and after an element's own.
     before: usize,
     after: usize,
-    /// By which the sum is multiplied.
+    /// `alpha / size`, which multiplies the sum of squares.
     factor: f64,
     bias: f64,
     power: f64,
@@ -22,7 +22,7 @@ struct Response {
 
 pub(in crate::operators) fn local(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let size = usize::try_from(spec.int("size", 0)?).ok().filter(|&size| size > 0);
-    let size = size.ok_or_else(|| Refusal::invalid("it has no number of channels"))?;
+    let size = size.ok_or_else(|| Refusal::invalid("expected a positive `size`"))?;
     let response = Response {
         before: (size - 1) / 2,
         after: (size - 1).div_ceil(2),
@@ -42,7 +42,7 @@ pub(in crate::operators) fn local(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 impl Response {
     fn normalized<T: Float>(&self, data: &[T], shape: &[usize]) -> Result<Vec<T>, Reason> {
         let &[_, channels, ref sizes @ ..] = shape else {
-            return Err(format!("a tensor of shape {shape:?} has no channels"));
+            return Err(format!("expected `X` of shape [N, C, ..], got {shape:?}"));
         };
         let size = sizes.iter().product::<usize>().max(1);
         budget::products(data.len(), channels.min(self.before.saturating_add(self.after)))?;

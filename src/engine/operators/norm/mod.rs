@@ -1,5 +1,4 @@
-//! Normalisations: elements in proportion to the mean and the spread of those around them. Statistics are summed in 64
-//! bits, as those of a reduction.
+//! The normalization operators. Like reductions, they accumulate their statistics in `f64`.
 
 pub(super) mod batch;
 pub(super) mod groups;
@@ -10,23 +9,23 @@ pub(super) mod root;
 
 use super::{super::DType, Refusal, Spec, float::Float};
 
-/// Refuses a precision of the first stage that the engine does not have. It computes with 32 bits at least.
+/// Accepts only a `stash_type` of float or float16. Both are computed with at least 32 bits.
 fn check_stash(spec: &Spec<'_>) -> Result<(), Refusal> {
     match spec.int("stash_type", 1)? {
         1 | 10 => Ok(()),
-        other => Err(Refusal::unsupported(format!("a `stash_type` of {other}"))),
+        other => Err(Refusal::unsupported(format!("`stash_type` {other}"))),
     }
 }
 
-/// Whether it is given 16-bit floats and nothing else.
+/// Whether all inputs are `f16`.
 fn is_half(spec: &Spec<'_>) -> bool {
     (0..spec.inputs()).all(|input| !spec.has(input) || spec.dtype(input) == Ok(DType::F16))
 }
 
-/// How many sums are added to at a time.
+/// The number of independent accumulators.
 const LANES: usize = 8;
 
-/// The sum of what `of` makes of each element.
+/// Sums `of(element)` over `data`.
 pub(super) fn sum<T: Float>(data: &[T], of: impl Fn(f64) -> f64) -> f64 {
     let (chunks, rest) = data.as_chunks::<LANES>();
     let mut sums = [0.0; LANES];
@@ -38,19 +37,19 @@ pub(super) fn sum<T: Float>(data: &[T], of: impl Fn(f64) -> f64) -> f64 {
     sums.iter().sum::<f64>() + rest.iter().map(|&value| of(value.into())).sum::<f64>()
 }
 
-/// What a row is normalised by.
+/// The statistics that normalize a row.
 #[derive(Clone, Copy)]
 struct Moments<T> {
     mean: T,
-    /// What the mean lost when it was rounded.
+    /// The rounding error of `mean`.
     rest: T,
-    /// The reciprocal of the deviation.
+    /// The inverse standard deviation.
     inverse: T,
 }
 
 impl<T: Float> Moments<T> {
-    /// In one pass: what is summed is how far each element is from the first, so that a large mean takes no digits from the
-    /// variance (Chan, Golub and LeVeque, "Algorithms for computing the sample variance", 1983).
+    /// Computes the moments in one pass. Shifting the data by its first element keeps a large mean from cancelling the
+    /// digits of the variance (Chan, Golub and LeVeque, "Algorithms for computing the sample variance", 1983).
     #[inline(always)]
     fn of(row: &[T], epsilon: f64) -> Moments<T> {
         let first = row.first().map_or(0.0, |&first| first.into());
@@ -70,14 +69,14 @@ impl<T: Float> Moments<T> {
         }
         let count = row.len() as f64;
         let (far, square) = (sums.iter().sum::<f64>() / count, squares.iter().sum::<f64>() / count);
-        // Below zero it is by rounding alone; NaN stays.
+        // Rounding can make the variance negative. The clamp propagates NaN.
         let variance = (square - far * far).clamp(0.0, f64::INFINITY);
         let (exact, mean) = (first + far, T::nearest(first + far));
         let (rest, inverse) = (exact - mean.into(), (variance + epsilon).sqrt().recip());
         Moments { mean, rest: T::nearest(rest), inverse: T::nearest(inverse) }
     }
 
-    /// How many deviations a value is from the mean.
+    /// `(value - mean) / standard deviation`.
     #[inline(always)]
     fn normalized(&self, value: T) -> T {
         (value - self.mean - self.rest) * self.inverse

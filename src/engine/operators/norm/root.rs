@@ -1,4 +1,4 @@
-//! Normalisation by the root mean square of all dimensions from an axis on.
+//! RMSNormalization: divides by the root mean square over all axes from `axis` on.
 
 use super::{
     super::{
@@ -15,12 +15,12 @@ use super::{
     sum,
 };
 
-/// The result is of the scale's type. Where all is of 16 bits that is left to wider floats.
+/// The output has the type of `scale`. Rejects all-`f16` inputs, which leaves them to the generic widening to `f32`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     check_stash(spec)?;
     for dtype in [spec.dtype(0)?, spec.dtype(1)?] {
         if is_half(spec) || !(dtype.is_float() || dtype == DType::F16) {
-            return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+            return Err(Refusal::invalid(format!("expected floating-point `X` and `scale`, got {dtype}")));
         }
     }
     Ok(vec![spec.dtype(1)?])

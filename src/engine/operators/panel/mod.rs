@@ -1,9 +1,9 @@
-//! A matrix of weights that never change, cut into panels of columns when it is loaded.
+//! Matrix multiplication by constant weights, which are packed into column panels at load.
 //!
-//! The sums of a panel stay in registers while its weights stream by, so each weight is read once for several rows and
-//! nothing is written but the result: the inner kernel of Goto and van de Geijn, "Anatomy of high-performance matrix
-//! multiplication" (ACM TOMS 34, 2008), without the packing that comes first there. Registers are as wide as the
-//! processor has them.
+//! A panel's accumulators stay in registers while its weights stream by, so each weight is loaded once for several rows
+//! and only the result is stored. This is the inner kernel of Goto and van de Geijn, "Anatomy of high-performance
+//! matrix multiplication" (ACM TOMS 34, 2008), without their packing on every call. It uses the widest vectors that the
+//! processor supports.
 
 mod packed;
 
@@ -15,14 +15,14 @@ use pulp::{Arch, Simd, WithSimd, bytemuck};
 use crate::budget;
 pub(crate) use packed::Packed;
 
-/// The most numbers that a register holds.
+/// The largest number of lanes in a vector.
 pub(super) const MAX_LANES: usize = 16;
-/// Registers that the sums of a row take in a panel.
+/// The width of a panel, in vectors.
 const REGISTERS: usize = 2;
-/// Rows that pass through a panel before the next, while it is in the nearest cache.
+/// Rows multiplied by one panel while it is in L1 cache, before moving to the next panel.
 const TILE: usize = 96;
 
-/// A register with a function applied to each of its numbers.
+/// Applies `function` to each lane of a vector.
 #[inline(always)]
 pub(super) fn each<R: bytemuck::Pod, T: bytemuck::Pod>(register: R, function: impl Fn(T) -> T) -> R {
     let mut registers = [register];
@@ -30,7 +30,7 @@ pub(super) fn each<R: bytemuck::Pod, T: bytemuck::Pod>(register: R, function: im
     registers[0]
 }
 
-/// Writes the numbers of a register to where a slice begins.
+/// Stores a vector at the start of `out`.
 #[inline(always)]
 pub(super) fn store<R: bytemuck::Pod, T: bytemuck::Pod>(register: R, out: &mut [T]) {
     let registers = [register];
@@ -38,17 +38,17 @@ pub(super) fn store<R: bytemuck::Pod, T: bytemuck::Pod>(register: R, out: &mut [
     out[..values.len()].copy_from_slice(values);
 }
 
-/// A copy that begins where a line of the cache does: it takes longer to read a register that lies in two of them.
+/// Copies `values` to a cache-line-aligned buffer: loading a vector that straddles two lines is slower.
 pub(super) fn aligned<T: Clone>(values: &[T]) -> AVec<T> {
     AVec::from_slice(CACHELINE_ALIGN, values)
 }
 
-/// How many numbers a register holds.
+/// The number of lanes of type `T` in a vector.
 pub(super) fn lanes<T: Packed>(arch: Arch) -> usize {
     arch.dispatch(Lanes::<T>(PhantomData))
 }
 
-/// Weights, packed, and a bias. Layers may share the weights.
+/// Packed weights and a bias. Layers may share the weights.
 #[derive(Clone)]
 pub(crate) struct Panels<T = f32> {
     arch: Arch,
@@ -56,18 +56,18 @@ pub(crate) struct Panels<T = f32> {
     columns: usize,
     /// Columns of a panel.
     width: usize,
-    /// For each panel, filled up with zeros.
+    /// One bias per column, zero-padded to whole panels.
     bias: Vec<T>,
-    /// What no result is less than.
+    /// The lower bound of the results: zero with a fused Relu, else negative infinity.
     least: T,
-    /// For each panel its rows, filled up with zeros. If it is narrow, a row for each column.
+    /// The zero-padded panels `[panel, inner, width]`, or the transposed matrix `[columns, inner]` if `is_narrow`.
     weights: Arc<AVec<T>>,
-    /// There are so few columns that a panel would be nearly empty.
+    /// Whether there are so few columns that a panel would be mostly padding.
     is_narrow: bool,
 }
 
 impl<T: Packed> Panels<T> {
-    /// Packs row-major weights `[inner, columns]`, without a bias; none if there is no memory for it.
+    /// Packs row-major weights `[inner, columns]`, with a zero bias. Returns `None` if they exceed the memory budget.
     pub(crate) fn new(weights: &[T], columns: usize) -> Option<Panels<T>> {
         let arch = Arch::new();
         let width = REGISTERS * lanes::<T>(arch);
@@ -99,12 +99,12 @@ impl<T: Packed> Panels<T> {
         self
     }
 
-    /// The same, with results that are less than zero made zero.
+    /// The same weights, with a fused Relu.
     pub(super) fn rectified(self) -> Panels<T> {
         Panels { least: T::zero(), ..self }
     }
 
-    /// `out = rows * weights + bias`, for as many rows as there are.
+    /// `out = rows * weights + bias`, for any number of rows.
     pub(crate) fn multiply(&self, rows: &[T], out: &mut [T]) {
         debug_assert_eq!(rows.len() * self.columns, out.len() * self.inner);
         self.arch.dispatch(Multiply { panels: self, rows, out });
@@ -188,8 +188,8 @@ impl<T: Packed> WithSimd for Lanes<T> {
     }
 }
 
-/// Adds `rows * weights` to the sums of each row. Of few rows every sum is made of several, in `CHAINS`, so that none
-/// waits for the one before it.
+/// Adds `rows * weights` to each row's sums. With few rows, `CHAINS` independent partial sums hide the latency of
+/// multiply-add.
 #[inline(always)]
 pub(super) fn accumulate<
     S: Simd,
@@ -206,7 +206,7 @@ pub(super) fn accumulate<
     let mut chains = [[[T::splat(simd, T::zero()); REGISTERS]; ROWS]; CHAINS];
     chains[0] = *sums;
     let (groups, last) = weights.as_chunks::<CHAINS>();
-    // Of lengths that are known to be those of the weights, so that no index is checked in the loops.
+    // Slice the rows to the weights' length, so that the loops need no bounds checks.
     let mut heads = [&[][..]; ROWS];
     let mut tails = [&[][..]; ROWS];
     for ((head, tail), row) in heads.iter_mut().zip(&mut tails).zip(rows) {
@@ -233,7 +233,7 @@ pub(super) fn accumulate<
     }
 }
 
-/// Adds the products of a value to the sums of its row.
+/// Adds `value * weights` to one row's sums.
 #[inline(always)]
 fn add<S: Simd, T: Packed, const REGISTERS: usize>(
     simd: S,
@@ -247,7 +247,7 @@ fn add<S: Simd, T: Packed, const REGISTERS: usize>(
     }
 }
 
-/// Sums each column along the rows.
+/// The kernel for narrow matrices: one dot product per row and column, vectorized along the inner axis.
 #[inline(always)]
 fn along_rows<S: Simd, T: Packed>(simd: S, panels: &Panels<T>, rows: &[T], out: &mut [T]) {
     for (row, out) in rows.chunks_exact(panels.inner).zip(out.chunks_exact_mut(panels.columns)) {
@@ -277,7 +277,7 @@ struct Multiply<'a, T> {
 impl<T: Packed> WithSimd for Multiply<'_, T> {
     type Output = ();
 
-    /// Takes as many rows at a time as there are registers for their sums, beside those for a weight and a value.
+    /// Processes as many rows at a time as have registers for their sums, leaving some for the weights and an input.
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) {
         if self.panels.is_narrow {
@@ -320,15 +320,15 @@ impl<T: Packed> Multiply<'_, T> {
     }
 }
 
-/// One panel as registers.
+/// One panel, viewed as vectors.
 struct Panel<'a, S: Simd, T: Packed> {
     inner: usize,
-    /// Of the result.
+    /// Columns of the whole result.
     columns: usize,
     weights: &'a [[T::Register<S>; REGISTERS]],
     bias: &'a [T::Register<S>],
     least: &'a T,
-    /// Where its columns are in a row of the result.
+    /// The index of the panel's first column in the result.
     first: usize,
 }
 
@@ -348,11 +348,11 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
         }
     }
 
-    /// Multiplies the rows from the `first` on.
+    /// Multiplies `ROWS` rows, starting at row `first`.
     #[inline(always)]
     fn rows<const ROWS: usize, const CHAINS: usize>(&self, simd: S, rows: &[T], first: usize, out: &mut [T]) {
         let rows = std::array::from_fn(|row| &rows[(first + row) * self.inner..][..self.inner]);
-        // Bias and bound are read when they are needed, and take no registers from the sums.
+        // The bias and lower bound are loaded afterwards, so that they take no registers from the sums.
         let mut sums = [[T::splat(simd, T::zero()); REGISTERS]; ROWS];
         accumulate::<S, T, ROWS, REGISTERS, CHAINS>(simd, rows, self.weights, &mut sums);
         for (row, sums) in sums.iter_mut().enumerate() {
@@ -361,7 +361,7 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
             }
             let sums: &[T] = bytemuck::cast_slice(sums);
             let out = &mut out[(first + row) * self.columns..][..self.columns][self.first..];
-            // Of a length that is known, the copy is of registers.
+            // A copy of constant length compiles to vector stores.
             match out.get_mut(..sums.len()) {
                 Some(out) => out.copy_from_slice(sums),
                 None => out.copy_from_slice(&sums[..out.len()]),
@@ -374,7 +374,7 @@ impl<'a, S: Simd, T: Packed> Panel<'a, S, T> {
 mod tests {
     use super::*;
 
-    /// Small whole numbers: every order of summation gives the same.
+    /// Small integers, whose sum is exact in any order.
     fn whole(count: usize, most: usize) -> Vec<f32> {
         (0..count).map(|index| (index * 7 % most) as f32 - 3.0).collect()
     }

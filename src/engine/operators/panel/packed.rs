@@ -1,20 +1,20 @@
-//! Arithmetic on registers, written once for `f32` and `f64`.
+//! SIMD arithmetic that is generic over `f32` and `f64`.
 
 use pulp::{Simd, bytemuck};
 
 use super::each;
 use crate::operators::{elementary, float::Float};
 
-/// A float of which registers hold several.
+/// A float type that has SIMD vectors.
 pub(crate) trait Packed: Float + bytemuck::Pod {
-    /// A register of them.
+    /// A vector of this type.
     type Register<S: Simd>: Copy + bytemuck::Pod;
 
     fn registers<S: Simd>(values: &[Self]) -> &[Self::Register<S>];
     fn splat<S: Simd>(simd: S, value: Self) -> Self::Register<S>;
     fn sum<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
     fn difference<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
-    /// The sum of all its numbers.
+    /// The sum of all lanes.
     fn total<S: Simd>(simd: S, value: Self::Register<S>) -> Self;
     fn product<S: Simd>(simd: S, a: Self::Register<S>, b: Self::Register<S>) -> Self::Register<S>;
     /// `a * b + c`, rounded once where the processor can.
@@ -24,12 +24,12 @@ pub(crate) trait Packed: Float + bytemuck::Pod {
         b: Self::Register<S>,
         c: Self::Register<S>,
     ) -> Self::Register<S>;
-    /// What is left of one.
+    /// `1 - value`.
     #[inline(always)]
     fn rest<S: Simd>(simd: S, value: Self::Register<S>) -> Self::Register<S> {
         Self::fused(simd, value, Self::splat(simd, -Self::one()), Self::splat(simd, Self::one()))
     }
-    /// `value`, but not less than `least`; NaN stays.
+    /// `max(value, least)`, propagating NaN.
     fn at_least<S: Simd>(simd: S, value: Self::Register<S>, least: Self::Register<S>) -> Self::Register<S>;
     /// The hyperbolic tangent.
     fn hyperbolic<S: Simd>(simd: S, value: Self::Register<S>) -> Self::Register<S>;
@@ -120,7 +120,7 @@ packed!(
     one_by_one_logistic
 );
 
-/// In 64 bits number by number: few layers compute in them.
+/// Computes lane by lane, since few layers use `f64`.
 #[inline(always)]
 fn one_by_one_tanh<S: Simd>(_: S, value: S::f64s) -> S::f64s {
     each(value, f64::tanh)

@@ -1,4 +1,4 @@
-//! The mean of each window, and its norm.
+//! AveragePool and LpPool.
 
 use super::{
     super::{
@@ -39,14 +39,15 @@ pub(in crate::operators) fn norm(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The power of a norm.
+/// Reads the attribute `p` of an Lp norm.
 pub(in crate::operators) fn power(spec: &Spec<'_>) -> Result<i32, Refusal> {
     let power = spec.int("p", 2)?;
     let whole = i32::try_from(power).ok().filter(|&power| power > 0);
-    whole.ok_or_else(|| Refusal::invalid(format!("attribute `p` is {power}, which is no power of a norm")))
+    whole
+        .ok_or_else(|| Refusal::invalid(format!("expected `p` to be a positive 32-bit integer, got {power}")))
 }
 
-/// What a norm adds up.
+/// `|value|^power`, one term of an Lp norm.
 pub(super) fn raised<T: Float>(value: T, power: i32) -> T {
     match power {
         1 => value.abs(),
@@ -55,7 +56,7 @@ pub(super) fn raised<T: Float>(value: T, power: i32) -> T {
     }
 }
 
-/// The norm of what is added up.
+/// `sum^(1 / power)`, which finishes an Lp norm.
 pub(super) fn root<T: Float>(sum: T, power: i32) -> T {
     match power {
         1 => sum,
@@ -80,7 +81,7 @@ fn norms<T: Float>(planes: &Planes, data: &[T], power: i32) -> Vec<T> {
     output
 }
 
-/// For each place how many elements the window holds.
+/// The divisor of each output: the number of elements in its window.
 pub(in crate::operators) fn counts(planes: &Planes, counts_padding: bool) -> Vec<f64> {
     let mut counts = vec![1.0];
     for axis in &planes.axes {

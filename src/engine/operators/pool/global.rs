@@ -1,4 +1,4 @@
-//! What a whole plane becomes.
+//! GlobalAveragePool, GlobalMaxPool and GlobalLpPool: reduce each plane to one value.
 
 use super::{
     super::{
@@ -29,7 +29,10 @@ pub(in crate::operators) fn global(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let sizes = shape.get_mut(2..).unwrap_or_default();
         let size: usize = sizes.iter().product();
         if size == 0 || args.shape(0)?.len() < 2 {
-            return Err(format!("a tensor of shape {:?} has no planes", args.shape(0)?));
+            return Err(format!(
+                "expected `X` of shape [N, C, ..] with non-empty spatial axes, got {:?}",
+                args.shape(0)?
+            ));
         }
         sizes.fill(1);
         each_float!(args.dtype(0)?, F => {
@@ -39,7 +42,7 @@ pub(in crate::operators) fn global(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Sums are of 64 bits, as those of a reduction.
+/// Reduces one plane. Like reductions, it accumulates in `f64`.
 fn pooled<T: Float + Number>(plane: &[T], of: Global) -> T {
     T::nearest(match of {
         Global::Max => return largest(plane),
@@ -48,7 +51,7 @@ fn pooled<T: Float + Number>(plane: &[T], of: Global) -> T {
     })
 }
 
-/// Several are compared side by side, so that none waits for the one before it.
+/// The maximum of a plane. Independent accumulators avoid a dependency chain.
 fn largest<T: Float + Number>(plane: &[T]) -> T {
     const LANES: usize = 16;
     let (chunks, rest) = plane.as_chunks::<LANES>();

@@ -1,4 +1,4 @@
-//! The largest element of each window, and where it is.
+//! MaxPool: the maximum of each window, and optionally its index.
 
 use smallvec::smallvec;
 
@@ -16,7 +16,9 @@ use super::{
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype @ (DType::F32 | DType::F64 | DType::I8 | DType::U8) => Ok(vec![dtype, DType::I64]),
-        dtype => Err(Refusal::invalid(format!("it does not compare {dtype}"))),
+        dtype => {
+            Err(Refusal::invalid(format!("expected `X` of a floating-point type, i8 or u8, got {dtype}")))
+        }
     }
 }
 
@@ -31,7 +33,7 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         planes.check_padding()?;
         let places = wants_places.then_some(columns_first);
         if wants_places {
-            // Places are looked for in all of each window.
+            // Finding the indices scans every window in full.
             budget::work(
                 planes
                     .shape
@@ -45,12 +47,12 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             TensorView::F64 { data, .. } => Ok(pool(&planes, data, places)),
             TensorView::I8 { data, .. } => Ok(pool(&planes, data, places)),
             TensorView::U8 { data, .. } => Ok(pool(&planes, data, places)),
-            other => Err(format!("it does not compare {}", other.dtype())),
+            other => Err(format!("expected `X` of a floating-point type, i8 or u8, got {}", other.dtype())),
         }
     }))
 }
 
-/// The pooled tensor and, where places are wanted, the one of places: with those of a column together, or of a row.
+/// Returns `Y`, and `Indices` if requested: `Some(true)` asks for column-major indices, `Some(false)` for row-major.
 fn pool<T: Number + Element>(
     planes: &Planes,
     data: &[T],
@@ -71,13 +73,13 @@ fn pool<T: Number + Element>(
     }
 }
 
-/// NaN wins.
+/// The maximum of each window, propagating NaN.
 fn largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<T> {
     let larger = |most: T, value: T| if value > most || value.is_nan() { value } else { most };
     fold(&planes.axes, data, T::of_f64(f64::NEG_INFINITY), larger)
 }
 
-/// The place of the first of the largest elements in the whole tensor.
+/// The flat input index of each window's first maximum.
 fn places_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
     let within: Vec<usize> = (0..planes.size).collect();
     let mut output = vec![usize::MAX; planes.shape.iter().product()];
@@ -97,7 +99,7 @@ fn places_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
     output
 }
 
-/// The number of an element of a plane, counted along its first dimension or its last.
+/// Converts a row-major index within a plane to column-major if `columns_first`.
 fn numbered(planes: &Planes, place: usize, columns_first: bool) -> usize {
     if !columns_first {
         return place;

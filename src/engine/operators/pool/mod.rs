@@ -1,4 +1,4 @@
-//! Pools: what a sliding window, or a whole plane, holds becomes one number.
+//! The pooling operators, which reduce each sliding window or each whole plane to one value.
 
 pub(super) mod average;
 mod fold;
@@ -27,13 +27,15 @@ pub(super) struct Planes {
 impl Planes {
     pub(super) fn new(shape: &[usize], sliding: &Sliding, limit: usize) -> Result<Planes, Reason> {
         let (Some((outer, sizes)), Some(kernel)) = (shape.split_at_checked(2), &sliding.kernel) else {
-            return Err(format!("a tensor of shape {shape:?} has no planes"));
+            return Err(format!(
+                "expected the attribute `kernel_shape` and `X` of shape [N, C, ..], got shape {shape:?}"
+            ));
         };
         let axes = sliding.over(sizes, kernel)?;
         let mut shape = outer.to_vec();
         shape.extend(sizes);
         for (at, axis) in axes.iter().enumerate() {
-            // What is between is a tensor too.
+            // The intermediate result after each axis counts against the limits too.
             shape[outer.len() + at] = axis.out;
             budget::products(elements(&shape, limit)?, axis.kernel)?;
         }
@@ -41,9 +43,9 @@ impl Planes {
         Ok(Planes { axes, size, out, shape })
     }
 
-    /// Refuses a window that holds nothing but padding at some place.
+    /// Fails if any window covers only padding.
     pub(super) fn check_padding(&self) -> Result<(), Reason> {
         let empty = self.axes.iter().any(|axis| (0..axis.out).any(|place| axis.inside(place) == 0));
-        if empty { Err("its window holds nothing but padding somewhere".to_owned()) } else { Ok(()) }
+        if empty { Err("`pads` leave a pooling window that covers only padding".to_owned()) } else { Ok(()) }
     }
 }

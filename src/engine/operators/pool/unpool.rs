@@ -1,4 +1,4 @@
-//! The inverse of a pool of largest elements: each goes back to its place, among zeros.
+//! MaxUnpool: the partial inverse of MaxPool, which scatters each value to its index in a tensor of zeros.
 
 use super::super::{
     super::{
@@ -16,7 +16,7 @@ use super::super::{
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         dtype if dtype.is_float() => Ok(vec![dtype]),
-        dtype => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}"))),
     }
 }
 
@@ -28,11 +28,14 @@ pub(in crate::operators) fn unpool(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let shape = unpooled(pooled, &sliding)?;
         let asked = if args.has(2) { sizes(args.i64(2)?, rank)?.to_vec() } else { shape.clone() };
         if asked.len() != shape.len() || shape.iter().zip(&asked).any(|(size, asked)| size > asked) {
-            return Err(format!("an output of shape {asked:?} does not hold the pooled {shape:?}"));
+            return Err(format!("expected an `output_shape` of at least {shape:?}, got {asked:?}"));
         }
         elements(&asked, limit)?;
         if args.view(1)?.shape() != pooled {
-            return Err(format!("places of shape {:?} do not fit {pooled:?}", args.view(1)?.shape()));
+            return Err(format!(
+                "expected `I` to have the shape of `X`, {pooled:?}, got {:?}",
+                args.view(1)?.shape()
+            ));
         }
         each_float!(args.dtype(0)?, F => {
             let data = scattered::<F>(args.elements(0)?, args.i64(1)?, &shape)?;
@@ -41,13 +44,17 @@ pub(in crate::operators) fn unpool(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The shape that a pool made the shape `pooled` of.
+/// Infers the input shape of the MaxPool whose output has the shape `pooled`.
 fn unpooled(pooled: &[usize], sliding: &Sliding) -> Result<Vec<usize>, Reason> {
     let (Some((outer, sizes)), Some(kernel)) = (pooled.split_at_checked(2), &sliding.kernel) else {
-        return Err(format!("a tensor of shape {pooled:?} has no planes"));
+        return Err(format!(
+            "expected the attribute `kernel_shape` and `X` of shape [N, C, ..], got shape {pooled:?}"
+        ));
     };
     if kernel.len() != sizes.len() {
-        return Err(format!("a window of {kernel:?} does not slide over {sizes:?}"));
+        return Err(format!(
+            "expected `kernel_shape` to have one entry per spatial axis of {sizes:?}, got {kernel:?}"
+        ));
     }
     let mut shape = outer.to_vec();
     for (at, (&size, &kernel)) in sizes.iter().zip(kernel).enumerate() {
@@ -57,7 +64,9 @@ fn unpooled(pooled: &[usize], sliding: &Sliding) -> Result<Vec<usize>, Reason> {
         let whole = steps.and_then(|steps| steps.checked_add(kernel));
         let padding = Axis::padded(0, before, after)?;
         let inner = whole.and_then(|whole| whole.checked_sub(padding));
-        shape.push(inner.ok_or_else(|| format!("{size} elements of a pool are not spread by {stride}"))?);
+        shape.push(inner.ok_or_else(|| {
+            format!("an input axis of size {size} with stride {stride} has no valid output size")
+        })?);
     }
     Ok(shape)
 }
@@ -66,12 +75,12 @@ fn scattered<T: Float>(values: &[T], places: &[i64], shape: &[usize]) -> Result<
     let mut data = vec![T::zero(); shape.iter().product()];
     for (&value, &place) in values.iter().zip(places) {
         let target = usize::try_from(place).ok().and_then(|place| data.get_mut(place));
-        *target.ok_or_else(|| format!("place {place} is outside of shape {shape:?}"))? = value;
+        *target.ok_or_else(|| format!("index {place} in `I` is out of range for shape {shape:?}"))? = value;
     }
     Ok(data)
 }
 
-/// The tensor in the corner of a larger one.
+/// Zero-pads the end of each axis, from `shape` to `wide`.
 fn framed<T: Float>(data: Vec<T>, shape: &[usize], wide: &[usize]) -> Vec<T> {
     if shape == wide {
         return data;

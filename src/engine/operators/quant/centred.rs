@@ -1,4 +1,5 @@
-//! Bytes on their way into a product of whole numbers and back.
+//! Shared steps of ConvInteger, MatMulInteger, QLinearConv and QLinearMatMul: type checks, subtracting zero points, and
+//! requantizing.
 
 use super::{
     super::{
@@ -12,32 +13,40 @@ use super::{
     Quantized,
 };
 
-/// Whole numbers of 32 bits, of two tensors of bytes and their zeros.
+/// ConvInteger and MatMulInteger take two 8-bit tensors and their zero points, and output `i32`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in 0..2 {
         let dtype = spec.dtype(input)?;
         let zero = if spec.has(input + 2) { spec.dtype(input + 2)? } else { dtype };
         if !is_byte(dtype) || zero != dtype {
-            return Err(Refusal::invalid(format!("it does not multiply {dtype} whose zero is {zero}")));
+            return Err(Refusal::invalid(format!(
+                "expected an i8 or u8 input and a zero point of the same type, got {dtype} and {zero}"
+            )));
         }
     }
     Ok(vec![DType::I32])
 }
 
-/// Bytes, of two tensors of bytes: each with its scale and its zero, then those of the result, then a bias.
+/// QLinearConv and QLinearMatMul take two 8-bit tensors, each with its scale and zero point, then the output's scale
+/// and zero point, then an optional bias. The output is 8-bit.
 pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     for input in [0, 3] {
         let (dtype, scale, zero) = (spec.dtype(input)?, spec.dtype(input + 1)?, spec.dtype(input + 2)?);
         if !is_byte(dtype) || zero != dtype || scale != DType::F32 {
-            return Err(Refusal::invalid(format!("{dtype} by scales of {scale} whose zero is {zero}")));
+            return Err(Refusal::invalid(format!(
+                "expected an i8 or u8 input, an f32 scale and a zero point of the input's \
+                 type, got {dtype}, {scale} and {zero}"
+            )));
         }
     }
     if spec.has(8) && spec.dtype(8)? != DType::I32 {
-        return Err(Refusal::invalid("its bias is not i32"));
+        return Err(Refusal::invalid("expected `B` of type i32"));
     }
     match (spec.dtype(6)?, spec.dtype(7)?) {
         (DType::F32, dtype) if is_byte(dtype) => Ok(vec![dtype]),
-        (scale, dtype) => Err(Refusal::invalid(format!("results of {dtype} by scales of {scale}"))),
+        (scale, dtype) => Err(Refusal::invalid(format!(
+            "expected an f32 `y_scale` and an i8 or u8 `y_zero_point`, got {scale} and {dtype}"
+        ))),
     }
 }
 
@@ -45,7 +54,7 @@ fn is_byte(dtype: DType) -> bool {
     matches!(dtype, DType::I8 | DType::U8)
 }
 
-/// Bytes without their zeros, which are stretched from the shape `zeros` over the tensor.
+/// Widens an 8-bit tensor and subtracts its zero points, which are broadcast from the shape `zeros`.
 pub(super) fn centred(
     view: TensorView<'_>,
     zero: Option<TensorView<'_>>,
@@ -55,7 +64,9 @@ pub(super) fn centred(
     let Some(zero) = zero else { return Ok(numbers) };
     let shape = view.shape();
     if broadcast(shape, zeros)?[..] != *shape {
-        return Err(format!("zeros of shape {zeros:?} do not fit a tensor of shape {shape:?}"));
+        return Err(format!(
+            "cannot broadcast a zero point of shape {zeros:?} to an input of shape {shape:?}"
+        ));
     }
     Ok(zip((shape, &numbers), (zeros, &widened(zero)?), shape, i32::wrapping_sub))
 }
@@ -64,12 +75,12 @@ fn widened(view: TensorView<'_>) -> Result<Vec<i32>, Reason> {
     match view {
         TensorView::I8 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),
         TensorView::U8 { data, .. } => Ok(data.iter().map(|&value| value.into()).collect()),
-        other => Err(format!("{} where bytes are needed", other.dtype())),
+        other => Err(format!("expected a tensor of type i8 or u8, got {}", other.dtype())),
     }
 }
 
-/// Sums as bytes, by the scale and the zero of the result. They are in proportion to `scales`, which are stretched over
-/// them.
+/// Requantizes `i32` sums to 8 bits with `y_scale` and `y_zero_point`. `scales` holds the scales of the sums, and is
+/// broadcast over them.
 pub(super) fn requantized(
     args: &Args<'_, '_>,
     shape: Vec<usize>,
@@ -77,10 +88,12 @@ pub(super) fn requantized(
     (scales_shape, scales): (&[usize], Vec<f32>),
 ) -> Result<Tensor, Reason> {
     let &[scale] = args.elements::<f32>(6)? else {
-        return Err(format!("its result has a scale of shape {:?}", args.shape(6)?));
+        return Err(format!("expected a scalar `y_scale`, got shape {:?}", args.shape(6)?));
     };
     if broadcast(&shape, scales_shape)?[..] != shape {
-        return Err(format!("scales of shape {scales_shape:?} do not fit a result of shape {shape:?}"));
+        return Err(format!(
+            "cannot broadcast scales of shape {scales_shape:?} to the output of shape {shape:?}"
+        ));
     }
     let sums: Vec<f32> = sums.iter().map(|&sum| sum as f32).collect();
     let rounded = zip((&shape, &sums), (scales_shape, &scales), &shape, |sum, by| {
@@ -89,7 +102,7 @@ pub(super) fn requantized(
     let data = match args.view(7)? {
         TensorView::I8 { data: &[zero], .. } => Data::I8(shifted(rounded, zero)),
         TensorView::U8 { data: &[zero], .. } => Data::U8(shifted(rounded, zero)),
-        other => return Err(format!("its result has a zero of shape {:?}", other.shape())),
+        other => return Err(format!("expected a scalar `y_zero_point`, got shape {:?}", other.shape())),
     };
     Ok(Tensor { shape, data })
 }

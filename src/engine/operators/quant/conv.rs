@@ -1,4 +1,4 @@
-//! Convolutions of bytes. Filters that never change slide as floats, wherever no sum is so large that a float would round it.
+//! ConvInteger and QLinearConv. Constant weights use the packed `f32` kernel if every possible sum is exact in `f32`.
 
 use super::{
     super::{
@@ -13,7 +13,7 @@ use super::{
     centred::{centred, requantized},
 };
 
-/// The farthest that a byte is from its zero.
+/// The largest difference between an 8-bit value and its zero point.
 const FARTHEST: u64 = 255;
 
 struct Conv {
@@ -24,14 +24,14 @@ struct Conv {
 }
 
 impl Conv {
-    /// Of which the filters and their zeros are the inputs `filters` and `zeros`.
+    /// `filters` and `zeros` are the input indices of `w` and `w_zero_point`.
     fn new(spec: &Spec<'_>, filters: usize, zeros: usize) -> Result<Conv, Refusal> {
         let groups = groups(spec)?;
         let packed = packed(spec, filters, zeros, groups);
         Ok(Conv { sliding: Sliding::new(spec)?, groups, limit: spec.limits().elements, packed })
     }
 
-    /// Sums that wrap at 32 bits. The zero of the input is that of its padding.
+    /// Returns the output shape and the sums, which wrap at 32 bits. The input is padded with its zero point.
     fn sums(
         &self,
         (input, zero): (TensorView<'_>, Option<TensorView<'_>>),
@@ -41,7 +41,10 @@ impl Conv {
         let shapes = Shapes::new(input.shape(), filters.shape(), self.groups, &self.sliding)?;
         let shape = shapes.output(self.limit)?;
         if bias.is_some_and(|bias| bias.len() != shape[1]) || zero.is_some_and(|zero| zero.len() != 1) {
-            return Err(format!("its bias or its zero does not fit {} filters", shape[1]));
+            return Err(format!(
+                "expected a scalar `x_zero_point`, and any bias `B` to have {} entries",
+                shape[1]
+            ));
         }
         let input = centred(input, zero, &[])?;
         let Some(packed) = &self.packed else {
@@ -59,7 +62,7 @@ impl Conv {
     }
 }
 
-/// Filters that never change, if floats hold each of their sums.
+/// Packs the weights if they are constant and every possible sum is exact in `f32`.
 fn packed(spec: &Spec<'_>, filters: usize, zeros: usize, groups: usize) -> Option<Filters> {
     let constant = spec.constant(filters)?;
     let zeros = if spec.has(zeros) { Some(spec.constant(zeros)?) } else { None };
@@ -74,13 +77,13 @@ fn packed(spec: &Spec<'_>, filters: usize, zeros: usize, groups: usize) -> Optio
     fits.then(|| Filters::new(weights, &vec![0.0; count], groups))
 }
 
-/// Filters without their zeros, of which there is one for each or for all.
+/// Subtracts the zero point from the weights, per filter or per tensor.
 fn of_filters(filters: TensorView<'_>, zeros: Option<TensorView<'_>>) -> Result<Vec<i32>, Reason> {
     let shape = zeros.map(|zeros| for_each_filter(zeros.shape(), filters.shape().len()));
     centred(filters, zeros, shape.as_deref().unwrap_or_default())
 }
 
-/// The shape of a parameter for each filter, so that it is stretched over the other dimensions.
+/// Reshapes a per-filter parameter so that it broadcasts over the other axes.
 fn for_each_filter(shape: &[usize], rank: usize) -> Vec<usize> {
     match *shape {
         [filters] if filters != 1 => [vec![filters], vec![1; rank.saturating_sub(1)]].concat(),
@@ -103,7 +106,7 @@ pub(in crate::operators) fn quantized_conv(spec: &Spec<'_>) -> Result<Kernel, Re
         let (input, filters) = ((args.view(0)?, Some(args.view(2)?)), (args.view(3)?, Some(args.view(5)?)));
         let (shape, sums) = conv.sums(input, filters, args.optional(8)?)?;
         let &[scale] = args.elements::<f32>(1)? else {
-            return Err(format!("its input has a scale of shape {:?}", args.shape(1)?));
+            return Err(format!("expected a scalar `x_scale`, got shape {:?}", args.shape(1)?));
         };
         let scales = args.elements::<f32>(4)?.iter().map(|&of_filter| scale * of_filter).collect();
         let of_scales = for_each_filter(&args.shape(4)?, shape.len() - 1);

@@ -1,4 +1,4 @@
-//! From floats to integers and back.
+//! QuantizeLinear, DequantizeLinear and DynamicQuantizeLinear.
 
 use half::f16;
 use smallvec::{SmallVec, smallvec};
@@ -19,15 +19,13 @@ use super::{
     scale::Layout,
 };
 
-/// The type that an attribute names by ONNX's number.
+/// Reads an attribute that holds a `TensorProto` data type. Returns `None` if it is unset.
 fn named(spec: &Spec<'_>, attribute: &str) -> Result<Option<DType>, Refusal> {
     match i32::try_from(spec.int(attribute, 0)?).unwrap_or(-1) {
         0 => Ok(None),
         element => match onnx::dtype(element) {
             Some(dtype) => Ok(Some(dtype)),
-            None => {
-                Err(Refusal::unsupported(format!("its `{attribute}` is {}", onnx::element_name(element))))
-            }
+            None => Err(Refusal::unsupported(format!("`{attribute}` {}", onnx::element_name(element)))),
         },
     }
 }
@@ -36,16 +34,18 @@ pub(in crate::operators) fn quantized_types(spec: &Spec<'_>) -> Result<Vec<DType
     let asked = named(spec, "output_dtype")?;
     let dtype = if spec.has(2) { spec.dtype(2)? } else { asked.unwrap_or(DType::U8) };
     if asked.is_some_and(|asked| asked != dtype) {
-        return Err(Refusal::invalid(format!("its `output_dtype` is not its zero's, {dtype}")));
+        return Err(Refusal::invalid(format!(
+            "expected `output_dtype` to match the type of `y_zero_point`, {dtype}"
+        )));
     }
     precision(spec)?;
     match dtype {
         DType::I8 | DType::U8 | DType::I16 | DType::U16 => Ok(vec![dtype]),
-        other => Err(Refusal::unsupported(format!("quantisation to {other}"))),
+        other => Err(Refusal::unsupported(format!("quantization to {other}"))),
     }
 }
 
-/// Whether it divides in 16 bits.
+/// Whether the division by the scale is done in `f16`.
 fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
     let (input, scale) = (spec.dtype(0)?, spec.dtype(1)?);
     let precision = named(spec, "precision")?;
@@ -54,23 +54,27 @@ fn precision(spec: &Spec<'_>) -> Result<bool, Refusal> {
         (_, DType::F32 | DType::F16, Some(DType::F16)) => Ok(true),
         (DType::F32 | DType::I32, DType::F32, None) => Ok(false),
         (DType::F16 | DType::I32, DType::F16, None) => Ok(true),
-        _ => Err(Refusal::unsupported(format!("{input} by scales of {scale}"))),
+        _ => Err(Refusal::unsupported(format!("`x` of type {input} with `y_scale` of type {scale}"))),
     }
 }
 
-/// Reads how scales lie along the input.
+/// Determines the quantization granularity, and checks the zero point against the scale.
 fn layout(args: &Args<'_, '_>, at: i64, block: usize) -> Result<Layout, Reason> {
     let (shape, scales) = (args.shape(0)?, args.shape(1)?);
     let layout = Layout::new(&shape, &scales, at, block)?;
     if args.has(2) && args.view(2)?.len() != args.view(1)?.len() {
-        return Err(format!("zeros of shape {:?} are not those of scales of {scales:?}", args.shape(2)?));
+        return Err(format!(
+            "expected a zero point of the scale's shape {scales:?}, got {:?}",
+            args.shape(2)?
+        ));
     }
     Ok(layout)
 }
 
 fn block(spec: &Spec<'_>) -> Result<usize, Refusal> {
     let size = spec.int("block_size", 0)?;
-    usize::try_from(size).map_err(|_| Refusal::invalid(format!("attribute `block_size` is {size}")))
+    usize::try_from(size)
+        .map_err(|_| Refusal::invalid(format!("expected a non-negative `block_size`, got {size}")))
 }
 
 pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -90,7 +94,7 @@ pub(in crate::operators) fn quantize(spec: &Spec<'_>) -> Result<Kernel, Refusal>
     }))
 }
 
-/// Each value by its scale, rounded to the nearest whole number.
+/// Divides each value by its scale and rounds to the nearest integer, ties to even.
 fn quotients(mut values: Vec<f32>, scales: &[f32], layout: Layout, halves: bool) -> Vec<f32> {
     let half = |value: f32| f16::from_f32(value).to_f32();
     for (element, value) in values.iter_mut().enumerate() {
@@ -107,19 +111,21 @@ fn saturated<T: Quantized>(values: Vec<f32>, zeros: Option<&[T]>, layout: Layout
     values.map(|(element, value)| T::saturated(f64::from(value) + zero(element))).collect()
 }
 
-/// Floats of the scale's type. That of 16 bits is left to wider floats.
+/// DequantizeLinear outputs the type of `x_scale`. An `f16` output is left to the generic widening to `f32`.
 pub(in crate::operators) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let (dtype, scale, asked) = (spec.dtype(0)?, spec.dtype(1)?, named(spec, "output_dtype")?);
     if spec.has(2) && spec.dtype(2)? != dtype {
-        return Err(Refusal::invalid(format!("its zero is no {dtype}")));
+        return Err(Refusal::invalid(format!("expected `x_zero_point` to have the type of `x`, {dtype}")));
     }
     if !matches!(dtype, DType::I8 | DType::U8 | DType::I16 | DType::U16 | DType::I32) {
-        return Err(Refusal::unsupported(format!("quantised {dtype}")));
+        return Err(Refusal::unsupported(format!("`x` of type {dtype}")));
     }
     match (scale, asked) {
         (DType::F32, None | Some(DType::F32)) | (DType::F16, Some(DType::F32)) => Ok(vec![DType::F32]),
-        (scale, None) => Err(Refusal::invalid(format!("its scale is {scale}"))),
-        (scale, Some(asked)) => Err(Refusal::unsupported(format!("{asked} by scales of {scale}"))),
+        (scale, None) => Err(Refusal::invalid(format!("expected `x_scale` of type f16 or f32, got {scale}"))),
+        (scale, Some(asked)) => {
+            Err(Refusal::unsupported(format!("`output_dtype` {asked} with `x_scale` of type {scale}")))
+        }
     }
 }
 
@@ -131,7 +137,7 @@ pub(in crate::operators) fn dequantize(spec: &Spec<'_>) -> Result<Kernel, Refusa
         let values = each_number!(args.view(0)?, values => {
             let zeros = if args.has(2) { args.view(2)?.like(values) } else { None };
             dequantized(values, zeros, &scales, layout)
-        }, other => return Err(format!("it is no quantised {}", other.dtype())));
+        }, other => return Err(format!("expected `x` of an integer type, got {}", other.dtype())));
         Ok(Tensor::f32(args.shape(0)?.to_vec(), values))
     }))
 }
@@ -148,11 +154,11 @@ fn dequantized<T: Number>(values: &[T], zeros: Option<&[T]>, scales: &[f32], lay
 pub(in crate::operators) fn dynamic_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match spec.dtype(0)? {
         DType::F32 => Ok(vec![DType::U8, DType::F32, DType::U8]),
-        dtype => Err(Refusal::invalid(format!("it does not quantise {dtype}"))),
+        dtype => Err(Refusal::invalid(format!("expected `x` of type f32, got {dtype}"))),
     }
 }
 
-/// Bytes by a scale and a zero that let them reach from the least value to the largest.
+/// DynamicQuantizeLinear: quantizes to `u8` with a scale and zero point that cover the input's range and zero.
 pub(in crate::operators) fn dynamic(_: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host_many(|args| {
         let (shape, values) = (args.shape(0)?.to_vec(), args.elements::<f32>(0)?);

@@ -1,4 +1,5 @@
-//! Quantisation: floats as integers, by a scale and the integer that stands for zero. Integers are multiplied as such.
+//! The quantization operators, which represent floats as integers with a scale and a zero point. Products use integer
+//! arithmetic.
 
 pub(super) mod centred;
 pub(super) mod conv;
@@ -8,9 +9,9 @@ mod scale;
 
 use super::number::Number;
 
-/// A type of integers that floats are quantised to.
+/// An integer type that floats are quantized to.
 trait Quantized: Number {
-    /// The nearest to a number.
+    /// Converts `value`, saturating at the bounds of the type.
     fn saturated(value: f64) -> Self;
 }
 

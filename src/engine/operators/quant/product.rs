@@ -1,4 +1,4 @@
-//! Products of matrices of bytes.
+//! MatMulInteger and QLinearMatMul: products of 8-bit matrices.
 
 use pulp::{Arch, Simd, WithSimd};
 
@@ -38,7 +38,7 @@ pub(in crate::operators) fn quantized_matmul(spec: &Spec<'_>) -> Result<Kernel, 
     }))
 }
 
-/// The shape of a parameter for each row, so that it is stretched along the rows.
+/// Reshapes a per-row parameter so that it broadcasts along each row.
 fn of_rows(shape: &[usize]) -> Dims {
     match *shape {
         [rows] if rows != 1 => Dims::from_slice(&[rows, 1]),
@@ -46,7 +46,7 @@ fn of_rows(shape: &[usize]) -> Dims {
     }
 }
 
-/// Sums that wrap at 32 bits.
+/// Returns the shape of the product and its sums, which wrap at 32 bits.
 fn product(
     left: TensorView<'_>,
     zero_left: Option<TensorView<'_>>,
@@ -87,7 +87,7 @@ struct Rows<'a> {
 impl WithSimd for Rows<'_> {
     type Output = ();
 
-    /// In registers as wide as the processor has them.
+    /// Inlined so that the compiler vectorizes it for the dispatched instruction set.
     #[inline(always)]
     fn with_simd<S: Simd>(self, _: S) {
         let rows = self.left.chunks_exact(self.inner.max(1));

@@ -1,17 +1,17 @@
-//! Which scale and which zero an element of a tensor has.
+//! Maps each element of a quantized tensor to its scale and zero point.
 
 use super::super::{super::plan::Reason, axis};
 
-/// Scales for a whole tensor, for each place along an axis, or for blocks along it.
+/// The quantization granularity: per tensor, per axis or blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
     Whole,
-    /// For each of `along` places with `after` elements each.
+    /// One scale per index of an axis of size `along` and stride `after`.
     Axis {
         along: usize,
         after: usize,
     },
-    /// For each of `blocks` blocks of `size` places.
+    /// The axis is divided into `blocks` blocks of `size` indices that share a scale.
     Blocks {
         along: usize,
         after: usize,
@@ -21,12 +21,17 @@ pub(super) enum Layout {
 }
 
 impl Layout {
-    /// How scales of one shape lie over a tensor of another.
+    /// Infers the granularity from the shapes of the tensor and its scales, and from `axis` and `block_size`.
     pub(super) fn new(shape: &[usize], scales: &[usize], at: i64, block: usize) -> Result<Layout, Reason> {
         if scales.is_empty() || *scales == [1] {
             return Ok(Layout::Whole);
         }
-        let misfit = || format!("scales of shape {scales:?} do not fit a tensor of shape {shape:?}");
+        let misfit = || {
+            format!(
+                "a scale of shape {scales:?} is incompatible with `x` of shape {shape:?}, \
+                 `axis` {at} and `block_size` {block}"
+            )
+        };
         let at = axis(at, shape.len())?;
         let (along, after) = (shape[at], shape[at + 1..].iter().product());
         if block == 0 {
@@ -41,7 +46,7 @@ impl Layout {
         Ok(Layout::Blocks { along, after, blocks, size: block })
     }
 
-    /// The number of the scale of an element.
+    /// The index of an element's scale.
     pub(super) fn of(&self, element: usize) -> usize {
         match *self {
             Layout::Whole => 0,

@@ -1,4 +1,4 @@
-//! The functions that a recurrent layer may apply to its gates.
+//! The activation functions of RNN, GRU and LSTM.
 
 use pulp::{Simd, bytemuck};
 
@@ -21,7 +21,7 @@ pub(super) enum Function {
 }
 
 impl Function {
-    /// The functions that the attributes name, `count` in all; those of `default` again and again where none are named.
+    /// Reads `count` functions from `activations`. Without that attribute, repeats `default`.
     pub(super) fn listed(
         spec: &Spec<'_>,
         default: &[Function],
@@ -31,11 +31,14 @@ impl Function {
             return Ok(default.iter().copied().cycle().take(count).collect());
         };
         if names.len() != count {
-            return Err(Refusal::invalid(format!("it names {} activations, not {count}", names.len())));
+            return Err(Refusal::invalid(format!(
+                "expected `activations` to have {count} entries, got {}",
+                names.len()
+            )));
         }
         let mut alphas = spec.floats("activation_alpha")?.unwrap_or_default().iter().copied().map(f64::from);
         let mut betas = spec.floats("activation_beta")?.unwrap_or_default().iter().copied().map(f64::from);
-        // A function takes the next parameter only if it has one.
+        // A function consumes the next alpha or beta only if it has such a parameter.
         let mut alpha = |default: Option<f64>| alphas.next().or(default);
         let mut beta = |default: Option<f64>| betas.next().or(default);
         let function = |name: &String| {
@@ -54,8 +57,12 @@ impl Function {
                 _ => return None,
             })
         };
-        let unknown =
-            || Refusal::unsupported(format!("one of its activations {names:?}, or that without parameters"));
+        let unknown = || {
+            Refusal::unsupported(format!(
+                "`activations` {names:?}: one is unknown, or lacks its \
+                 `activation_alpha` or `activation_beta`"
+            ))
+        };
         names.iter().map(function).collect::<Option<_>>().ok_or_else(unknown)
     }
 
@@ -73,7 +80,7 @@ impl Function {
         }
     }
 
-    /// Number by number, what few layers use.
+    /// The scalar path for rarely used activations.
     #[inline(never)]
     fn apply<T: Float>(self, values: &mut [T]) {
         let of = T::nearest;

@@ -1,4 +1,4 @@
-//! One step of a register of cells: from the sums of their gates to their next state.
+//! The cell equations of RNN, GRU and LSTM: from gate pre-activations to the next state, one vector of cells at a time.
 
 use pulp::Simd;
 
@@ -7,22 +7,22 @@ use super::{
     activation::Function,
 };
 
-/// What a layer does in each step.
+/// The type of cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Rnn,
-    /// With the reset applied to the state's product, or to the state before it is multiplied.
+    /// `linear_before_reset` applies the reset gate after the hidden state is multiplied by its weights, not before.
     Gru {
         linear_before_reset: bool,
     },
-    /// With the forget gate as what the input gate leaves, or of its own.
+    /// `coupled` (the attribute `input_forget`) makes the forget gate one minus the input gate.
     Lstm {
         coupled: bool,
     },
 }
 
 impl Kind {
-    /// Gates, and weights for each.
+    /// The number of gates, each of which has its own weights.
     pub(super) fn gates(self) -> usize {
         match self {
             Kind::Rnn => 1,
@@ -31,7 +31,7 @@ impl Kind {
         }
     }
 
-    /// The functions where none are named.
+    /// The default activations.
     pub(super) fn functions(self) -> &'static [Function] {
         match self {
             Kind::Rnn => &[Function::Tanh],
@@ -41,7 +41,7 @@ impl Kind {
     }
 }
 
-/// The functions of one direction, with what bounds their arguments.
+/// The activations of one direction, and the threshold `clip` for their inputs.
 #[derive(Clone, Copy)]
 pub(super) struct Functions<'f> {
     pub(super) list: &'f [Function],
@@ -68,7 +68,7 @@ impl Functions<'_> {
     }
 }
 
-/// A GRU's next state, of its state, the update gate and the candidate.
+/// A GRU's next hidden state: `(1 - update) * candidate + update * state`.
 #[inline(always)]
 pub(super) fn gru<S: Simd, T: Packed>(
     simd: S,
@@ -79,8 +79,9 @@ pub(super) fn gru<S: Simd, T: Packed>(
     T::fused(simd, T::rest(simd, update), candidate, T::product(simd, update, state))
 }
 
-/// What an LSTM's gates let through, of their sums for input, output, forgetting and the cell; the output's is left as it is.
-/// Those for input and forgetting may look at the cell, through `peepholes`; the output's looks at the next one.
+/// Activates an LSTM's input, forget and cell gates in place. `sums` is in the order input, output, forget, cell, and
+/// `peepholes` is for the input and forget gates. The output gate is left for later, because its peephole reads the
+/// next cell state.
 #[inline(always)]
 pub(super) fn lstm_gates<S: Simd, T: Packed>(
     simd: S,
@@ -99,7 +100,7 @@ pub(super) fn lstm_gates<S: Simd, T: Packed>(
     *candidate = functions.of::<S, T>(simd, 1, *candidate);
 }
 
-/// An LSTM's next state, of what [`lstm_gates`] gave.
+/// Updates the cell state from the result of [`lstm_gates`], and returns the next hidden state.
 #[inline(always)]
 pub(super) fn lstm_state<S: Simd, T: Packed>(
     simd: S,
@@ -113,7 +114,7 @@ pub(super) fn lstm_state<S: Simd, T: Packed>(
     T::product(simd, output, functions.of::<S, T>(simd, 2, *cell))
 }
 
-/// The sums of a gate with what it sees of the cell, if it looks at it.
+/// Adds the peephole term, if any, to a gate's pre-activation.
 #[inline(always)]
 fn add<S: Simd, T: Packed>(
     simd: S,

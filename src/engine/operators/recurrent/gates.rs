@@ -1,4 +1,4 @@
-//! The sums that go into the gates of a layer, for a register of its cells at a time.
+//! The gate pre-activations of RNN, GRU and LSTM, computed for one vector of cells at a time.
 
 use std::ops::Range;
 
@@ -7,38 +7,38 @@ use pulp::{Arch, Simd};
 
 use super::super::panel::{Packed, accumulate, aligned, lanes};
 
-/// The most sums of a cell: four gates, or three and the input's share of the last.
+/// The maximum number of sums per cell: four gates, or three plus the input term of the last.
 pub(super) const SLOTS: usize = 4;
 
-/// Weights and biases of some gates: those of neighbouring cells side by side in a register, all gates of these cells one
-/// after another, so that one pass over a row gives all that its next state takes.
+/// Packed weights and biases. A vector holds adjacent cells, and all gates of those cells are consecutive, so one pass
+/// over a row yields everything that their next state needs.
 pub(super) struct Gates<T> {
     count: usize,
     /// Columns of the input.
     pub(super) columns: usize,
     hidden: usize,
     pub(super) lanes: usize,
-    /// Registers that the cells take.
+    /// The number of vectors that the cells occupy.
     pub(super) panels: usize,
     bias: Vec<T>,
-    /// Of the last gate's share of the state, where that is summed apart from the input's.
+    /// The bias of the last gate's recurrent term, if that is summed separately from its input term.
     apart: Option<Vec<T>>,
     input: AVec<T>,
     state: AVec<T>,
 }
 
-/// A row of one step: its place in the states, and where its input begins.
+/// One batch row in a step: its index in the states, and the offset of its input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     pub(super) place: usize,
     pub(super) input: usize,
 }
 
-/// What a step reads.
+/// The inputs of a step.
 #[derive(Clone, Copy)]
 pub(super) struct Read<'a, T> {
     pub(super) input: &'a [T],
-    /// The states, filled up to whole registers.
+    /// The hidden states, each padded to whole vectors.
     pub(super) states: &'a [T],
 }
 
@@ -61,7 +61,7 @@ impl<T: Packed> Gates<T> {
         }
     }
 
-    /// The three weights with which each cell of direction `number` is looked at, filled up to whole registers.
+    /// The three peephole weights of each cell in direction `number`, padded to whole vectors.
     pub(super) fn filled(&self, peepholes: &[T], number: usize) -> Vec<T> {
         let size = self.panels * self.lanes;
         let mut filled = vec![T::zero(); 3 * size];
@@ -72,7 +72,7 @@ impl<T: Packed> Gates<T> {
         filled
     }
 
-    /// The sums of the gates of some panels: of each for all rows.
+    /// Computes the gate sums of `panels` for all rows, in `[panel, row]` order.
     #[inline(always)]
     pub(super) fn sum<S: Simd, const COUNT: usize>(
         &self,
@@ -162,8 +162,7 @@ impl<T: Packed> Gates<T> {
     }
 }
 
-/// Weights that hold a row of `inner` for each cell of each gate: for each register of cells, each place in a row, each gate
-/// the weights of these cells, filled up with zeros.
+/// Repacks weights `[gate, cell, inner]` as `[vector of cells, inner, gate, lane]`, zero-padding the last vector.
 fn packed<T: Packed>(weights: &[T], inner: usize, hidden: usize, lanes: usize) -> Vec<T> {
     let gates = weights.len().checked_div(inner * hidden).unwrap_or(0);
     let mut packed = Vec::with_capacity(hidden.next_multiple_of(lanes) * gates * inner);

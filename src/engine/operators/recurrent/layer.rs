@@ -1,4 +1,4 @@
-//! A layer over whole sequences, in one direction or both.
+//! The kernel of RNN, GRU and LSTM: runs a layer over whole sequences, in one direction or both.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -22,13 +22,13 @@ use super::{
 struct Layer {
     kind: Kind,
     directions: usize,
-    /// Whether the first direction is from the end.
+    /// Whether the first direction runs in reverse.
     reversed: bool,
     batch_first: bool,
     functions: Vec<Function>,
     clip: Option<f64>,
     limit: usize,
-    /// Whether somebody reads the states of all steps.
+    /// Whether the output `Y`, the hidden states of all steps, is used.
     gives_all: bool,
 }
 
@@ -42,12 +42,16 @@ pub(in crate::operators) fn layer(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         "forward" => (1, false),
         "reverse" => (1, true),
         "bidirectional" => (2, false),
-        other => return Err(Refusal::invalid(format!("attribute `direction` is `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `direction` to be forward, reverse or bidirectional, got `{other}`"
+            )));
+        }
     };
-    // ONNX bounds the arguments of all functions, its runtime all but the cell's.
+    // ONNX clips the inputs of all activations, but ONNX Runtime does not clip the cell state.
     if matches!(kind, Kind::Lstm { .. }) && spec.has_attribute("clip") {
         return Err(Refusal::unsupported(
-            "attribute `clip`, on whose bound of the cell ONNX and its runtime differ",
+            "attribute `clip`: ONNX and ONNX Runtime differ on clipping the cell state",
         ));
     }
     let layer = Layer {
@@ -114,17 +118,17 @@ impl Layer {
     }
 }
 
-/// The state that an argument gives, or zeros.
+/// The initial state from input `index`, or zeros if it is omitted.
 fn initial<T: Packed>(args: &Args<'_, '_>, index: usize, shapes: &Shapes) -> Result<Vec<T>, Reason> {
     let given = args.optional::<T>(index)?.map(<[T]>::to_vec);
     Ok(given.unwrap_or_else(|| vec![T::zero(); shapes.state().iter().product()]))
 }
 
-/// Steps of each sequence.
+/// The length of each sequence, from `sequence_lens` if it is given.
 fn lengths(args: &Args<'_, '_>, shapes: &Shapes) -> Result<Vec<usize>, Reason> {
     let length = |&length: &i32| {
         let steps = usize::try_from(length).ok().filter(|&steps| steps <= shapes.steps);
-        steps.ok_or_else(|| format!("a sequence has {length} of {} steps", shapes.steps))
+        steps.ok_or_else(|| format!("expected `sequence_lens` from 0 to {}, got {length}", shapes.steps))
     };
     match args.optional::<i32>(4)? {
         Some(lengths) => lengths.iter().map(length).collect(),

@@ -1,4 +1,4 @@
-//! Recurrent layers: a state that each step of a sequence changes.
+//! The recurrent layers RNN, GRU and LSTM.
 
 mod activation;
 mod cell;
@@ -12,16 +12,18 @@ mod weights;
 
 use super::{super::DType, Refusal, Spec};
 
-/// All are floats of one type but input 4, the lengths of the sequences.
+/// All inputs share a float type, except that `sequence_lens` is `i32`.
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
     if !dtype.is_float() {
-        return Err(Refusal::invalid(format!("it does not compute with {dtype}")));
+        return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
     for input in (1..spec.inputs()).filter(|&input| spec.has(input)) {
         let (given, expected) = (spec.dtype(input)?, if input == 4 { DType::I32 } else { dtype });
         if given != expected {
-            return Err(Refusal::invalid(format!("input {input} is {given}, not {expected}")));
+            return Err(Refusal::invalid(format!(
+                "expected input {input} to have type {expected}, got {given}"
+            )));
         }
     }
     Ok(vec![dtype; 3])

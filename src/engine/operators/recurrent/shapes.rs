@@ -1,4 +1,4 @@
-//! The sizes of one call of a recurrent layer, and where its rows are.
+//! The shapes and row indices of one call of RNN, GRU or LSTM.
 
 use super::super::{
     super::{
@@ -14,12 +14,12 @@ pub(super) struct Shapes {
     pub(super) batch: usize,
     pub(super) directions: usize,
     pub(super) hidden: usize,
-    /// Whether the batch is the first dimension, instead of the steps and directions.
+    /// Whether the batch axis comes before the step and direction axes (`layout` is 1).
     pub(super) batch_first: bool,
 }
 
 impl Shapes {
-    /// The sizes of an input of so many columns, for so many gates.
+    /// Checks the shapes of the inputs against the sizes of the weights, and against the limits.
     pub(super) fn new(
         args: &Args<'_, '_>,
         (columns, gates): (usize, usize),
@@ -33,14 +33,17 @@ impl Shapes {
                 (steps, batch)
             }
             _ => {
-                return Err(format!("an input of shape {input:?} does not fit weights of {columns} columns"));
+                return Err(format!(
+                    "expected a 3-D `X` with an input size of {columns} like `W`, got shape {input:?}"
+                ));
             }
         };
         let shapes = Shapes { steps, batch, directions, hidden, batch_first };
         let fits = |index: usize, expected: &[usize]| match args.has(index) {
-            true if args.shape(index)?[..] != *expected => {
-                Err(format!("argument {index} is of shape {:?}, not {expected:?}", args.shape(index)?))
-            }
+            true if args.shape(index)?[..] != *expected => Err(format!(
+                "expected input {index} to have shape {expected:?}, got {:?}",
+                args.shape(index)?
+            )),
             _ => Ok(()),
         };
         fits(4, &[batch])?;
@@ -54,7 +57,7 @@ impl Shapes {
         Ok(shapes)
     }
 
-    /// The shape of the states of all steps.
+    /// The shape of `Y`.
     pub(super) fn output(&self) -> Vec<usize> {
         match self.batch_first {
             true => vec![self.batch, self.steps, self.directions, self.hidden],
@@ -62,7 +65,7 @@ impl Shapes {
         }
     }
 
-    /// The shape of the states of one step.
+    /// The shape of `Y_h` and `Y_c`, and of the initial states.
     pub(super) fn state(&self) -> Vec<usize> {
         match self.batch_first {
             true => vec![self.batch, self.directions, self.hidden],
@@ -70,12 +73,12 @@ impl Shapes {
         }
     }
 
-    /// The row of the input.
+    /// The row index in `X`.
     pub(super) fn input_row(&self, step: usize, row: usize) -> usize {
         if self.batch_first { row * self.steps + step } else { step * self.batch + row }
     }
 
-    /// The row of the states of all steps.
+    /// The row index in `Y`.
     pub(super) fn output_row(&self, step: usize, direction: usize, row: usize) -> usize {
         match self.batch_first {
             true => (row * self.steps + step) * self.directions + direction,
@@ -83,7 +86,7 @@ impl Shapes {
         }
     }
 
-    /// The row of the states of one step.
+    /// The row index in `Y_h` and `Y_c`.
     pub(super) fn state_row(&self, direction: usize, row: usize) -> usize {
         if self.batch_first { row * self.directions + direction } else { direction * self.batch + row }
     }

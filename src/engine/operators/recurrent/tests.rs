@@ -1,4 +1,4 @@
-//! Layers beside the formulas of ONNX, written out number by number in 64 bits.
+//! Compares the layers with the ONNX equations, evaluated element by element in `f64`.
 
 use super::{
     super::panel::Packed,
@@ -8,7 +8,7 @@ use super::{
     weights::Direction,
 };
 
-/// Sizes, and all that the cells of one row read.
+/// The sizes and weights of a reference layer.
 struct Layer {
     kind: Kind,
     columns: usize,
@@ -19,7 +19,7 @@ struct Layer {
     peepholes: Vec<f64>,
 }
 
-/// Numbers between -0.5 and 0.5 that repeat late.
+/// Numbers between -0.5 and 0.5, with a long period.
 fn numbers(count: usize, seed: usize) -> Vec<f64> {
     (0..count).map(|at| ((at + seed) * 7_919 % 1_009) as f64 / 1_009.0 - 0.5).collect()
 }
@@ -42,7 +42,7 @@ impl Layer {
         }
     }
 
-    /// A gate's sums over the input, and over a state.
+    /// A gate's input term and recurrent term.
     fn sums(&self, gate: usize, cell: usize, x: &[f64], h: &[f64]) -> (f64, f64) {
         let (at, width) = (gate * self.hidden + cell, self.kind.gates() * self.hidden);
         let dot = |weights: &[f64], values: &[f64]| -> f64 {
@@ -84,7 +84,7 @@ impl Layer {
     }
 }
 
-/// Runs a layer over rows of unlike lengths, from the end; tells how far from the formulas its states are at most.
+/// Runs a layer in reverse over sequences of different lengths. Returns the largest error in its hidden states.
 fn difference<T: Packed>(layer: &Layer, batch: usize) -> f64 {
     let Layer { kind, columns, hidden, .. } = *layer;
     let steps = 5;

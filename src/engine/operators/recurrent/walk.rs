@@ -1,4 +1,4 @@
-//! One direction of a layer, from step to step.
+//! Runs one direction of RNN, GRU or LSTM through all time steps.
 
 use std::ops::Range;
 
@@ -12,36 +12,36 @@ use super::{
     weights::Direction,
 };
 
-/// Rows that go through all steps before the next: few enough for their states to stay in the nearest caches, and enough for
-/// the weights to be read once for many.
+/// Batch rows that run through all steps together: few enough to keep their states in cache, and enough to amortize
+/// loading the weights.
 const BLOCK: usize = 48;
 
-/// A direction over the rows of a batch. A sequence that has ended leaves the output and its state as they are.
+/// One direction over a batch. Steps past the end of a sequence leave its output and state unchanged.
 pub(super) struct Walk<'a, T> {
     pub(super) kind: Kind,
     pub(super) functions: Functions<'a>,
     pub(super) weights: &'a Direction<T>,
-    /// Those for input, output and forgetting, each filled up to whole registers.
+    /// The peephole weights of the input, output and forget gates, each padded to whole vectors.
     pub(super) peepholes: Option<Vec<T>>,
     pub(super) shapes: &'a Shapes,
-    /// Steps of each sequence.
+    /// The length of each sequence.
     pub(super) lengths: &'a [usize],
-    /// Number of the direction, and whether it is from the end.
+    /// The index of the direction, and whether it runs in reverse.
     pub(super) number: usize,
     pub(super) reversed: bool,
     pub(super) input: &'a [T],
-    /// The states of all steps, if somebody reads them.
+    /// The output `Y`, if it is used.
     pub(super) output: Option<&'a mut [T]>,
     pub(super) state: &'a mut [T],
     pub(super) cell: &'a mut [T],
 }
 
-/// The states of a block, a row filled up to whole registers.
+/// The states of a block of rows, each padded to whole vectors.
 struct States<T> {
     now: Vec<T>,
     next: Vec<T>,
     cell: Vec<T>,
-    /// What a GRU's reset leaves of them, where that is before they are multiplied.
+    /// A GRU's hidden states times its reset gate, without `linear_before_reset`.
     reset: Vec<T>,
 }
 
@@ -90,7 +90,7 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
 }
 
 impl<T: Packed> Walk<'_, T> {
-    /// The next states of some rows.
+    /// Computes the next states of `rows`.
     #[inline(always)]
     fn step<S: Simd>(
         &self,
@@ -100,7 +100,7 @@ impl<T: Packed> Walk<'_, T> {
         sums: &mut [[T::Register<S>; SLOTS]],
     ) {
         let panels = self.weights.gates.panels;
-        // Of few rows several panels are done at once: their functions take long, but do not wait for each other.
+        // With few rows, process several panels at once: their activations are slow but independent, so they overlap.
         let together = sums.len() / rows.len().max(1);
         for first in (0..panels).step_by(together) {
             self.open(simd, first..panels.min(first + together), rows, states, sums);
@@ -118,8 +118,8 @@ impl<T: Packed> Walk<'_, T> {
         }
     }
 
-    /// What becomes of the sums of some panels' gates: the next states, but of a GRU whose candidates take what its reset
-    /// leaves. Until all of that is there its next states are the updates.
+    /// Evaluates the gates of some panels and writes the next states. A GRU without `linear_before_reset` needs all
+    /// reset gates before any candidate, so it only writes `reset`, and stores its update gates in `next`.
     #[inline(always)]
     fn open<S: Simd>(
         &self,
@@ -174,28 +174,28 @@ impl<T: Packed> Walk<'_, T> {
         }
     }
 
-    /// Where the registers of some panels are in the states, in the order of their sums.
+    /// The offsets of some panels' vectors in the states, in the order of their sums.
     #[inline(always)]
     fn places(&self, group: Range<usize>, rows: &[Row]) -> impl Iterator<Item = usize> + Clone {
         let Gates { panels, lanes, .. } = self.weights.gates;
         group.flat_map(move |panel| rows.iter().map(move |row| (row.place * panels + panel) * lanes))
     }
 
-    /// The weights with which a gate looks at the cells at a place, if it does.
+    /// A gate's peephole weights for the cells at offset `at`, if there are any.
     #[inline(always)]
     fn look<S: Simd>(&self, gate: usize, at: usize) -> Option<T::Register<S>> {
         let stride = self.weights.gates.panels * self.weights.gates.lanes;
         self.peepholes.as_ref().map(|weights| load::<S, T>(weights, gate * stride + at % stride))
     }
 
-    /// What function `number` makes of sums.
+    /// Applies the activation with index `number`.
     #[inline(always)]
     fn of<S: Simd>(&self, simd: S, number: usize, sums: T::Register<S>) -> T::Register<S> {
         self.functions.of::<S, T>(simd, number, sums)
     }
 }
 
-/// The register that begins at a place.
+/// Loads the vector at offset `at`.
 #[inline(always)]
 fn load<S: Simd, T: Packed>(values: &[T], at: usize) -> T::Register<S> {
     T::registers::<S>(&values[at..][..size_of::<T::Register<S>>() / size_of::<T>()])[0]

@@ -1,4 +1,4 @@
-//! A layer's weights, packed once for all steps: at load where they are constant.
+//! The weights of RNN, GRU and LSTM, packed once for all steps: at load if they are constant, else once per call.
 
 use pulp::Arch;
 
@@ -27,12 +27,12 @@ pub(super) struct Weights<T> {
 /// The weights of one direction.
 pub(super) struct Direction<T> {
     pub(super) gates: Gates<T>,
-    /// A GRU's candidate, where its state is multiplied after its reset.
+    /// The weights of a GRU's hidden gate, which runs in a second pass without `linear_before_reset`.
     pub(super) candidate: Option<Gates<T>>,
 }
 
 impl<T: Packed> Weights<T> {
-    /// Weights that are the same in every run; none where they are not.
+    /// Packs the weights at load. Returns `None` unless all are constant.
     pub(super) fn constant(spec: &Spec<'_>, kind: Kind, directions: usize) -> Result<Option<Self>, Reason> {
         let (Some(input), Some(state)) = (spec.constant(1), spec.constant(2)) else { return Ok(None) };
         let bias = spec.constant(3);
@@ -57,8 +57,12 @@ impl<T: Packed> Weights<T> {
     ) -> Result<Self, Reason> {
         let gates = kind.gates();
         let misfit = || {
-            let shapes = (input.shape(), state.shape(), bias.map(|bias| bias.shape()));
-            format!("weights of shapes {shapes:?} are not those of {directions} directions of {gates} gates")
+            let (w, r) = (input.shape(), state.shape());
+            let b = bias.map_or_else(|| "none".to_owned(), |bias| format!("{:?}", bias.shape()));
+            format!(
+                "expected `W`, `R` and `B` for {directions} directions and {gates} \
+                 gates, got shapes {w:?}, {r:?} and {b}"
+            )
         };
         let (&[_, _, columns], &[_, _, hidden]) = (input.shape(), state.shape()) else {
             return Err(misfit());
@@ -70,7 +74,7 @@ impl<T: Packed> Weights<T> {
         let (Some(input), Some(state), true) = (T::of(input), T::of(state), fit) else {
             return Err(misfit());
         };
-        // Cells are filled up to whole registers.
+        // The cells are padded to whole vectors.
         let cells = directions * gates * hidden.next_multiple_of(MAX_LANES);
         budget::hold(cells.saturating_mul(columns + hidden).saturating_mul(size_of::<T>()))?;
         let zeros;
@@ -91,7 +95,7 @@ impl<T: Packed> Weights<T> {
 }
 
 impl<T: Packed> Direction<T> {
-    /// Of the input's and the state's weights, and their biases one after the other.
+    /// Packs one direction's `W`, `R` and `B`. `bias` holds the input biases, then the recurrent ones.
     pub(super) fn new(kind: Kind, input: &[T], state: &[T], bias: &[T], hidden: usize) -> Self {
         let (of_input, of_state) = bias.split_at(bias.len() / 2);
         let both: Vec<T> = of_input.iter().zip(of_state).map(|(&input, &state)| input + state).collect();
@@ -100,7 +104,7 @@ impl<T: Packed> Direction<T> {
         };
         let last = 2 * hidden;
         if linear_before_reset {
-            // What a reset multiplies, its bias included, is apart from the rest.
+            // The reset gate multiplies the recurrent term and its bias, so these are summed separately.
             let bias = [&both[..last], &of_input[last..]].concat();
             let apart = Some(&of_state[last..]);
             return Direction { gates: Gates::new(input, state, &bias, apart, hidden), candidate: None };

@@ -1,8 +1,8 @@
-//! Which place of a dimension an element of the result stands for.
+//! Resize's mapping from output indices to input coordinates.
 
 use super::{super::Refusal, size::Length};
 
-/// How coordinates of the result become those of the tensor.
+/// The attribute `coordinate_transformation_mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Coordinates {
     HalfPixel,
@@ -24,24 +24,25 @@ impl Coordinates {
             "align_corners" => Coordinates::AlignCorners,
             "asymmetric" => Coordinates::Asymmetric,
             "tf_crop_and_resize" => Coordinates::TfCropAndResize,
-            other => return Err(Refusal::unsupported(format!("coordinates by `{other}`"))),
+            other => return Err(Refusal::unsupported(format!("`coordinate_transformation_mode` `{other}`"))),
         })
     }
 
-    /// Whether a coordinate may lie outside of the tensor, and what is there is given.
+    /// Whether coordinates outside the input yield `extrapolation_value`.
     pub(super) fn leave(self) -> bool {
         self == Coordinates::TfCropAndResize
     }
 
-    /// The coordinate in the tensor; none if it lies outside and [`Coordinates::leave`].
+    /// The input coordinate of output index `at`. Returns `None` if it is outside the input and [`Coordinates::leave`]
+    /// is true.
     pub(super) fn source(self, at: usize, length: &Length) -> Option<f64> {
         let (at, old) = (at as f64, length.old as f64);
-        // Not yet rounded down, as the specification's own cases have it.
+        // Use the unrounded output length, as the specification's test cases do.
         let new = length.exact;
         let half_pixel = length.before(at + 0.5) - 0.5;
         Some(match self {
             Coordinates::HalfPixel => half_pixel,
-            // Half of what was rounded off is left out on either side.
+            // Split the fraction lost by rounding the output length evenly between both ends.
             Coordinates::HalfPixelSymmetric => {
                 length.before(at + 0.5 + (new - length.new as f64) / 2.0) - 0.5
             }
@@ -74,7 +75,7 @@ mod tests {
     fn coordinates_that_are_whole_stay_whole() {
         let length =
             |old: usize, scale| Sizes::Scales(vec![scale]).lengths(&[old], None, Policy::Stretch).unwrap()[0];
-        // Of 2.5 elements two are left, with a quarter left out on either side.
+        // A length of 2.5 rounds down to 2, which drops a quarter of an element at each end.
         assert_eq!(Coordinates::HalfPixelSymmetric.source(0, &length(5, 0.5)), Some(1.0));
         assert_eq!(Coordinates::HalfPixel.source(1, &length(5, 0.6)), Some(2.0));
         assert_eq!(Coordinates::AlignCorners.source(1, &length(2, 2.0)).map(|at| at * 3.0), Some(1.0));

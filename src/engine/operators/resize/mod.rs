@@ -1,4 +1,4 @@
-//! Resize, and Upsample before it: a tensor sampled anew along its dimensions, one after the other.
+//! Resize and its predecessor Upsample: resample a tensor one axis at a time.
 
 pub(super) mod burn;
 mod coordinates;
@@ -21,12 +21,12 @@ use coordinates::Coordinates;
 use size::{Length, Policy, Sizes};
 use taps::{Filter, Nearest, Resampled};
 
-/// How an element of the result is made.
+/// The interpolation mode.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mode {
-    /// It is one of the tensor's.
+    /// Copies the nearest input element.
     Nearest(Nearest),
-    /// It is the weighted mean of several.
+    /// Takes a weighted mean of nearby input elements.
     Mean(Filter),
 }
 
@@ -35,13 +35,13 @@ struct Resize {
     coordinates: Coordinates,
     policy: Policy,
     axes: Option<Vec<i64>>,
-    /// What is outside of the tensor, if coordinates may be.
+    /// The attribute `extrapolation_value`.
     outside: f32,
     limits: Limits,
 }
 
-/// The specification and its implementations differ in how large the result would be.
-const SCALED_CROP: &str = "a crop of which scales are given instead of sizes";
+/// Unsupported, because the specification and its implementations disagree on the output size.
+const SCALED_CROP: &str = "`tf_crop_and_resize` with `scales` instead of `sizes`";
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     let dtype = spec.dtype(0)?;
@@ -49,8 +49,8 @@ pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (resize.mode, dtype) {
         (Mode::Nearest(_), dtype) if !resize.coordinates.leave() => Ok(vec![dtype]),
         (_, dtype) if dtype.is_float() => Ok(vec![dtype]),
-        (_, DType::Str) => Err(Refusal::invalid("it does not compute with str")),
-        (_, dtype) => Err(Refusal::unsupported(format!("means of {dtype}"))),
+        (_, DType::Str) => Err(Refusal::invalid("cannot interpolate or extrapolate an `X` of type str")),
+        (_, dtype) => Err(Refusal::unsupported(format!("interpolation or extrapolation of {dtype}"))),
     }
 }
 
@@ -61,7 +61,11 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
         let mode = match spec.text("mode", "nearest")? {
             "nearest" => Mode::Nearest(Nearest::Simple),
             "linear" | "bilinear" => Mode::Mean(Filter::linear()),
-            other => return Err(Refusal::invalid(format!("it does not resize by `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `mode` to be nearest or linear, got `{other}`"
+                )));
+            }
         };
         let coordinates = Coordinates::Asymmetric;
         return Ok(Resize { mode, coordinates, policy: Policy::Stretch, axes: None, outside: 0.0, limits });
@@ -74,7 +78,7 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
     let antialias = spec.flag("antialias", false)?;
     let mode = match spec.text("mode", "nearest")? {
         "nearest" if exclude || antialias => {
-            return Err(Refusal::unsupported("`exclude_outside` or `antialias` of the nearest element"));
+            return Err(Refusal::unsupported("`exclude_outside` or `antialias` with `mode` nearest"));
         }
         "nearest" => Mode::Nearest(Nearest::named(spec.text("nearest_mode", "round_prefer_floor")?)?),
         "linear" => Mode::Mean(Filter { cubic: None, antialias, exclude }),
@@ -82,7 +86,11 @@ fn resize(spec: &Spec<'_>) -> Result<Resize, Refusal> {
             let cubic = Some(spec.float("cubic_coeff_a", -0.75)?.into());
             Mode::Mean(Filter { cubic, antialias, exclude })
         }
-        other => return Err(Refusal::invalid(format!("it does not resize by `{other}`"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `mode` to be nearest, linear or cubic, got `{other}`"
+            )));
+        }
     };
     let policy = Policy::named(spec.text("keep_aspect_ratio_policy", "stretch")?)?;
     let outside = spec.float("extrapolation_value", 0.0)?;
@@ -103,11 +111,11 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Where the sizes of the result are told.
+/// The source of the output size, which depends on the opset.
 enum Source {
     Fixed(Vec<f32>),
     Scales(usize),
-    /// Inputs: a region, scales or sizes.
+    /// The inputs `roi`, `scales` and `sizes`.
     Inputs,
 }
 
@@ -117,13 +125,13 @@ impl Source {
             ("Upsample", ..7) => {
                 let scale = |name| match spec.float(name, 0.0) {
                     Ok(scale) if scale > 0.0 => Ok(scale),
-                    _ => Err(Refusal::invalid(format!("its `{name}` is missing"))),
+                    _ => Err(Refusal::invalid(format!("expected a positive `{name}`"))),
                 };
                 Source::Fixed(vec![1.0, 1.0, scale("height_scale")?, scale("width_scale")?])
             }
             ("Upsample", ..9) => match spec.floats("scales")? {
                 Some(scales) => Source::Fixed(scales.to_vec()),
-                None => return Err(Refusal::invalid("its `scales` are missing")),
+                None => return Err(Refusal::invalid("attribute `scales` is missing")),
             },
             ("Upsample", _) | (_, ..11) => Source::Scales(1),
             _ => Source::Inputs,
@@ -133,9 +141,9 @@ impl Source {
     fn read(&self, args: &Args<'_, '_>) -> Result<Sizes, Reason> {
         let scales = |input: usize| match args.view(input)? {
             TensorView::F32 { data, .. } => Ok::<_, Reason>(data.to_vec()),
-            other => Err(format!("its scales are {}", other.dtype())),
+            other => Err(format!("expected `scales` of type f32, got {}", other.dtype())),
         };
-        // An input without elements is one that is not given.
+        // An empty input counts as omitted.
         let given =
             |input: usize| -> Result<bool, Reason> { Ok(args.has(input) && !args.view(input)?.is_empty()) };
         Ok(match self {
@@ -146,7 +154,7 @@ impl Source {
                 match (given(2)?, given(3)?) {
                     (true, false) => Sizes::Scales(scales(2)?),
                     (false, true) => Sizes::Sizes(args.i64(3)?.to_vec(), region),
-                    _ => return Err("it is given not either of scales and sizes".to_owned()),
+                    _ => return Err("expected exactly one of `scales` and `sizes`".to_owned()),
                 }
             }
         })
@@ -162,13 +170,14 @@ impl Resize {
             return Ok(Tensor { data: Data::empty(view.dtype()), shape });
         }
         if old.contains(&0) {
-            return Err(format!("shape {old:?} has nothing to make shape {shape:?} of"));
+            return Err(format!("cannot resize an empty input of shape {old:?} to {shape:?}"));
         }
         let resized = (0..old.len()).filter(|&at| !lengths[at].stays());
         let data = match self.mode {
             Mode::Nearest(nearest) => {
                 let source = |at: usize, place| nearest.source(place, &lengths[at], self.coordinates);
-                // Where no coordinate lies outside, elements may be what no number becomes.
+                // Without extrapolation the input may have a type, such as string, that the fill value cannot convert
+                // to.
                 let outside =
                     of_f64(vec![self.outside.into()], view.dtype()).unwrap_or(Data::Str(Vec::new()));
                 let outside = Tensor { shape: vec![outside.len()], data: outside };
@@ -192,7 +201,7 @@ impl Resize {
     }
 }
 
-/// What is given where a coordinate lies outside, as an element like those.
+/// The extrapolation value, as an element of the same type as `like`.
 fn fill<T: Element>(outside: &Tensor, like: &[T]) -> T {
     outside.view().unsigned().like(like).and_then(|fill| fill.first().cloned()).unwrap_or_default()
 }

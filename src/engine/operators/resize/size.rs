@@ -1,17 +1,17 @@
-//! How long the dimensions of the result are.
+//! Computes Resize's output size from `scales` or `sizes`.
 
 use super::super::{super::plan::Reason, Refusal, axis};
 
-/// A dimension before and after.
+/// The input and output lengths of one axis.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Length {
     pub(super) old: usize,
     pub(super) new: usize,
-    /// What it is after, before that is rounded down.
+    /// The output length before rounding.
     pub(super) exact: f64,
-    /// What it is multiplied by, if that is given instead of sizes.
+    /// The scale factor, if `scales` is given instead of `sizes`.
     scale: Option<f64>,
-    /// The part of it that is sampled, where it is cropped.
+    /// The start and end of the region of interest, as fractions of the axis.
     pub(super) region: (f64, f64),
 }
 
@@ -24,8 +24,8 @@ impl Length {
         self.scale.unwrap_or(self.exact / self.old as f64)
     }
 
-    /// A distance after as it was before: of sizes without a rounded quotient, of a scale in its own 32 bits, in which
-    /// 1.5 by 0.6 is 2.5.
+    /// Converts an output distance to an input distance. With `sizes` it avoids rounding their ratio. With `scales` it
+    /// divides in `f32`, the scale's own type, in which 1.5 / 0.6 is 2.5.
     pub(super) fn before(&self, distance: f64) -> f64 {
         match self.scale {
             Some(scale) => (distance as f32 / scale as f32).into(),
@@ -33,19 +33,19 @@ impl Length {
         }
     }
 
-    /// Whether every element stays where it is.
+    /// Whether resizing leaves the axis unchanged.
     pub(super) fn stays(&self) -> bool {
         Length { scale: None, ..*self } == Length::unchanged(self.old)
     }
 }
 
-/// Whether all dimensions are scaled by one factor.
+/// The attribute `keep_aspect_ratio_policy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Policy {
     Stretch,
-    /// By the smallest of the factors.
+    /// Scales all axes by the smallest of their factors.
     NotLarger,
-    /// By the largest of them.
+    /// Scales all axes by the largest of their factors.
     NotSmaller,
 }
 
@@ -55,20 +55,25 @@ impl Policy {
             "stretch" => Policy::Stretch,
             "not_larger" => Policy::NotLarger,
             "not_smaller" => Policy::NotSmaller,
-            other => return Err(Refusal::invalid(format!("it does not keep the aspect ratio `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `keep_aspect_ratio_policy` to be stretch, \
+                     not_larger or not_smaller, got `{other}`"
+                )));
+            }
         })
     }
 }
 
-/// What is told of the result.
+/// The requested output size.
 pub(super) enum Sizes {
     Scales(Vec<f32>),
-    /// Sizes, and the region that is cropped: all beginnings, then all ends.
+    /// `sizes`, and `roi` as all starts followed by all ends.
     Sizes(Vec<i64>, Option<Vec<f64>>),
 }
 
 impl Sizes {
-    /// The lengths of all dimensions. What is told is of the dimensions `axes`, or of all.
+    /// Returns the lengths of all axes. The scales or sizes apply to `axes`, or to all axes by default.
     pub(super) fn lengths(
         &self,
         shape: &[usize],
@@ -83,7 +88,10 @@ impl Sizes {
             Sizes::Sizes(sizes, _) => sizes.len(),
         };
         if given != axes.len() {
-            return Err(format!("{given} sizes or scales for {} dimensions", axes.len()));
+            return Err(format!(
+                "expected `scales` or `sizes` to have {} entries, one per axis, got {given}",
+                axes.len()
+            ));
         }
         let mut lengths: Vec<Length> = shape.iter().copied().map(Length::unchanged).collect();
         match self {
@@ -108,16 +116,16 @@ impl Sizes {
 
 fn scaled(old: usize, scale: f32) -> Result<Length, Reason> {
     if !(scale > 0.0 && scale.is_finite()) {
-        return Err(format!("a scale of {scale} is not positive"));
+        return Err(format!("expected positive, finite `scales`, got {scale}"));
     }
-    // In 32 bits, as shapes are inferred: 10 by 0.7 becomes 7.
+    // Multiply in `f32`, as shape inference does, so that 10 * 0.7 gives 7.
     let new = (old as f32 * scale).floor() as usize;
     let scale = f64::from(scale);
     Ok(Length { new, exact: scale * old as f64, scale: Some(scale), ..Length::unchanged(old) })
 }
 
 fn sized(old: usize, size: i64) -> Result<Length, Reason> {
-    let new = usize::try_from(size).map_err(|_| format!("a size of {size} is negative"))?;
+    let new = usize::try_from(size).map_err(|_| format!("expected non-negative `sizes`, got {size}"))?;
     Ok(Length { new, exact: new as f64, ..Length::unchanged(old) })
 }
 
@@ -137,7 +145,7 @@ fn keep_ratio(lengths: &mut [Length], axes: &[usize], policy: Policy) {
 
 fn crop(lengths: &mut [Length], axes: &[usize], region: &[f64]) -> Result<(), Reason> {
     if region.len() != 2 * axes.len() {
-        return Err(format!("a region of {} numbers for {} dimensions", region.len(), axes.len()));
+        return Err(format!("expected `roi` to have {} entries, got {}", 2 * axes.len(), region.len()));
     }
     let (begin, end) = region.split_at(axes.len());
     for ((&at, &begin), &end) in axes.iter().zip(begin).zip(end) {

@@ -1,15 +1,15 @@
-//! The elements that an element of the result is made of, and their weights.
+//! Resize's interpolation taps: the input elements that contribute to an output element, and their weights.
 
 use super::{super::Refusal, coordinates::Coordinates, size::Length};
 
-/// Which of two elements a coordinate between them means.
+/// The attribute `nearest_mode`, which rounds a coordinate to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Nearest {
     RoundPreferFloor,
     RoundPreferCeil,
     Floor,
     Ceil,
-    /// As before version 11, which names no way: the one before, where it becomes smaller the one after.
+    /// The behaviour before opset 11, which has no `nearest_mode`: rounds up when downsampling, else down.
     Simple,
 }
 
@@ -20,7 +20,12 @@ impl Nearest {
             "round_prefer_ceil" => Nearest::RoundPreferCeil,
             "floor" => Nearest::Floor,
             "ceil" => Nearest::Ceil,
-            other => return Err(Refusal::invalid(format!("it does not round by `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `nearest_mode` to be round_prefer_floor, \
+                     round_prefer_ceil, floor or ceil, got `{other}`"
+                )));
+            }
         })
     }
 
@@ -34,26 +39,26 @@ impl Nearest {
         }
     }
 
-    /// The place in the tensor of an element of the result; none outside.
+    /// The input index for output index `at`, or `None` if it is extrapolated.
     pub(super) fn source(self, at: usize, length: &Length, coordinates: Coordinates) -> Option<usize> {
         let source = coordinates.source(at, length)?;
         Some(clamped(self.round(source, length.scale()), length.old))
     }
 }
 
-/// A place, or the nearest one of the tensor.
+/// Clamps a coordinate to a valid index.
 fn clamped(place: f64, size: usize) -> usize {
     (place.max(0.0) as usize).min(size - 1)
 }
 
-/// How elements are weighted by their distance.
+/// An interpolation filter, which weights elements by their distance.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Filter {
-    /// The coefficient of a cubic filter; none of a linear one.
+    /// `cubic_coeff_a` for a cubic filter, or `None` for a linear one.
     pub(super) cubic: Option<f64>,
-    /// Whether the filter becomes as wide as what an element stands for, where the tensor becomes smaller.
+    /// Whether to widen the filter by `1 / scale` when downsampling.
     pub(super) antialias: bool,
-    /// Whether only elements of the tensor are weighted; else its edges go on.
+    /// Whether taps outside the input get no weight (`exclude_outside`), instead of repeating the edge.
     pub(super) exclude: bool,
 }
 
@@ -62,7 +67,7 @@ impl Filter {
         Filter { cubic: None, antialias: false, exclude: false }
     }
 
-    /// How far it reaches.
+    /// The radius of the filter's support.
     fn radius(self) -> f64 {
         if self.cubic.is_some() { 2.0 } else { 1.0 }
     }
@@ -78,7 +83,7 @@ impl Filter {
     }
 }
 
-/// A dimension of which every element is a weighted mean.
+/// Linear or cubic interpolation along one axis.
 pub(super) struct Resampled<'l> {
     pub(super) filter: Filter,
     pub(super) length: &'l Length,
@@ -86,7 +91,7 @@ pub(super) struct Resampled<'l> {
 }
 
 impl Resampled<'_> {
-    /// Makes the result along this dimension.
+    /// Resamples `data` along this axis.
     pub(super) fn apply(
         &self,
         data: &[f64],
@@ -112,7 +117,7 @@ impl Resampled<'_> {
     }
 }
 
-/// The elements around a coordinate that the filter reaches, if its distances are multiplied by `scale`.
+/// Returns the indices and weights of the taps around `source`. Distances are multiplied by `scale`.
 fn tapped(filter: Filter, source: f64, scale: f64, size: usize) -> Vec<(usize, f64)> {
     let reach = filter.radius() / scale;
     let (first, last) = ((source - reach).floor() as i64 + 1, (source + reach).ceil() as i64 - 1);

@@ -1,4 +1,4 @@
-//! The points of a regular grid, moved by an affine map.
+//! AffineGrid: applies a batch of affine transforms to the points of a regular grid.
 
 use super::super::{
     super::{
@@ -12,11 +12,13 @@ use super::super::{
     select::sizes,
 };
 
-/// Input 1 is a shape.
+/// `theta` is a float tensor, and `size` is `i64`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?) {
         (dtype, DType::I64) if dtype.is_float() => Ok(vec![dtype]),
-        (dtype, _) => Err(Refusal::invalid(format!("it does not compute with {dtype}"))),
+        (dtype, size) => Err(Refusal::invalid(format!(
+            "expected a floating-point `theta` and an i64 `size`, got {dtype} and {size}"
+        ))),
     }
 }
 
@@ -26,10 +28,10 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let (maps, size) = (args.shape(0)?, sizes(args.i64(1)?, rank)?);
         let (&[batch, _, ref sizes @ ..], count) = (&size[..], size.len().saturating_sub(2)) else {
-            return Err(format!("shape {size:?} is none of an image"));
+            return Err(format!("expected `size` to be [N, C, H, W] or [N, C, D, H, W], got {size:?}"));
         };
         if !(2..=3).contains(&count) || maps[..] != [batch, count, count + 1] {
-            return Err(format!("maps of shape {maps:?} do not fit an image of shape {size:?}"));
+            return Err(format!("`theta` of shape {maps:?} is incompatible with `size` {size:?}"));
         }
         let shape = [&[batch], sizes, &[count]].concat();
         elements(&shape, limit)?;
@@ -40,7 +42,7 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The points in row-major order, each with its last dimension first.
+/// Returns the transformed points in row-major order. Each point lists its last axis first: `(x, y)` or `(x, y, z)`.
 fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>, Reason> {
     let places: Vec<Vec<f64>> = sizes.iter().map(|&size| places(size, corners)).collect();
     let (count, rank) = (sizes.iter().product::<usize>(), sizes.len());
@@ -61,7 +63,7 @@ fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>,
     Ok(points)
 }
 
-/// Places evenly spaced from -1 to 1, at the ends or in the middle of as many parts.
+/// `size` evenly spaced coordinates in `[-1, 1]`: including both ends if `corners`, else at the pixel centres.
 fn places(size: usize, corners: bool) -> Vec<f64> {
     let place = |at: usize| match (corners, size) {
         (true, 1) => 0.0,

@@ -1,4 +1,4 @@
-//! Samples at the points of a grid.
+//! GridSample: interpolates the input at the points of a grid.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -22,7 +22,7 @@ enum Mode {
     Cubic,
 }
 
-/// What is outside.
+/// The attribute `padding_mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outside {
     Zeros,
@@ -34,7 +34,7 @@ enum Outside {
 struct Sampling {
     mode: Mode,
     outside: Outside,
-    /// Whether -1 and 1 are the middles of the outermost elements, instead of their outer ends.
+    /// `align_corners`: whether -1 and 1 are the centres of the corner pixels, instead of their outer edges.
     corners: bool,
 }
 
@@ -44,24 +44,34 @@ pub(in crate::operators) fn sample(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             "nearest" => Mode::Nearest,
             "linear" | "bilinear" => Mode::Linear,
             "cubic" | "bicubic" => Mode::Cubic,
-            other => return Err(Refusal::invalid(format!("attribute `mode` is `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `mode` to be nearest, linear or cubic, got `{other}`"
+                )));
+            }
         },
         outside: match spec.text("padding_mode", "zeros")? {
             "zeros" => Outside::Zeros,
             "border" => Outside::Border,
             "reflection" => Outside::Reflection,
-            other => return Err(Refusal::invalid(format!("attribute `padding_mode` is `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!(
+                    "expected `padding_mode` to be zeros, border or reflection, got `{other}`"
+                )));
+            }
         },
         corners: spec.flag("align_corners", false)?,
     };
-    // PyTorch finds each of the elements around a point outside, ONNX the point itself.
+    // PyTorch applies the padding to each tap, but ONNX applies it to the sample point.
     if sampling.mode == Mode::Cubic && sampling.outside != Outside::Zeros {
-        return Err(Refusal::unsupported("cubic samples outside, on which ONNX and PyTorch differ"));
+        return Err(Refusal::unsupported(
+            "`mode` cubic with a `padding_mode` other than zeros, on which ONNX and PyTorch differ",
+        ));
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host(move |args| {
         let (input, grid) = (args.shape(0)?, args.shape(1)?);
-        let misfit = || format!("a grid of shape {grid:?} does not fit an input of shape {input:?}");
+        let misfit = || format!("`grid` of shape {grid:?} is incompatible with `X` of shape {input:?}");
         let (&[batch, channels, ref sizes @ ..], &[batches, ref outer @ .., rank]) = (&input[..], &grid[..])
         else {
             return Err(misfit());
@@ -104,7 +114,7 @@ pub(in crate::operators) fn on_burn(spec: &Spec<'_>) -> Built {
     })
 }
 
-/// The elements around a place along one dimension, none where they are outside, with their weights.
+/// The indices and weights of the taps along one axis. A tap outside the input has no index.
 type Taps<T> = SmallVec<[(Option<usize>, T); 4]>;
 
 impl Sampling {
@@ -118,7 +128,7 @@ impl Sampling {
         let mut output = vec![T::zero(); grid.len() / rank * channels];
         for (number, point) in grid.chunks_exact(rank).enumerate() {
             let (batch, place) = (number / points, number % points);
-            // A point has its last dimension first.
+            // A grid point lists its last axis first.
             let taps: SmallVec<[Taps<T>; 3]> =
                 point.iter().rev().zip(sizes).map(|(&at, &size)| self.taps(at, size)).collect();
             let taps = combined(&taps, sizes);
@@ -169,7 +179,7 @@ impl Sampling {
     }
 }
 
-/// The elements around a point, those outside left out, with the products of their weights.
+/// Combines the taps of all axes into flat indices and weights, dropping those outside the input.
 fn combined<T: Float>(taps: &[Taps<T>], sizes: &[usize]) -> Vec<(usize, T)> {
     let mut all = vec![(0, T::one())];
     for (taps, size) in taps.iter().zip(sizes) {
@@ -187,7 +197,7 @@ fn ties_to_even<T: Float>(value: T) -> T {
     T::nearest(value.into().round_ties_even())
 }
 
-/// The place that is left when a line is folded at both ends as often as it takes.
+/// Reflects `at` off both bounds until it lies between them.
 fn reflected<T: Float>(at: T, low: T, high: T) -> T {
     let span = high - low;
     if span <= T::zero() {
@@ -203,7 +213,7 @@ fn reflected<T: Float>(at: T, low: T, high: T) -> T {
     if (at < low) == even { low + rest } else { high - rest }
 }
 
-/// The weight of one of the four elements around a place that is `rest` behind the second: Keys' convolution.
+/// The weight of one of the four taps of Keys' cubic convolution, for a point `rest` past the second tap.
 fn cubic<T: Float>(rest: T, tap: i64) -> T {
     let of = T::nearest;
     let alpha = of(-0.75);

@@ -1,4 +1,4 @@
-//! Samples between the elements of a tensor: at the points of a grid, or in regions of interest.
+//! AffineGrid, GridSample and RoiAlign: sampling a tensor at fractional coordinates.
 
 pub(super) mod affine;
 pub(super) mod grid;

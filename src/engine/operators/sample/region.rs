@@ -1,4 +1,4 @@
-//! Regions of interest, each pooled to the same size.
+//! RoiAlign: pools each region of interest to a fixed size.
 
 use super::super::{
     super::{
@@ -10,11 +10,14 @@ use super::super::{
     float::{Float, each_float},
 };
 
-/// Input 2 holds numbers of images.
+/// `X` and `rois` share a float type, and `batch_indices` is `i64`.
 pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     match (spec.dtype(0)?, spec.dtype(1)?, spec.dtype(2)?) {
         (dtype, regions, DType::I64) if dtype.is_float() && regions == dtype => Ok(vec![dtype]),
-        (dtype, regions, _) => Err(Refusal::invalid(format!("regions of {regions} in images of {dtype}"))),
+        (dtype, regions, indices) => Err(Refusal::invalid(format!(
+            "expected `X` and `rois` of one float type and i64 `batch_indices`, \
+             got {dtype}, {regions} and {indices}"
+        ))),
     }
 }
 
@@ -22,10 +25,10 @@ struct Align {
     /// Rows and columns of the result.
     rows: usize,
     columns: usize,
-    /// Samples of each of its elements along a dimension; as many as fit if 0.
+    /// `sampling_ratio`: samples per output bin along each axis, or 0 to adapt to the bin's size.
     samples: usize,
     scale: f64,
-    /// Whether the middle of the first pixel is at 0.5.
+    /// Whether the centre of the first pixel is at 0.5.
     half_pixel: bool,
     is_mean: bool,
     limit: usize,
@@ -36,7 +39,7 @@ pub(in crate::operators) fn align(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let count = |name: &str, default: i64| {
         let count = spec.int(name, default)?;
         let whole = usize::try_from(count).ok().filter(|&count| count <= limit);
-        whole.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is {count}")))
+        whole.ok_or_else(|| Refusal::invalid(format!("expected `{name}` from 0 to {limit}, got {count}")))
     };
     let before = if spec.version() < 16 { "output_half_pixel" } else { "half_pixel" };
     let align = Align {
@@ -48,14 +51,19 @@ pub(in crate::operators) fn align(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             "half_pixel" => true,
             "output_half_pixel" => false,
             other => {
-                let text = format!("attribute `coordinate_transformation_mode` is `{other}`");
+                let text = format!(
+                    "expected `coordinate_transformation_mode` to be half_pixel or \
+                     output_half_pixel, got `{other}`"
+                );
                 return Err(Refusal::invalid(text));
             }
         },
         is_mean: match spec.text("mode", "avg")? {
             "avg" => true,
             "max" => false,
-            other => return Err(Refusal::invalid(format!("attribute `mode` is `{other}`"))),
+            other => {
+                return Err(Refusal::invalid(format!("expected `mode` to be avg or max, got `{other}`")));
+            }
         },
         limit,
     };
@@ -71,7 +79,10 @@ impl Align {
         let numbers = args.i64(2)?;
         let (&[batch, channels, height, width], true) = (&input[..], regions[..] == [numbers.len(), 4])
         else {
-            return Err(format!("regions of shape {regions:?} are none of images of shape {input:?}"));
+            return Err(format!(
+                "expected a 4-D `X` and `rois` of shape [len(batch_indices), \
+                 4], got {input:?} and {regions:?}"
+            ));
         };
         let shape = vec![numbers.len(), channels, self.rows, self.columns];
         let mut output = Vec::with_capacity(elements(&shape, self.limit)?);
@@ -79,7 +90,9 @@ impl Align {
         let data = args.elements::<T>(0)?;
         for (region, &number) in args.elements::<T>(1)?.chunks_exact(4).zip(numbers) {
             let image = usize::try_from(number).ok().filter(|&image| image < batch && size > 0);
-            let image = image.ok_or_else(|| format!("image {number} is none of {batch}"))?;
+            let image = image.ok_or_else(|| {
+                format!("expected `batch_indices` to select one of {batch} non-empty images, got {number}")
+            })?;
             let bins = self.bins(region, [channels, height, width])?;
             for channel in 0..channels {
                 let plane = &data[(image * channels + channel) * size..][..size];
@@ -89,7 +102,7 @@ impl Align {
         Ok(Tensor { shape, data: T::data(output) })
     }
 
-    /// The samples of each element of the result.
+    /// Returns the sample points of each output bin.
     fn bins<T: Float>(
         &self,
         region: &[T],
@@ -98,7 +111,7 @@ impl Align {
         let (scale, shift) = (T::nearest(self.scale), T::nearest(if self.half_pixel { 0.5 } else { 0.0 }));
         let along = |start: T, end: T, parts: usize| {
             let (start, end) = (start * scale - shift, end * scale - shift);
-            // A region of less than a pixel is one of a pixel, where pixels are not halved.
+            // Without `half_pixel`, a region is at least one pixel wide.
             let size = if self.half_pixel { end - start } else { (end - start).max(T::one()) };
             let step = size / T::nearest(parts as f64);
             let samples = if self.samples > 0 { self.samples } else { step.ceil().into() as usize };
@@ -129,7 +142,7 @@ impl Align {
         Ok(bins)
     }
 
-    /// The mean of the samples, or the largest: of what their corners weigh, as ONNX has it, not of their sums.
+    /// Pools one bin. As in ONNX, the maximum is over the weighted corners, not over the interpolated samples.
     fn pooled<T: Float>(&self, plane: &[T], bin: &[Corners<T>]) -> T {
         let weighed = |corners: &Corners<T>| corners.map(|(at, weight)| plane[at] * weight);
         if self.is_mean {
@@ -140,7 +153,7 @@ impl Align {
     }
 }
 
-/// Nothing counts of a point that is more than one element outside.
+/// The bilinear taps of a point. A point more than one pixel outside the image gets zero weights.
 fn corners<T: Float>(y: T, x: T, height: usize, width: usize) -> Corners<T> {
     let of = |value: usize| T::nearest(value as f64);
     let inside = y >= -T::one() && y <= of(height) && x >= -T::one() && x <= of(width);

@@ -1,11 +1,11 @@
-//! MurmurHash3 of ONNX Runtime: a number of 32 bits for each element. scikit-learn's FeatureHasher becomes it.
+//! MurmurHash3, an ONNX Runtime operator: a 32-bit hash of each element. scikit-learn's FeatureHasher converts to it.
 
 use super::{
     super::super::{DType, Data, Tensor, plan::Kernel, tensor::each_number},
     Refusal, Spec,
 };
 
-/// Whether the hashes are given as unsigned numbers.
+/// Whether the output is unsigned.
 fn positive(spec: &Spec<'_>) -> Result<bool, Refusal> {
     spec.flag("positive", true)
 }
@@ -15,14 +15,18 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
         DType::Str | DType::I32 | DType::U32 | DType::I64 | DType::U64 | DType::F32 | DType::F64 => {
             Ok(vec![if positive(spec)? { DType::U32 } else { DType::I32 }])
         }
-        dtype => Err(Refusal::invalid(format!("it does not hash {dtype}"))),
+        dtype => Err(Refusal::invalid(format!(
+            "expected `X` to hold strings or 32- or 64-bit numbers, got {dtype}"
+        ))),
     }
 }
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let positive = positive(spec)?;
     let seed = spec.int("seed", 0)?;
-    let seed = u32::try_from(seed).map_err(|_| Refusal::invalid(format!("seed {seed} has not 32 bits")))?;
+    let seed = u32::try_from(seed).map_err(|_| {
+        Refusal::invalid(format!("expected `seed` to be an unsigned 32-bit integer, got {seed}"))
+    })?;
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         let hashes: Vec<u32> = each_number!(
@@ -30,7 +34,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             data => data.iter().map(|value| murmur3(&value.to_le_bytes(), seed)).collect(),
             other => match other {
                 TensorView::Str { data, .. } => data.iter().map(|text| murmur3(text.as_bytes(), seed)).collect(),
-                other => return Err(format!("it does not hash {}", other.dtype())),
+                other => return Err(format!("expected `X` to hold strings or numbers, got {}", other.dtype())),
             }
         );
         let data = match positive {
@@ -41,7 +45,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// The variant of 32 bits, by Austin Appleby.
+/// Austin Appleby's 32-bit MurmurHash3.
 fn murmur3(bytes: &[u8], seed: u32) -> u32 {
     let scrambled = |block: [u8; 4]| {
         u32::from_le_bytes(block).wrapping_mul(0xcc9e_2d51).rotate_left(15).wrapping_mul(0x1b87_3593)

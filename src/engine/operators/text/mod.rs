@@ -1,4 +1,4 @@
-//! Operators on strings: joining, splitting, matching, and turning texts into vectors of numbers.
+//! The string operators: concatenation, splitting, matching, normalization, tokenization, hashing and n-gram counting.
 
 mod class;
 pub(super) mod hash;
@@ -14,28 +14,29 @@ use super::{
     broadcast::{broadcast, elements, limited, zip_by},
 };
 
-/// Refuses inputs that are no strings.
+/// Checks that all inputs are strings.
 fn texts(spec: &Spec<'_>) -> Result<(), Refusal> {
     for input in 0..spec.inputs() {
         match spec.dtype(input)? {
             DType::Str => {}
-            dtype => return Err(Refusal::invalid(format!("it reads strings, not {dtype}"))),
+            dtype => return Err(Refusal::invalid(format!("expected an input of type str, got {dtype}"))),
         }
     }
     Ok(())
 }
 
-/// Refuses a result of `count` strings that have too many bytes together: strings, unlike numbers, may grow.
+/// Checks an output of `count` strings against the byte limit and the budget: the element count alone does not bound
+/// its size.
 fn bytes(count: usize, lengths: impl Iterator<Item = usize>, limit: usize) -> Result<(), Reason> {
     let bytes = lengths.fold(0, usize::saturating_add);
     if bytes > limit {
-        return Err(format!("its result has {bytes} bytes, over the limit of {limit}"));
+        return Err(format!("the output has {bytes} bytes, over the limit of {limit}"));
     }
     budget::room(count.saturating_mul(size_of::<String>()).saturating_add(bytes))?;
     budget::work(count + bytes / size_of::<usize>())
 }
 
-/// The parts of each text, as long as there is memory for them.
+/// Splits each text with `parts`, charging the work and memory to the budget.
 fn divided<'t>(
     texts: &'t [String],
     parts: impl Fn(&'t str) -> Result<Vec<&'t str>, Reason>,

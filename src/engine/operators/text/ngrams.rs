@@ -17,18 +17,20 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     match spec.dtype(0)? {
         DType::Str if strings => Ok(vec![DType::F32]),
         DType::I64 | DType::I32 if !strings => Ok(vec![DType::F32]),
-        dtype => Err(Refusal::invalid(format!("its n-grams are not of {dtype}"))),
+        dtype => Err(Refusal::invalid(format!(
+            "expected `X` of type str for `pool_strings`, or i32 or i64 for `pool_int64s`, got {dtype}"
+        ))),
     }
 }
 
-/// A token's number; those that no n-gram of the pool has are none.
+/// Maps tokens to ids. A token that is in no n-gram of the pool has no id.
 enum Tokens {
     Strings(HashMap<String, u32>),
     Ints(HashMap<i64, u32>),
 }
 
 impl Tokens {
-    /// Numbers the tokens of a pool; gives the pool in numbers, too.
+    /// Assigns ids to the tokens of the pool. Also returns the pool as ids.
     fn new(spec: &Spec<'_>) -> Result<(Tokens, Vec<u32>), Refusal> {
         if let Some(pool) = spec.texts("pool_strings")? {
             let (numbers, pool) = numbered(pool);
@@ -39,7 +41,7 @@ impl Tokens {
                 let (numbers, pool) = numbered(pool);
                 Ok((Tokens::Ints(numbers), pool))
             }
-            None => Err(Refusal::invalid("it has no pool of n-grams")),
+            None => Err(Refusal::invalid("expected the attribute `pool_strings` or `pool_int64s`")),
         }
     }
 
@@ -54,7 +56,9 @@ impl Tokens {
             (Tokens::Ints(numbers), TensorView::I32 { data, .. }) => {
                 Ok(data.iter().map(|&token| numbers.get(&token.into()).copied()).collect())
             }
-            (_, other) => Err(format!("its n-grams are not of {}", other.dtype())),
+            (_, other) => {
+                Err(format!("expected `X` to have the type of the n-gram pool, got {}", other.dtype()))
+            }
         }
     }
 }
@@ -69,11 +73,11 @@ fn numbered<T: Clone + Eq + Hash>(pool: &[T]) -> (HashMap<T, u32>, Vec<u32>) {
     (numbers, pool)
 }
 
-/// The n-grams as a tree: each token leads one step further.
+/// A trie of the n-grams, with one token per edge.
 struct Grams {
-    /// The place after a place and a token. The place after the first token is that token's number.
+    /// Maps a node and a token to the child node. The node for an n-gram's first token is that token's id.
     next: HashMap<(u32, u32), u32>,
-    /// For each place in the tree the number of the n-gram that ends there.
+    /// The index of the n-gram that ends at each node, if any.
     ends: Vec<Option<usize>>,
 }
 
@@ -82,7 +86,7 @@ impl Grams {
         Grams { next: HashMap::default(), ends: vec![None; tokens] }
     }
 
-    /// Adds an n-gram; false if it is there already.
+    /// Inserts an n-gram. Returns false if it was already present.
     fn insert(&mut self, gram: &[u32], number: usize) -> bool {
         let mut at = gram[0];
         for &token in &gram[1..] {
@@ -98,7 +102,7 @@ impl Grams {
 struct Counter {
     tokens: Tokens,
     grams: Grams,
-    /// How many tokens may be left out between two of an n-gram.
+    /// `max_skip_count`: the most tokens that may be skipped between two tokens of an n-gram.
     skips: usize,
     /// The column of each n-gram.
     columns: Vec<usize>,
@@ -120,17 +124,21 @@ impl Counter {
         for (index, range) in ranges(spec, pool.len())?.into_iter().enumerate() {
             let length = index + 1;
             if range.len() % length != 0 {
-                return Err(Refusal::invalid(format!("its pool has no whole number of {length}-grams")));
+                return Err(Refusal::invalid(format!(
+                    "`ngram_counts` gives the {length}-grams a token count that is not a multiple of {length}"
+                )));
             }
             if !range.is_empty() {
                 longest = length;
             }
             for gram in pool[range].chunks_exact(length) {
                 if number == columns.len() {
-                    return Err(Refusal::invalid("it has more n-grams than indexes"));
+                    return Err(Refusal::invalid(
+                        "the pool has more n-grams than `ngram_indexes` has entries",
+                    ));
                 }
                 if lengths.contains(&length) && !grams.insert(gram, number) {
-                    return Err(Refusal::invalid("an n-gram is in its pool twice"));
+                    return Err(Refusal::invalid("the pool contains a duplicate n-gram"));
                 }
                 number += 1;
             }
@@ -142,18 +150,18 @@ impl Counter {
         self.columns.iter().max().map_or(0, |most| most + 1)
     }
 
-    /// How far apart the tokens of an n-gram may be, in a row of so many.
+    /// The largest distance between consecutive tokens of an n-gram, in a row of `columns` tokens.
     fn steps(&self, columns: usize) -> usize {
         self.skips.saturating_add(1).min(columns.max(1))
     }
 
-    /// Asks for the work of counting rows.
+    /// Charges the work of counting `rows` rows to the budget.
     fn ask(&self, rows: usize, columns: usize) -> Result<(), Reason> {
         let walks = columns.saturating_mul(self.steps(columns)).saturating_mul(self.longest);
         budget::work(rows.saturating_mul(walks.saturating_add(self.columns.len())))
     }
 
-    /// Visits the number of each n-gram in a row. A single token is visited once, whatever may be left out.
+    /// Calls `visit` with the index of each n-gram in a row. A unigram is visited once, not once per skip distance.
     fn each_gram(&self, row: &[Option<u32>], mut visit: impl FnMut(usize)) {
         for (start, first) in row.iter().enumerate() {
             let Some(first) = *first else { continue };
@@ -177,10 +185,12 @@ fn columns(spec: &Spec<'_>) -> Result<Vec<usize>, Refusal> {
     let columns = listed.iter().map(|&index| usize::try_from(index)).collect::<Result<Vec<_>, _>>();
     let within = |columns: &Vec<usize>| columns.iter().all(|column| *column < spec.limits().elements);
     let columns = columns.ok().filter(|columns| !columns.is_empty() && within(columns));
-    columns.ok_or_else(|| Refusal::invalid("its `ngram_indexes` are none, or no indexes"))
+    columns.ok_or_else(|| {
+        Refusal::invalid("expected `ngram_indexes` to be a non-empty list of valid output indices")
+    })
 }
 
-/// Where the n-grams of each length are in the pool.
+/// Reads `ngram_counts` as the range of the pool for each n-gram length.
 fn ranges(spec: &Spec<'_>, pool: usize) -> Result<Vec<Range<usize>>, Refusal> {
     let starts = spec.ints("ngram_counts")?.unwrap_or_default();
     let ends = starts.iter().skip(1).copied().chain([pool as i64]);
@@ -189,13 +199,14 @@ fn ranges(spec: &Spec<'_>, pool: usize) -> Result<Vec<Range<usize>>, Refusal> {
         (range.start <= range.end && range.end <= pool).then_some(range)
     };
     let ranges = starts.iter().zip(ends).map(range).collect::<Option<Vec<_>>>();
-    ranges.ok_or_else(|| Refusal::invalid("its `ngram_counts` do not divide its pool"))
+    ranges
+        .ok_or_else(|| Refusal::invalid("expected `ngram_counts` to be non-decreasing offsets into the pool"))
 }
 
-/// What becomes of the count of an n-gram.
+/// The attribute `mode`, which turns an n-gram's count into its output.
 enum Weighting {
     Count,
-    /// A weight for each n-gram that is found at all.
+    /// IDF: the weight of each n-gram that occurs, regardless of its count.
     Once(Vec<f32>),
     Scaled(Vec<f32>),
 }
@@ -204,13 +215,16 @@ impl Weighting {
     fn new(spec: &Spec<'_>, grams: usize) -> Result<Weighting, Refusal> {
         let mode = spec.text("mode", "")?;
         if !matches!(mode, "TF" | "IDF" | "TFIDF") {
-            return Err(Refusal::invalid(format!("mode `{mode}` does not exist")));
+            return Err(Refusal::invalid(format!("expected `mode` to be TF, IDF or TFIDF, got `{mode}`")));
         }
         let weights = match spec.floats("weights")? {
             None | Some([]) => vec![1.0; grams],
             Some(weights) if weights.len() == grams => weights.to_vec(),
             Some(other) => {
-                return Err(Refusal::invalid(format!("it has {} weights for {grams} n-grams", other.len())));
+                return Err(Refusal::invalid(format!(
+                    "expected {grams} `weights`, one per n-gram, got {}",
+                    other.len()
+                )));
             }
         };
         Ok(match mode {
@@ -240,11 +254,11 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             [] => (vec![width], 1),
             [columns] => (vec![width], columns),
             [rows, columns] => (vec![rows, width], columns),
-            ref other => return Err(format!("a tensor of shape {other:?} is no matrix")),
+            ref other => return Err(format!("expected `X` of shape [C] or [N, C], got {other:?}")),
         };
         let mut out = vec![0.0; elements(&shape, limit)?];
         counter.ask(view.len() / columns.max(1), columns)?;
-        // The n-grams of a row are listed without a branch, so the list has one place to spare.
+        // The branchless append below always writes, so `found` needs one spare slot.
         let (mut counts, mut found) =
             (vec![0_u32; counter.columns.len()], vec![0; counter.columns.len() + 1]);
         let tokens = counter.tokens.of(view)?;

@@ -1,4 +1,4 @@
-//! StringNormalizer: leaves out stop words and changes the case.
+//! StringNormalizer: removes stop words and changes case.
 
 use std::collections::HashSet;
 
@@ -30,8 +30,7 @@ impl Case {
     }
 }
 
-/// Whether a locale changes cases as Unicode's default does: some languages have their own, and some locales know
-/// ASCII alone.
+/// Whether a locale uses Unicode's default case mapping. Some languages have their own, and C and POSIX map only ASCII.
 fn changes_as_unicode(locale: &str) -> bool {
     let language = locale.split(['_', '-', '.']).next().unwrap_or_default();
     !matches!(locale, "C" | "POSIX") && !matches!(language, "az" | "lt" | "tr")
@@ -42,13 +41,17 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         "NONE" => Case::Kept,
         "LOWER" => Case::Lower,
         "UPPER" => Case::Upper,
-        other => return Err(Refusal::invalid(format!("case_change_action `{other}` does not exist"))),
+        other => {
+            return Err(Refusal::invalid(format!(
+                "expected `case_change_action` to be NONE, LOWER or UPPER, got `{other}`"
+            )));
+        }
     };
     let locale = spec.text("locale", "en_US")?;
     if !changes_as_unicode(locale) {
         return Err(Refusal::unsupported(format!("locale `{locale}`")));
     }
-    // Stop words are compared in the case that the result has, or in lower case if it keeps its own.
+    // Case-insensitive matching compares in the output's case, or in lower case if the case is unchanged.
     let compared = match (spec.flag("is_case_sensitive", false)?, case) {
         (true, _) => Case::Kept,
         (false, Case::Kept) => Case::Lower,
@@ -61,7 +64,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let lead = match *view.shape() {
             [_] => &[][..],
             [1, _] => &[1],
-            ref other => return Err(format!("a tensor of shape {other:?} is neither [C] nor [1, C]")),
+            ref other => return Err(format!("expected `X` of shape [C] or [1, C], got {other:?}")),
         };
         let texts = strings(view)?;
         let stays = |text: &&String| stops.is_empty() || !stops.contains(&compared.of(text));

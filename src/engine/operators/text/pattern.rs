@@ -1,7 +1,7 @@
-//! Regular expressions in RE2's syntax, which ONNX asks for.
+//! Regular expressions for RegexFullMatch and Tokenizer, in the RE2 syntax that ONNX specifies.
 //!
-//! The engine of the `regex` crate reads almost the same language. What differs is rewritten, or refused: RE2's `\d`,
-//! `\s`, `\w` and `\b` know ASCII alone, and a class has no operators.
+//! The `regex` crate accepts almost the same syntax. This module rewrites or rejects the differences: in RE2, `\d`,
+//! `\s`, `\w` and `\b` are ASCII-only, and character classes have no set operators.
 
 use regex_automata::{
     Anchored, Input, MatchKind, Span,
@@ -10,14 +10,14 @@ use regex_automata::{
 
 use super::class::CharClass;
 
-/// Bytes that a compiled pattern may take.
+/// The size limit of a compiled pattern, in bytes.
 const SIZE: usize = 10 << 20;
 
-/// A pattern that a text has to match from its beginning to its end.
+/// A pattern that must match the entire text.
 pub(super) struct Whole(Regex);
 
 impl Whole {
-    /// Compiles it, or says why it is not computed.
+    /// Compiles an RE2 pattern. Fails if it is invalid or unsupported.
     pub(super) fn new(re2: &str) -> Result<Whole, String> {
         compile(&format!(r"\A(?:{})\z", translate(re2)?), MatchKind::LeftmostFirst).map(Whole)
     }
@@ -27,17 +27,17 @@ impl Whole {
     }
 }
 
-/// A pattern to be found in a text. Of several matches at the first place where there is one, the longest is meant.
+/// A pattern with leftmost-longest search semantics.
 pub(super) struct Longest {
-    /// Tells the place, and some match there.
+    /// Finds the start of the leftmost match.
     first: Regex,
-    /// Tells all matches at a place, the longest last.
+    /// Finds the longest match from a given start.
     all: Regex,
     class: Option<Box<CharClass>>,
 }
 
 impl Longest {
-    /// Compiles it, or says why it is not computed.
+    /// Compiles an RE2 pattern. Fails if it is invalid or unsupported.
     pub(super) fn new(re2: &str) -> Result<Longest, String> {
         let pattern = translate(re2)?;
         Ok(Longest {
@@ -64,14 +64,14 @@ impl Longest {
 fn compile(pattern: &str, kind: MatchKind) -> Result<Regex, String> {
     let config = Config::new().match_kind(kind).nfa_size_limit(Some(SIZE)).onepass_size_limit(Some(SIZE));
     let built = Regex::builder().configure(config).build(pattern);
-    built.map_err(|error| format!("the pattern `{pattern}`: {error}"))
+    built.map_err(|error| format!("failed to compile the pattern `{pattern}`: {error}"))
 }
 
 const DIGIT: &str = "0-9";
 const SPACE: &str = r"\t\n\f\r ";
 const WORD: &str = "0-9A-Za-z_";
 
-/// The ASCII class behind a letter that RE2 and `regex` read differently.
+/// The ASCII ranges of `\d`, `\s` or `\w`, which `regex` would extend to Unicode.
 fn ascii(letter: char) -> Option<&'static str> {
     Some(match letter.to_ascii_lowercase() {
         'd' => DIGIT,
@@ -81,7 +81,7 @@ fn ascii(letter: char) -> Option<&'static str> {
     })
 }
 
-/// Writes a pattern of RE2 in the language of `regex`.
+/// Translates an RE2 pattern to the syntax of `regex`.
 fn translate(re2: &str) -> Result<String, String> {
     let mut out = String::with_capacity(re2.len());
     let mut rest = re2.chars();
@@ -102,7 +102,7 @@ fn translate(re2: &str) -> Result<String, String> {
                 out.push('(');
                 let flags = rest.as_str()[1..].split([')', ':', '<', 'P']).next().unwrap_or_default();
                 if flags.contains(['u', 'x', 'R']) {
-                    return Err(refused(re2, "its flags"));
+                    return Err(refused(re2, "one of the flags `u`, `x` and `R`"));
                 }
             }
             (None, letter) => out.push(letter),
@@ -120,10 +120,10 @@ fn translate(re2: &str) -> Result<String, String> {
 }
 
 fn refused(pattern: &str, what: &str) -> String {
-    format!("the pattern `{pattern}`, for {what}")
+    format!("the pattern `{pattern}` uses {what}")
 }
 
-/// How far a class in brackets is read.
+/// The parser's state inside a bracketed character class.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Class {
     Start,
@@ -140,15 +140,15 @@ fn escape(letter: char, in_class: bool, out: &mut String) -> Result<(), &'static
             out.extend(["[", not, set, "]"]);
         }
         (None, 'b') if !in_class => out.push_str(r"(?-u:\b)"),
-        (None, 'b' | 'B') => return Err(r"its `\B`"),
-        // Two signs that `regex` gives a meaning of its own.
+        (None, 'b' | 'B') => return Err(r"`\B`, or `\b` in a character class"),
+        // `regex` treats `\<` and `\>` as word boundaries, but in RE2 they are literals.
         (None, '<' | '>') => out.push(letter),
         (None, letter) => out.extend(['\\', letter]),
     }
     Ok(())
 }
 
-/// Copies a letter of a class, and tells whether it closes it.
+/// Translates one character inside a class. Returns whether it closes the class.
 fn in_class(
     letter: char,
     state: Class,
@@ -156,7 +156,7 @@ fn in_class(
     out: &mut String,
 ) -> Result<bool, &'static str> {
     match letter {
-        // The first bracket is one of the letters.
+        // A `]` at the start of a class is a literal.
         ']' if state == Class::Inside => {
             out.push(']');
             return Ok(true);
@@ -167,7 +167,7 @@ fn in_class(
             out.push_str(name);
             *rest = rest.as_str()[name.len()..].chars();
         }
-        '-' if rest.as_str().starts_with('-') => return Err("its range from a dash"),
+        '-' if rest.as_str().starts_with('-') => return Err("`--` in a character class"),
         '[' | ']' | '&' | '~' => out.extend(['\\', letter]),
         letter => out.push(letter),
     }

@@ -1,4 +1,4 @@
-//! Strings joined, split, and held against a pattern.
+//! StringConcat, StringSplit and RegexFullMatch.
 
 use smallvec::smallvec;
 
@@ -28,7 +28,7 @@ pub(in crate::operators) fn match_types(spec: &Spec<'_>) -> Result<Vec<DType>, R
 pub(super) fn strings(view: TensorView<'_>) -> Result<&[String], Reason> {
     match view {
         TensorView::Str { data, .. } => Ok(data),
-        other => Err(format!("it reads strings, not {}", other.dtype())),
+        other => Err(format!("expected an input of type str, got {}", other.dtype())),
     }
 }
 
@@ -45,10 +45,10 @@ pub(in crate::operators) fn concat(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }))
 }
 
-/// Splits as Python's `str.split`: without a delimiter at runs of white space.
+/// Splits like Python's `str.split`: at runs of whitespace if there is no delimiter.
 pub(in crate::operators) fn split(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let delimiter = spec.text("delimiter", "")?.to_owned();
-    // A negative number sets no limit, in Python too.
+    // A negative `maxsplit` means no limit, as in Python.
     let most = usize::try_from(spec.int("maxsplit", -1)?).unwrap_or(usize::MAX);
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
@@ -74,7 +74,7 @@ fn pieces<'t>(text: &'t str, delimiter: &str, most: usize) -> Vec<&'t str> {
     text.splitn(most.saturating_add(1), delimiter).collect()
 }
 
-/// The words of a text; after `most` of them the rest as it is, without the white space before it.
+/// Splits off at most `most` words at whitespace. The remainder, without its leading whitespace, is the last part.
 fn words(text: &str, most: usize) -> Vec<&str> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();

@@ -1,6 +1,6 @@
-//! Tokenizer: cuts texts into letters, at separators, or into what a pattern matches.
+//! Tokenizer: splits strings into characters, at separators, or into the matches of a pattern.
 //!
-//! It belongs to ONNX Runtime and is what scikit-learn's vectorizers become.
+//! It is an ONNX Runtime operator that scikit-learn's text vectorizers convert to.
 
 use regex_automata::Span;
 
@@ -29,18 +29,18 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 
 enum Tokens {
     Letters,
-    /// What lies between the matches of each pattern, one after the other.
+    /// Splits at the matches of each separator in turn.
     Between(Vec<Longest>),
     Matched(Longest),
-    /// What lies between separators of one character each.
+    /// The runs between single-character separators.
     Runs(CharClass),
 }
 
 fn tokens(spec: &Spec<'_>) -> Result<Tokens, Refusal> {
     let pattern = |re2: &str| Longest::new(re2).map_err(Refusal::Unsupported);
     match (spec.texts("separators")?.unwrap_or_default(), spec.text("tokenexp", "")?) {
-        ([], "") => Err(Refusal::invalid("it has neither separators nor a pattern")),
-        // For ONNX Runtime, as for scikit-learn, a line break is a letter too.
+        ([], "") => Err(Refusal::invalid("expected the attribute `separators` or `tokenexp`")),
+        // In ONNX Runtime, as in scikit-learn, a lone `.` matches line breaks too.
         ([], ".") if spec.int("mincharnum", 1)? == 1 => Ok(Tokens::Letters),
         ([], re2) => Ok(Tokens::Matched(pattern(re2)?)),
         ([only], _) if only.is_empty() => Ok(Tokens::Letters),
@@ -58,7 +58,7 @@ impl Tokens {
         }
     }
 
-    /// The tokens of a text that have at least `least` letters.
+    /// Returns the tokens of `text` that have at least `least` characters.
     fn of<'t>(&self, text: &'t str, least: usize) -> Result<Vec<&'t str>, Reason> {
         match self {
             Tokens::Letters => {
@@ -80,7 +80,7 @@ impl Tokens {
     }
 }
 
-/// Where the letter at a place ends; beyond the text after the last one.
+/// The offset after the character at byte `at`, or one past the end if `at` is the end of the text.
 fn next(text: &str, at: usize) -> usize {
     at + text[at..].chars().next().map_or(1, char::len_utf8)
 }
@@ -89,16 +89,16 @@ fn long_enough(token: &str, least: usize) -> bool {
     !token.is_empty() && (least <= 1 || token.chars().nth(least - 1).is_some())
 }
 
-/// Letters that are searched in one unit of work.
+/// Bytes searched per unit of work.
 const SEARCHED: usize = 8;
 
-/// The first match from byte `at` on. All of the rest may be searched for it, again and again.
+/// Finds the first match from byte `at` on. Each call may scan the rest of the text, and is charged for that.
 fn find_in(text: &str, at: usize, pattern: &Longest) -> Result<Option<Span>, Reason> {
     budget::work((text.len() - at) / SEARCHED)?;
     Ok(pattern.find(text, at))
 }
 
-/// After a match that is too short the search goes on one letter further.
+/// Returns the matches of `pattern`. After one that is too short, the search resumes one character past its start.
 fn matched<'t>(text: &'t str, pattern: &Longest, least: usize) -> Result<Vec<&'t str>, Reason> {
     if let Some(class) = pattern.class() {
         return Ok(class.matches(text, |token| long_enough(token, least)));
@@ -119,7 +119,7 @@ fn matched<'t>(text: &'t str, pattern: &Longest, least: usize) -> Result<Vec<&'t
     Ok(tokens)
 }
 
-/// A separator that matches nothing takes a letter.
+/// Splits at `separator`. An empty match consumes one character.
 fn between<'t>(text: &'t str, separator: &Longest, least: usize) -> Result<Vec<&'t str>, Reason> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -134,7 +134,7 @@ fn between<'t>(text: &'t str, separator: &Longest, least: usize) -> Result<Vec<&
     Ok(tokens)
 }
 
-/// What stands before and after the tokens of a text, if they are marked.
+/// The markers before and after a text's tokens if `mark` is set.
 const MARKS: [&str; 2] = ["\u{2}", "\u{3}"];
 
 pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
@@ -143,11 +143,11 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let pad = spec.text("pad_value", "")?.to_owned();
     let least = match usize::try_from(spec.int("mincharnum", 1)?) {
         Ok(least @ 1..) => least,
-        _ => return Err(Refusal::invalid("a token has at least one letter")),
+        _ => return Err(Refusal::invalid("expected `mincharnum` to be at least 1")),
     };
     if matches!(tokens, Tokens::Letters) && least > 1 {
         return Err(Refusal::invalid(format!(
-            "letters have not the {least} letters that a token is to have"
+            "expected `mincharnum` to be 1 when splitting into characters, got {least}"
         )));
     }
     let pool = if spec.op().parts() == TOKEN_NUMBERS {
@@ -159,7 +159,7 @@ pub(in crate::operators) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     Ok(Kernel::host(move |args| {
         let view = args.view(0)?;
         if !matches!(view.shape().len(), 1 | 2) {
-            return Err(format!("a tensor of shape {:?} is neither [C] nor [N, C]", view.shape()));
+            return Err(format!("expected `X` of shape [C] or [N, C], got {:?}", view.shape()));
         }
         let mut rows = divided(strings(view)?, |text| tokens.of(text, least))?;
         if marked && rows.iter().any(|row| !row.is_empty()) {
@@ -206,7 +206,7 @@ mod tests {
         Tokens::between(listed.iter().map(|re2| Longest::new(re2).unwrap()).collect())
     }
 
-    /// What ONNX Runtime gives.
+    /// The expected values come from ONNX Runtime.
     #[test]
     fn tokens_are_what_matches_and_is_long_enough() {
         assert_eq!(pattern("[a-z]+").of("abc de f", 2).unwrap(), ["abc", "de"]);

@@ -1,4 +1,4 @@
-//! Each sum as it is written, of the products under its window.
+//! Direct 3x3 convolution of 2x2 output tiles, without the Winograd transform.
 
 use pulp::Simd;
 
@@ -7,7 +7,7 @@ use super::{
     layout::{Finish, Layout},
 };
 
-/// Slides blocks of one register of filters over a padded input whose planes follow each other.
+/// Convolves a padded planar input with blocks of filters that are one vector wide.
 #[inline(always)]
 pub(super) fn convolve<S: Simd>(
     simd: S,
@@ -31,7 +31,7 @@ pub(super) fn convolve<S: Simd>(
                     let values = &patch[row * columns..][..4];
                     for column in 0..4 {
                         let value = simd.splat_f32s(values[column]);
-                        // Of the four windows those that this place is under.
+                        // Accumulate into each of the four windows that covers this element.
                         for (at, sum) in sums.iter_mut().enumerate() {
                             let (down, right) = (at / 2, at % 2);
                             if (down..down + 3).contains(&row) && (right..right + 3).contains(&column) {

@@ -1,4 +1,4 @@
-//! Where the tiles of two by two results are, and what is made of their sums.
+//! The positions of the 2x2 output tiles, and the fused Relu and MaxPool that finish them.
 
 use pulp::Simd;
 
@@ -7,25 +7,25 @@ use super::{
     Planes,
 };
 
-/// Results that are computed together.
+/// A 2x2 tile of outputs that are computed together.
 pub(super) struct Tile {
-    /// The first of the four by four places that they are computed of.
+    /// The offset of the tile's 4x4 input patch.
     pub(super) input: usize,
-    /// The place of the first result, or of the largest of them.
+    /// The offset of the tile's first output, or of its only output after pooling.
     output: usize,
     /// Whether there is a second column, and a second row.
     is_wide: bool,
     is_tall: bool,
 }
 
-/// Where everything is for inputs of one size.
+/// Precomputed offsets for inputs of one size.
 pub(super) struct Layout {
     pub(super) axes: Axes,
     pub(super) tiles: Vec<Tile>,
-    /// Places of the padded input.
+    /// The height and width of the padded input.
     pub(super) rows: usize,
     pub(super) columns: usize,
-    /// Places of the results.
+    /// The height and width of the output.
     pub(super) size: [usize; 2],
 }
 
@@ -33,7 +33,7 @@ impl Layout {
     pub(super) fn new(shapes: &Shapes, pool: bool) -> Layout {
         let out = [shapes.axes[0].out, shapes.axes[1].out];
         let [rows, columns] = out.map(|out| out.next_multiple_of(2) + 2);
-        // A pool leaves out what fills no window.
+        // Pooling drops incomplete windows.
         let size = if pool { out.map(|out| out / 2) } else { out };
         let count = if pool { size } else { out.map(|out| out.div_ceil(2)) };
         let step = if pool { 1 } else { 2 };
@@ -48,7 +48,7 @@ impl Layout {
         Layout { axes: shapes.axes.clone(), tiles, rows, columns, size }
     }
 
-    /// The input as it is given, of so many channels side by side.
+    /// The unpadded input, with `beside` channels interleaved.
     pub(super) fn input(&self, beside: usize) -> Planes {
         let size = [self.axes[0].size, self.axes[1].size];
         Planes { beside, rows: size[0], columns: size[1], first: 0, size }
@@ -60,28 +60,28 @@ impl Layout {
         Planes { rows: self.rows, columns: self.columns, first, ..self.input(beside) }
     }
 
-    /// The results: without padding a plane is as good as a row.
+    /// The output. It has no padding, so each plane is treated as a single row.
     pub(super) fn output(&self, beside: usize) -> Planes {
         let places = self.size[0] * self.size[1];
         Planes { beside, rows: 1, columns: places, first: 0, size: [1, places] }
     }
 }
 
-/// What is made of the sums of a tile.
+/// The operations applied to the sums of a tile before they are stored.
 #[derive(Clone, Copy)]
 pub(super) struct Finish {
-    /// Whether what is negative becomes zero.
+    /// Whether to apply Relu.
     pub(super) relu: bool,
-    /// Whether the largest alone is given.
+    /// Whether to apply a 2x2 MaxPool.
     pub(super) pool: bool,
-    /// Results in a row.
+    /// Outputs per row.
     pub(super) width: usize,
     /// Whether no sum can be NaN.
     pub(super) is_small: bool,
 }
 
 impl Finish {
-    /// Writes the results of a tile, of a register of filters, into their plane.
+    /// Writes one tile's outputs for a vector of filters into their plane.
     #[inline(always)]
     pub(super) fn write<S: Simd>(self, simd: S, sums: [S::f32s; 4], tile: &Tile, plane: &mut [S::f32s]) {
         let [a, b, c, d] = sums;

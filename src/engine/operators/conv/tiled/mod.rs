@@ -1,4 +1,4 @@
-//! Filters of three by three that move by one, which most images go through. Their results are computed two by two.
+//! Conv with 3x3 filters and stride 1, the common case in image models, computed in 2x2 output tiles.
 
 mod direct;
 mod layout;
@@ -20,17 +20,18 @@ use super::{
 use layout::{Finish, Layout};
 use planes::Planes;
 
-/// Channels from which on the fewest products make up for the sums that they cost.
+/// The minimum number of channels at which Winograd's saved multiplications outweigh its extra additions.
 const LEAST: usize = 4;
-/// Filters times channels up to which the caches give all weights fast enough: each few tiles need them again.
+/// The largest `filters * channels` whose weights the caches supply fast enough: every few tiles read all of them.
 const MAX_CHANNEL_PAIRS: usize = 1 << 16;
-/// Larger weights, and larger numbers of an input, might leave the range of floats on the way to sums that are within.
+/// Magnitude limits for weights and for inputs. Above them, intermediate values could overflow although the result is
+/// finite.
 const LARGEST: [f32; 2] = [(1_u64 << 32) as f32, (1_u64 << 60) as f32];
 
-/// Elements of a padded input up to which it is kept from one call to the next.
+/// The largest padded input, in elements, whose buffer is reused between calls.
 const KEPT: usize = 1 << 16;
 
-/// Whether filters `[n, channels, ..]` of one group that move by one are best slid this way.
+/// Whether to use this kernel for weights of shape `[n, channels, ..]`, given one group and stride 1.
 pub(crate) fn tiles(filters: &Tensor) -> bool {
     let (&[count, channels, 3, 3], Data::F32(data)) = (filters.shape.as_slice(), &filters.data) else {
         return false;
@@ -38,16 +39,16 @@ pub(crate) fn tiles(filters: &Tensor) -> bool {
     (channels < LEAST || count * channels <= MAX_CHANNEL_PAIRS) && within(data, LARGEST[0])
 }
 
-/// Whether filters that [`tiles`] is true of take an input whose channels lie side by side.
+/// Whether weights that satisfy [`tiles`] accept an input in the channel-blocked layout.
 pub(crate) fn takes_blocks(filters: &Tensor) -> bool {
     filters.shape[1] >= LEAST
 }
 
-/// Whether all numbers are so small; none is NaN then.
+/// Whether every magnitude is at most `largest`. NaN fails the test.
 #[inline(always)]
 fn within(data: &[f32], largest: f32) -> bool {
     let (groups, rest) = data.as_chunks::<32>();
-    // Several at a time, so that none waits for the one before it.
+    // Independent accumulators avoid a dependency chain.
     let mut within = [1_u32; 32];
     for group in groups {
         for (within, value) in within.iter_mut().zip(group) {
@@ -57,29 +58,30 @@ fn within(data: &[f32], largest: f32) -> bool {
     within == [1; 32] && rest.iter().all(|value| value.abs() <= largest)
 }
 
-/// Filters and what becomes of their sums.
+/// Packed 3x3 filters, with an optional fused Relu and MaxPool.
 pub(super) struct Tiled {
     arch: Arch,
-    /// Floats in a register, and so channels in a block of them.
+    /// Lanes per vector, which is also the number of channels per block.
     lanes: usize,
     filters: Arc<Tensor>,
     bias: Vec<f32>,
-    /// Transformed, where there are as many channels as it takes.
+    /// The Winograd-transformed weights, if there are enough channels.
     transformed: Option<Vec<Block>>,
-    /// As they are. Those that are transformed need it only for an input of numbers that are too large.
+    /// The untransformed weights. If there are transformed ones, these are needed only for inputs of too large a
+    /// magnitude.
     plain: OnceLock<Vec<Block>>,
-    /// Whether what is negative becomes zero, and whether the largest of each two by two results alone is given.
+    /// Whether to apply Relu, and whether to apply a 2x2 MaxPool.
     pub(super) relu: bool,
     pub(super) pool: bool,
-    /// Whether the input's channels, and those of the results, lie side by side: `[batch, blocks, height, width, lanes]`.
+    /// Whether the input and the output, respectively, are channel-blocked: `[batch, blocks, height, width, lanes]`.
     pub(super) blocked: [bool; 2],
-    /// That of the first input: most models are given images of one size.
+    /// The layout of the first input, cached because most models see only one image size.
     layout: OnceLock<Layout>,
-    /// What the last call with that layout worked in: of a small image's time a tenth would go into clearing it anew.
+    /// The buffers of the last call with that layout. Zeroing new ones would take a tenth of a small image's time.
     room: Mutex<Option<Room>>,
 }
 
-/// What a call works in.
+/// The working buffers of a call.
 struct Room {
     /// The padded input; nothing is ever written into its padding.
     framed: AVec<f32>,
@@ -87,7 +89,7 @@ struct Room {
 }
 
 impl Tiled {
-    /// Packs filters that [`tiles`] is true of, with a bias for each.
+    /// Packs weights that satisfy [`tiles`], with one bias per filter.
     pub(super) fn new(filters: Arc<Tensor>, bias: &[f32]) -> Tiled {
         let arch = Arch::new();
         let lanes = lanes(arch);
@@ -110,24 +112,24 @@ impl Tiled {
         }
     }
 
-    /// The input's shape as it would be if its channels did not lie side by side.
+    /// Converts the input's shape, which may be channel-blocked, to `[batch, channels, height, width]`.
     pub(super) fn unblocked(&self, shape: &[usize]) -> Result<[usize; 4], Reason> {
         match (self.blocked[0], shape) {
             (false, &[batch, channels, height, width]) => Ok([batch, channels, height, width]),
             (true, &[batch, blocks, height, width, lanes]) => {
-                // What is behind the last channel is no channel.
+                // Lanes past the last channel are padding.
                 let channels = self.filters.shape[1];
                 let fits = lanes == self.lanes && blocks == channels.div_ceil(lanes);
                 Ok([batch, if fits { channels } else { blocks * lanes }, height, width])
             }
             _ => Err(format!(
-                "filters of shape {:?} do not fit an input of shape {shape:?}",
+                "weights of shape {:?} are incompatible with an input of shape {shape:?}",
                 self.filters.shape
             )),
         }
     }
 
-    /// The shape of results `[batch, filters, height, width]` as they are given.
+    /// Converts `[batch, filters, height, width]` to the output's shape, which may be channel-blocked.
     pub(super) fn given(&self, shape: Vec<usize>) -> Vec<usize> {
         match shape[..] {
             [batch, filters, height, width] if self.blocked[1] => {
@@ -137,7 +139,7 @@ impl Tiled {
         }
     }
 
-    /// Slides them over an input.
+    /// Convolves `input` with the filters.
     pub(super) fn convolve(&self, shapes: &Shapes, input: &[f32]) -> Vec<f32> {
         let kept = self.layout.get_or_init(|| Layout::new(shapes, self.pool));
         let call = |layout: &Layout, room: Option<&Mutex<Option<Room>>>| {
@@ -162,12 +164,12 @@ fn weights(filters: &Tensor) -> &[f32] {
     }
 }
 
-/// One call.
+/// The arguments of one call, for SIMD dispatch.
 struct Convolve<'a> {
     filters: &'a Tiled,
     batch: usize,
     layout: &'a Layout,
-    /// That of calls with this layout.
+    /// The cached buffers, if they belong to this layout.
     room: Option<&'a Mutex<Option<Room>>>,
     input: &'a [f32],
 }
@@ -187,7 +189,7 @@ impl WithSimd for Convolve<'_> {
         let finish = Finish { relu: filters.relu, pool: filters.pool, width: layout.size[1], is_small };
         let transformed = filters.transformed.as_deref().filter(|_| is_small);
         let frame = layout.frame(beside(transformed.is_some()));
-        // Numbers that are too large are framed in another way.
+        // The fallback for large magnitudes pads the input in another layout, so it cannot reuse the buffers.
         let is_usual = transformed.is_some() == filters.transformed.is_some();
         let kept = self.room.filter(|_| is_usual && frame.elements(channels) <= KEPT);
         let left = kept.and_then(|room| room.try_lock().ok()?.take());

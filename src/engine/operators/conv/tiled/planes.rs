@@ -1,25 +1,25 @@
-//! How the planes of an image lie in memory: one after another, or several channels side by side at each place.
+//! Memory layouts of an image: planar, or channel-blocked with several channels interleaved at each pixel.
 
 /// The planes of an image.
 #[derive(Clone, Copy)]
 pub(super) struct Planes {
-    /// Channels that lie side by side: a power of two, as registers hold.
+    /// The number of interleaved channels: 1 or the lane count, so always a power of two.
     pub(super) beside: usize,
-    /// Places of a plane, padding included.
+    /// The height and width of a plane, padding included.
     pub(super) rows: usize,
     pub(super) columns: usize,
-    /// The first place that is no padding, and how many rows and columns follow each other from there.
+    /// The offset of the first pixel that is not padding, and the unpadded height and width.
     pub(super) first: usize,
     pub(super) size: [usize; 2],
 }
 
 impl Planes {
-    /// Elements of so many channels.
+    /// The number of elements that `channels` channels occupy.
     pub(super) fn elements(self, channels: usize) -> usize {
         channels.next_multiple_of(self.beside) * self.rows * self.columns
     }
 
-    /// Where a row of a channel begins. A division would take longer than copying the row.
+    /// The offset of a row of a channel. Uses shifts, because a division would take longer than copying the row.
     fn at(self, channel: usize, row: usize) -> usize {
         let block = channel >> self.beside.trailing_zeros();
         let place = (block * self.rows + row) * self.columns + self.first;
@@ -27,7 +27,7 @@ impl Planes {
     }
 }
 
-/// Copies the channels of an image to where another has them. Padding stays as it is.
+/// Copies an image from one layout to another. Leaves the padding untouched.
 #[inline(always)]
 pub(super) fn copy(input: &[f32], from: Planes, output: &mut [f32], to: Planes, channels: usize) {
     let [height, width] = from.size;

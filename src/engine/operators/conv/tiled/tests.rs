@@ -1,4 +1,4 @@
-//! Whole numbers stay exact on the way through the transforms, so the results are those of the loop to the bit.
+//! Small integers stay exact through the Winograd transforms, so results must match the direct loop bit for bit.
 
 use proptest::prelude::*;
 use pulp::Arch;
@@ -31,7 +31,7 @@ fn shapes() -> impl Strategy<Value = Shapes> {
     })
 }
 
-/// Images with their channels side by side, `lanes` at a time; what is behind the last is filled up with zeros.
+/// Converts images to the channel-blocked layout, zero-padding the last block to `lanes` channels.
 fn side_by_side(images: &[f32], batch: usize, channels: usize, lanes: usize) -> Vec<f32> {
     let (size, places) = (images.len() / batch, images.len() / batch / channels);
     let block = |image: &[f32], first: usize| -> Vec<f32> {
@@ -46,7 +46,7 @@ fn side_by_side(images: &[f32], batch: usize, channels: usize, lanes: usize) -> 
         .collect()
 }
 
-/// The results two by two, with their channels one after another whether or not those of the input are.
+/// Runs the tiled kernel with Relu. `blocked` selects the layouts of its input and output.
 fn tiled(shapes: &Shapes, inputs: &[Tensor; 3], pool: bool, blocked: [bool; 2]) -> Vec<f32> {
     let [x, w, b] = inputs;
     assert!(tiles(w));

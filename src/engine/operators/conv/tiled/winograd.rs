@@ -1,6 +1,6 @@
-//! The fewest products: Winograd's minimal filtering F(2x2, 3x3), as Lavin and Gray have it in "Fast algorithms for
-//! convolutional neural networks" (CVPR 2016). Four results take 16 products for each channel instead of 36; what is
-//! added before and after is shared by all filters and by all channels.
+//! Winograd's minimal filtering algorithm F(2x2, 3x3), following Lavin and Gray, "Fast algorithms for convolutional
+//! neural networks" (CVPR 2016). Four outputs take 16 multiplications per channel instead of 36. All filters share the
+//! input transform, and all channels share the output transform.
 
 use aligned_vec::{AVec, avec};
 use pulp::Simd;
@@ -10,15 +10,15 @@ use super::{
     layout::{Finish, Layout},
 };
 
-/// Tiles whose products are summed at once: so many that the registers hold the sums, and none waits for the one before it.
+/// Tiles accumulated at a time: few enough to fit in registers, and enough to hide the latency of multiply-add.
 const TILES: usize = 5;
-/// Places of a tile's input, and products that its results take for each channel.
+/// Elements in a tile's 4x4 input patch, and so multiplications per tile and channel.
 const PLACES: usize = 16;
 
-/// What each filter's three by three weights are multiplied by from both sides.
+/// The matrix `G` of the weight transform `G g G^T`.
 const OF_WEIGHTS: [[f64; 3]; 4] = [[1.0, 0.0, 0.0], [0.5, 0.5, 0.5], [0.5, -0.5, 0.5], [0.0, 0.0, 1.0]];
 
-/// Row-major filters of so many channels as the products take them: for each filter 16 times a weight of each channel.
+/// Transforms row-major weights `[filters, channels, 3, 3]` into `[filters, 16, channels]`.
 pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
     let mut transformed = Vec::with_capacity(weights.len() / 9 * PLACES);
     for filter in weights.chunks_exact(9 * channels) {
@@ -33,13 +33,13 @@ pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
     transformed
 }
 
-/// Room for the transformed input of a few tiles, and for their products by a block of filters.
+/// Allocates a buffer for the transformed input of a few tiles and their products with one block of filters.
 #[inline(always)]
 pub(super) fn scratch<S: Simd>(channels: usize) -> AVec<f32> {
     avec![0.0; PLACES * TILES * (channels.next_multiple_of(S::F32_LANES) + WIDE * S::F32_LANES)]
 }
 
-/// Slides blocks of transformed filters over a padded input whose channels lie side by side.
+/// Convolves a padded, channel-blocked input with blocks of transformed filters.
 #[inline(always)]
 pub(super) fn convolve<S: Simd>(
     simd: S,
@@ -86,7 +86,7 @@ pub(super) fn convolve<S: Simd>(
     }
 }
 
-/// Multiplies the transformed input of a few tiles by `R` registers of filters, and makes their results.
+/// Multiplies the transformed input of a few tiles by `R` vectors of filters, then applies the output transform.
 #[inline(always)]
 fn products<'a, S: Simd, const R: usize>(
     simd: S,
@@ -142,13 +142,13 @@ fn products<'a, S: Simd, const R: usize>(
     }
 }
 
-/// A line of the input as the products take it.
+/// The input transform `B^T d` of one row or column.
 #[inline(always)]
 fn differences<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 4] {
     [simd.sub_f32s(a, c), simd.add_f32s(b, c), simd.sub_f32s(c, b), simd.sub_f32s(b, d)]
 }
 
-/// Two results of a line of products.
+/// The output transform `A^T m` of one row or column.
 #[inline(always)]
 fn totals<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 2] {
     [simd.add_f32s(simd.add_f32s(a, b), c), simd.sub_f32s(simd.sub_f32s(b, c), d)]
