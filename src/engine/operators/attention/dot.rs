@@ -16,7 +16,7 @@ use super::{
         softmax::{softmax_f32, softmax_f64},
     },
     heads::Heads,
-    mask::{Bounds, Mask, lay},
+    mask::{Bounds, Mask, apply_mask},
 };
 
 /// The attribute `qk_matmul_output_mode`: the stage at which `qk_matmul_output` captures the scores.
@@ -31,7 +31,7 @@ enum Mode {
 struct Attention {
     /// `q_num_heads` and `kv_num_heads`, which 3-D inputs need.
     heads: Option<usize>,
-    of_keys: Option<usize>,
+    kv_heads: Option<usize>,
     scale: Option<f64>,
     cap: f64,
     bounds: Bounds,
@@ -116,7 +116,7 @@ pub(in crate::operators) fn attention(spec: &Spec<'_>) -> Result<Kernel, Refusal
     };
     let attention = Attention {
         heads: heads(spec, "q_num_heads")?,
-        of_keys: heads(spec, "kv_num_heads")?,
+        kv_heads: heads(spec, "kv_num_heads")?,
         cap: spec.float("softcap", 0.0)?.into(),
         bounds,
         gives: spec.gives(3).then_some(mode),
@@ -141,7 +141,7 @@ impl Attention {
     fn plain(spec: &Spec<'_>) -> Result<Attention, Refusal> {
         Ok(Attention {
             heads: None,
-            of_keys: None,
+            kv_heads: None,
             scale: if spec.has_attribute("scale") { Some(spec.float("scale", 1.0)?.into()) } else { None },
             cap: 0.0,
             bounds: Bounds { is_causal: false, left: None, right: None },
@@ -169,7 +169,7 @@ impl Attention {
         let of = |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, heads);
         let packed = args.shape(0)?.len() == 3;
         let queries = of(0, self.heads)?;
-        let (mut keys, mut values) = (of(1, self.of_keys)?, of(2, self.of_keys)?);
+        let (mut keys, mut values) = (of(1, self.kv_heads)?, of(2, self.kv_heads)?);
         let mut past = 0;
         if args.has(4) {
             let cached = of(4, None)?;
@@ -214,14 +214,14 @@ impl Attention {
             scores.data.iter_mut().for_each(|score| *score = cap * (*score / cap).tanh());
         }
         give(Mode::Capped, &scores);
-        let unseeing = self.mask(args, &mut scores, past)?;
+        let fully_masked = self.mask(args, &mut scores, past)?;
         give(Mode::Masked, &scores);
         if self.is_wide {
             scores.data.chunks_exact_mut(scores.size.max(1)).for_each(in_64_bits);
         } else {
             softmax(&mut scores.data, scores.size);
         }
-        for row in unseeing {
+        for row in fully_masked {
             scores.data[row * scores.size..][..scores.size].fill(T::zero());
         }
         give(Mode::Weights, &scores);
@@ -244,18 +244,18 @@ impl Attention {
         if mask.is_none() && counts.is_none() && self.bounds.are_open() {
             return Ok(Vec::new());
         }
-        let mut unseeing = Vec::new();
+        let mut fully_masked = Vec::new();
         for (number, row) in scores.data.chunks_exact_mut(keys.max(1)).enumerate() {
             let query = [number / rows / heads, number / rows % heads, number % rows];
             let count = counts.map(|counts| counts[query[0]]);
             let offset = count.map_or(past as i64, |count| count.saturating_sub(rows as i64));
             let mut seen = self.bounds.seen(query[2], offset, keys);
             seen.end = seen.end.min(count.map_or(keys, |count| usize::try_from(count).unwrap_or(0)));
-            if !lay(query, seen, mask.as_ref(), row) {
-                unseeing.push(number);
+            if !apply_mask(query, seen, mask.as_ref(), row) {
+                fully_masked.push(number);
             }
         }
-        Ok(unseeing)
+        Ok(fully_masked)
     }
 }
 

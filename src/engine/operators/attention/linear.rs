@@ -18,7 +18,7 @@ use super::{
 
 struct Linear {
     heads: usize,
-    of_keys: usize,
+    kv_heads: usize,
     /// Whether the state decays with each step.
     gated: bool,
     /// Whether to use the delta rule: a step corrects the value stored for its key instead of adding to it.
@@ -56,14 +56,14 @@ pub(in crate::operators) fn linear(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     }
     let of =
         |name| heads(spec, name)?.ok_or_else(|| Refusal::invalid(format!("attribute `{name}` is missing")));
-    let (heads, of_keys) = (of("q_num_heads")?, of("kv_num_heads")?);
-    if !heads.is_multiple_of(of_keys) {
+    let (heads, kv_heads) = (of("q_num_heads")?, of("kv_num_heads")?);
+    if !heads.is_multiple_of(kv_heads) {
         return Err(Refusal::invalid(format!(
-            "expected `q_num_heads` to be a multiple of `kv_num_heads` ({of_keys}), got {heads}"
+            "expected `q_num_heads` to be a multiple of `kv_num_heads` ({kv_heads}), got {heads}"
         )));
     }
     let scale = Some(f64::from(spec.float("scale", 0.0)?)).filter(|&scale| scale != 0.0);
-    let linear = Linear { heads, of_keys, gated, delta, scale, limit: spec.limits().elements };
+    let linear = Linear { heads, kv_heads, gated, delta, scale, limit: spec.limits().elements };
     Ok(Kernel::host_many(move |args| linear.run::<f32>(args)))
 }
 
@@ -72,7 +72,7 @@ impl Linear {
         let steps = self.steps::<T>(args)?;
         let [batch, heads, length, size] = steps.queries.shape();
         let width = steps.values.size;
-        let shape = vec![batch, self.of_keys, size, width];
+        let shape = vec![batch, self.kv_heads, size, width];
         elements(&shape, self.limit)?;
         let mut state = match args.optional::<T>(3)? {
             Some(_) if args.shape(3)?[..] != shape => {
@@ -86,12 +86,12 @@ impl Linear {
         // Each step reads and updates the state once per head.
         budget::products(count.saturating_mul(2), size)?;
         let scale = T::nearest(self.scale.unwrap_or_else(|| (size as f64).sqrt().recip()));
-        let shared = heads / self.of_keys;
+        let shared = heads / self.kv_heads;
         for (number, state) in state.chunks_exact_mut((size * width).max(1)).enumerate() {
-            let (batch, of_keys) = (number / self.of_keys, number % self.of_keys);
+            let (batch, kv_heads) = (number / self.kv_heads, number % self.kv_heads);
             for step in 0..length {
-                steps.change(state, batch, of_keys, step);
-                for head in of_keys * shared..(of_keys + 1) * shared {
+                steps.change(state, batch, kv_heads, step);
+                for head in kv_heads * shared..(kv_heads + 1) * shared {
                     let query = steps.queries.row(batch, head, step);
                     let read = read(state, query, width);
                     let target =
@@ -106,25 +106,25 @@ impl Linear {
     fn steps<T: Float>(&self, args: &Args<'_, '_>) -> Result<Steps<T>, Reason> {
         let of =
             |index: usize, heads| Heads::<T>::new(&args.shape(index)?, args.elements(index)?, Some(heads));
-        let (queries, keys, values) = (of(0, self.heads)?, of(1, self.of_keys)?, of(2, self.of_keys)?);
+        let (queries, keys, values) = (of(0, self.heads)?, of(1, self.kv_heads)?, of(2, self.kv_heads)?);
         let [batch, _, length, size] = queries.shape();
         // A 4-D input has its own number of heads, which may differ from the attribute.
         if queries.heads != self.heads
-            || keys.shape() != [batch, self.of_keys, length, size]
+            || keys.shape() != [batch, self.kv_heads, length, size]
             || values.shape()[..3] != keys.shape()[..3]
         {
             let shapes = (queries.shape(), keys.shape(), values.shape());
             return Err(format!("`query`, `key` and `value` have incompatible shapes {shapes:?}"));
         }
-        let decay = if self.gated { Some(of(4, self.of_keys)?) } else { None };
+        let decay = if self.gated { Some(of(4, self.kv_heads)?) } else { None };
         let rate = match self.delta {
             // All heads may share one `beta`.
             true if args.shape(5)?.last() == Some(&1) => Some(of(5, 1)?),
-            true => Some(of(5, self.of_keys)?),
+            true => Some(of(5, self.kv_heads)?),
             false => None,
         };
         for (rates, heads, sizes) in
-            [(&decay, [self.of_keys; 2], [1, size]), (&rate, [1, self.of_keys], [1, 1])]
+            [(&decay, [self.kv_heads; 2], [1, size]), (&rate, [1, self.kv_heads], [1, 1])]
         {
             if let Some(rates) = rates
                 && ([rates.batch, rates.length] != [batch, length]

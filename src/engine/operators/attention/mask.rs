@@ -79,18 +79,18 @@ impl<T: Float> Mask<T> {
     /// Returns the bias for the score of one query and key.
     fn added(&self, [batch, head, query]: [usize; 3], key: usize) -> T {
         let [of_batch, of_head, of_query, of_key] = self.steps;
-        let place = batch * of_batch + head * of_head + query * of_query + key * of_key;
+        let position = batch * of_batch + head * of_head + query * of_query + key * of_key;
         match &self.values {
             _ if key >= self.keys => T::neg_infinity(),
-            Values::Seen(seen) if seen[place] => T::zero(),
+            Values::Seen(seen) if seen[position] => T::zero(),
             Values::Seen(_) => T::neg_infinity(),
-            Values::Added(added) => added[place],
+            Values::Added(added) => added[position],
         }
     }
 }
 
 /// Adds the mask to one query's scores, with `-inf` outside `seen`. Returns whether any key remains visible.
-pub(super) fn lay<T: Float>(
+pub(super) fn apply_mask<T: Float>(
     query: [usize; 3],
     seen: Range<usize>,
     mask: Option<&Mask<T>>,
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_sees_what_is_around_its_own_place() {
+    fn a_query_sees_the_keys_around_its_position() {
         let causal = Bounds { is_causal: true, left: None, right: None };
         assert_eq!(causal.seen(1, 0, 4), 0..2);
         assert_eq!(causal.seen(1, 2, 4), 0..4);

@@ -16,7 +16,7 @@ use super::{
 struct Rotary {
     heads: Option<usize>,
     /// `rotary_embedding_dim`: the number of elements to rotate in each head, or 0 for all.
-    turned: usize,
+    rotated: usize,
     /// Whether the elements of a pair are adjacent, instead of half the rotated length apart.
     interleaved: bool,
 }
@@ -27,8 +27,8 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
     if !dtype.is_float() {
         return Err(Refusal::invalid(format!("expected a floating-point `X`, got {dtype}")));
     }
-    let places = !spec.has(3) || spec.dtype(3)? == DType::I64;
-    if spec.dtype(1)? != dtype || spec.dtype(2)? != dtype || !places {
+    let positions = !spec.has(3) || spec.dtype(3)? == DType::I64;
+    if spec.dtype(1)? != dtype || spec.dtype(2)? != dtype || !positions {
         return Err(Refusal::invalid(format!(
             "expected `cos_cache` and `sin_cache` of type {dtype}, and `position_ids` of type i64"
         )));
@@ -37,32 +37,32 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 }
 
 pub(in crate::operators) fn rotary(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let turned = spec.int("rotary_embedding_dim", 0)?;
+    let rotated = spec.int("rotary_embedding_dim", 0)?;
     let rotary = Rotary {
         heads: heads(spec, "num_heads")?,
-        turned: usize::try_from(turned).map_err(|_| {
-            Refusal::invalid(format!("expected a non-negative `rotary_embedding_dim`, got {turned}"))
+        rotated: usize::try_from(rotated).map_err(|_| {
+            Refusal::invalid(format!("expected a non-negative `rotary_embedding_dim`, got {rotated}"))
         })?,
         interleaved: spec.flag("interleaved", false)?,
     };
     Ok(Kernel::host(move |args| match args.dtype(0)? {
-        DType::F64 => rotary.turn::<f64>(args),
-        _ => rotary.turn::<f32>(args),
+        DType::F64 => rotary.rotate::<f64>(args),
+        _ => rotary.rotate::<f32>(args),
     }))
 }
 
 impl Rotary {
-    fn turn<T: Float>(&self, args: &Args<'_, '_>) -> Result<Tensor, Reason> {
+    fn rotate<T: Float>(&self, args: &Args<'_, '_>) -> Result<Tensor, Reason> {
         let shape = args.shape(0)?;
         let mut rows = Heads::<T>::new(&shape, args.elements(0)?, self.heads)?;
-        let turned = if self.turned == 0 { rows.size } else { self.turned };
-        if turned > rows.size || !turned.is_multiple_of(2) {
+        let rotated = if self.rotated == 0 { rows.size } else { self.rotated };
+        if rotated > rows.size || !rotated.is_multiple_of(2) {
             return Err(format!(
-                "expected an even `rotary_embedding_dim` of at most the head size {}, got {turned}",
+                "expected an even `rotary_embedding_dim` of at most the head size {}, got {rotated}",
                 rows.size
             ));
         }
-        let half = turned / 2;
+        let half = rotated / 2;
         let angles = Angles::new(args, &rows, half)?;
         let (heads, length) = (rows.heads, rows.length);
         for (number, row) in rows.data.chunks_exact_mut(rows.size.max(1)).enumerate() {
@@ -88,7 +88,7 @@ struct Angles<'a, T> {
     /// The sequence length.
     length: usize,
     /// `position_ids`: each token's row in the caches. Without it the caches have one row per token.
-    places: Option<&'a [i64]>,
+    positions: Option<&'a [i64]>,
 }
 
 impl<'a, T: Float> Angles<'a, T> {
@@ -105,15 +105,15 @@ impl<'a, T: Float> Angles<'a, T> {
                  {steps:?} positions, got shapes {cos:?} and {sin:?}"
             ));
         }
-        let places = args.optional(3)?;
-        Ok(Angles { cos: args.elements(1)?, sin: args.elements(2)?, half, length: rows.length, places })
+        let positions = args.optional(3)?;
+        Ok(Angles { cos: args.elements(1)?, sin: args.elements(2)?, half, length: rows.length, positions })
     }
 
     fn of(&self, batch: usize, step: usize) -> Result<(&'a [T], &'a [T]), Reason> {
         let number = batch * self.length + step;
-        let row = match self.places {
+        let row = match self.positions {
             None => Some(number),
-            Some(places) => usize::try_from(places[number]).ok(),
+            Some(positions) => usize::try_from(positions[number]).ok(),
         };
         let start = row.and_then(|row| row.checked_mul(self.half));
         let range = start.and_then(|start| Some(start..start.checked_add(self.half)?));

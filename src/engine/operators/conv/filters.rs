@@ -92,8 +92,8 @@ impl Block {
         let width = count.next_multiple_of(lanes);
         let mut packed = vec![0.0; size * width];
         for (number, weights) in weights.chunks_exact(size).enumerate() {
-            let places = packed.iter_mut().skip(number).step_by(width);
-            places.zip(weights).for_each(|(packed, weight)| *packed = *weight);
+            let positions = packed.iter_mut().skip(number).step_by(width);
+            positions.zip(weights).for_each(|(packed, weight)| *packed = *weight);
         }
         let mut bias = bias.to_vec();
         bias.resize(width, 0.0);

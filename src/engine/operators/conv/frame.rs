@@ -80,8 +80,8 @@ impl Frame {
     }
 
     /// The buffer length needed to read `channels` channels at the given number of consecutive window positions.
-    pub(super) fn extent(&self, channels: usize, places: usize) -> usize {
-        channels * self.channel + self.taps.iter().max().unwrap_or(&0) + places
+    pub(super) fn extent(&self, channels: usize, positions: usize) -> usize {
+        channels * self.channel + self.taps.iter().max().unwrap_or(&0) + positions
     }
 
     /// Copies one channel into a frame whose padding is already zero.
@@ -106,11 +106,12 @@ fn combined<const N: usize>(
     tracks: &[Track; N],
     listed: impl Fn(&Axis) -> (usize, usize, usize),
 ) -> Vec<usize> {
-    let mut places = vec![0];
+    let mut positions = vec![0];
     for track in tracks {
         let (first, step, count) = listed(&track.axis);
         let along = (0..count).map(|element| track.at(first + element * step));
-        places = places.iter().flat_map(|start| along.clone().map(move |place| start + place)).collect();
+        positions =
+            positions.iter().flat_map(|start| along.clone().map(move |position| start + position)).collect();
     }
-    places
+    positions
 }

@@ -14,7 +14,7 @@ mod filters;
 pub(super) mod fold;
 pub(super) mod forward;
 mod frame;
-mod places;
+mod positions;
 mod shapes;
 mod sweep;
 #[cfg(test)]

@@ -75,8 +75,8 @@ impl Shapes {
         let count = elements(&shape, limit)?;
         let kernel = volume(&self.axes, |axis| axis.kernel);
         budget::products(count, self.channels.saturating_mul(kernel))?;
-        let places = volume(&self.axes, |axis| axis.out).min(TILE);
-        elements(&[self.channels, kernel, places], limit)?;
+        let positions = volume(&self.axes, |axis| axis.out).min(TILE);
+        elements(&[self.channels, kernel, positions], limit)?;
         Ok(shape)
     }
 }

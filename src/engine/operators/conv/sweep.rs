@@ -12,7 +12,7 @@ use super::{
     Shapes,
     filters::{Block, Filters, WIDE},
     frame::Frame,
-    places::{Places, Strip},
+    positions::{Positions, Strip},
 };
 
 /// Accumulator vectors: enough to hide the latency of multiply-add, while leaving registers for weights and input.
@@ -26,7 +26,7 @@ const RUN: usize = 16;
 pub(super) struct Layout {
     pub(super) axes: Axes,
     frame: Frame,
-    places: Places,
+    positions: Positions,
     /// The offsets of the kernel elements of one pass, which covers as many channels as fit.
     taps: Vec<usize>,
     /// The distance from the channels of one pass to those of the next.
@@ -37,11 +37,11 @@ impl Layout {
     /// Computes the layout for outputs that are max-pooled with the kernel shape `pool`.
     pub(super) fn new(shapes: &Shapes, pool: &[usize]) -> Layout {
         let frame = Frame::new(&shapes.axes);
-        let places = Places::new(&frame, pool);
+        let positions = Positions::new(&frame, pool);
         let channels = (PASS / frame.taps.len()).clamp(1, shapes.channels);
         let of_channel = |channel| frame.taps.iter().map(move |tap| channel * frame.channel + tap);
         let (taps, pass) = ((0..channels).flat_map(of_channel).collect(), channels * frame.channel);
-        Layout { axes: shapes.axes.clone(), frame, places, taps, pass }
+        Layout { axes: shapes.axes.clone(), frame, positions, taps, pass }
     }
 }
 
@@ -59,12 +59,12 @@ impl WithSimd for Convolve<'_> {
     #[inline(always)]
     fn with_simd<S: Simd>(self, simd: S) -> Vec<f32> {
         let Shapes { batch, groups, channels, filters, ref axes } = *self.shapes;
-        let Layout { frame, places, .. } = self.layout;
-        let (size, count) = (volume(axes, |axis| axis.size), places.count());
+        let Layout { frame, positions, .. } = self.layout;
+        let (size, count) = (volume(axes, |axis| axis.size), positions.count());
         // Positions are accumulated in whole tiles, so some lie past the last output.
-        let longest = places.longest().next_multiple_of(SUMS);
+        let longest = positions.longest().next_multiple_of(SUMS);
         let mut sums = avec![0.0; WIDE * S::F32_LANES * longest];
-        let mut framed = vec![0.0; frame.extent(channels, places.rows.last().unwrap_or(&0) + longest)];
+        let mut framed = vec![0.0; frame.extent(channels, positions.rows.last().unwrap_or(&0) + longest)];
         let mut output = vec![0.0; batch * groups * filters * count];
         let blocks = self.filters.blocks.len() / groups;
         let inputs = self.input.chunks_exact(channels * size);
@@ -74,7 +74,7 @@ impl WithSimd for Convolve<'_> {
             }
             for block in &self.filters.blocks[number % groups * blocks..][..blocks] {
                 let output = &mut output[block.first * count..][..block.count * count];
-                for strip in &places.strips {
+                for strip in &positions.strips {
                     let input = &framed[strip.start..];
                     if block.bias.len() == S::F32_LANES {
                         self.strip::<S, 1, SUMS>(simd, block, strip, input, &mut sums, output);
@@ -104,7 +104,7 @@ impl Convolve<'_> {
         let (bias, _) = S::as_simd_f32s(&block.bias).0.as_chunks::<R>();
         let (sums, _) = S::as_mut_simd_f32s(sums).0.as_chunks_mut::<R>();
         let (tiles, _) = sums.as_chunks_mut::<P>();
-        let Layout { taps, pass, places, .. } = self.layout;
+        let Layout { taps, pass, positions, .. } = self.layout;
         for (number, weights) in weights.chunks(taps.len()).enumerate() {
             for (tile, held) in tiles.iter_mut().take(strip.length.div_ceil(P)).enumerate() {
                 let mut sums = if number == 0 { [bias[0]; P] } else { *held };
@@ -121,19 +121,19 @@ impl Convolve<'_> {
             }
         }
         for row in strip.rows.clone() {
-            self.row::<S, R>(simd, &sums[places.rows[row] - strip.start..], row, output);
+            self.row::<S, R>(simd, &sums[positions.rows[row] - strip.start..], row, output);
         }
     }
 
     /// Applies MaxPool and Relu to one row of sums, and writes it to each filter's output plane.
     #[inline(always)]
     fn row<S: Simd, const R: usize>(&self, simd: S, sums: &[[S::f32s; R]], row: usize, output: &mut [f32]) {
-        let Places { width, step, ref others, .. } = self.layout.places;
+        let Positions { width, step, ref others, .. } = self.layout.positions;
         let mut run = [[simd.splat_f32s(0.0); R]; RUN];
         for first in (0..width).step_by(RUN) {
             let count = RUN.min(width - first);
-            for (place, result) in run[..count].iter_mut().enumerate() {
-                let sums = &sums[(first + place) * step..];
+            for (position, result) in run[..count].iter_mut().enumerate() {
+                let sums = &sums[(first + position) * step..];
                 let most = others.iter().fold(sums[0], |most, &other| {
                     let other = sums[other];
                     std::array::from_fn(|at| larger(simd, most[at], other[at]))
@@ -141,10 +141,10 @@ impl Convolve<'_> {
                 *result = if self.filters.relu { most.map(|most| positive(simd, most)) } else { most };
             }
             let values: &[f32] = bytemuck::cast_slice(run[..count].as_flattened());
-            for (filter, plane) in output.chunks_exact_mut(self.layout.places.count()).enumerate() {
-                let places =
+            for (filter, plane) in output.chunks_exact_mut(self.layout.positions.count()).enumerate() {
+                let positions =
                     plane[row * width + first..].iter_mut().zip(values.chunks_exact(R * S::F32_LANES));
-                places.for_each(|(out, values)| *out = values[filter]);
+                positions.for_each(|(out, values)| *out = values[filter]);
             }
         }
     }

@@ -117,15 +117,15 @@ pub(super) fn by_the_loop(shapes: &Shapes, inputs: &[Tensor; 3], pool: &[usize])
         .map(|of: fn((usize, usize)) -> usize| sizes.iter().copied().map(of).product::<usize>());
     let mut most = vec![0.0_f32; sums.len() / plane * kept];
     for (number, sum) in sums.into_iter().enumerate() {
-        let (mut rest, mut place, mut step) = (number % plane, number / plane * kept, 1);
+        let (mut rest, mut position, mut step) = (number % plane, number / plane * kept, 1);
         let mut is_kept = true;
         for &(out, pool) in sizes.iter().rev() {
             let at = rest % out / pool;
             is_kept &= at < out / pool;
-            (rest, place, step) = (rest / out, place + at * step, step * (out / pool));
+            (rest, position, step) = (rest / out, position + at * step, step * (out / pool));
         }
         if is_kept {
-            most[place] = most[place].max(sum);
+            most[position] = most[position].max(sum);
         }
     }
     most

@@ -63,7 +63,7 @@ impl<T: Number> Labelled<T> {
         let shape: Dims = named.iter().map(|(_, size, _)| *size).collect();
         let steps: Dims = named.iter().map(|(.., step)| *step).collect();
         let mut taken = Vec::with_capacity(shape.iter().product());
-        walk(&shape, [&steps], |[place]| taken.push(data[place]));
+        walk(&shape, [&steps], |[offset]| taken.push(data[offset]));
         Labelled { labels: named.into_iter().map(|(label, ..)| label).collect(), shape, data: taken }
     }
 
@@ -73,27 +73,27 @@ impl<T: Number> Labelled<T> {
         let shape: Dims = order.iter().map(|&at| self.shape[at]).collect();
         let steps: Dims = order.iter().map(|&at| steps[at]).collect();
         let mut out = Vec::with_capacity(self.data.len());
-        walk(&shape, [&steps], |[place]| out.push(self.data[place]));
+        walk(&shape, [&steps], |[offset]| out.push(self.data[offset]));
         out
     }
 
     /// The axes whose labels satisfy `holds`.
-    fn places(&self, holds: impl Fn(Label) -> bool) -> Vec<usize> {
+    fn axes(&self, holds: impl Fn(Label) -> bool) -> Vec<usize> {
         (0..self.labels.len()).filter(|&at| holds(self.labels[at])).collect()
     }
 
-    fn size(&self, places: &[usize]) -> usize {
-        places.iter().map(|&at| self.shape[at]).product()
+    fn size(&self, axes: &[usize]) -> usize {
+        axes.iter().map(|&at| self.shape[at]).product()
     }
 
-    fn place(&self, label: Label) -> Option<usize> {
+    fn axis(&self, label: Label) -> Option<usize> {
         self.labels.iter().position(|other| *other == label)
     }
 
     /// Sums over the labels that are no longer needed.
     pub(super) fn reduced(self, remaining: &Remaining) -> Self {
-        let kept = self.places(|label| remaining.asked(label));
-        let summed = self.places(|label| !remaining.asked(label));
+        let kept = self.axes(|label| remaining.asked(label));
+        let summed = self.axes(|label| !remaining.asked(label));
         if summed.is_empty() {
             return self;
         }
@@ -105,10 +105,10 @@ impl<T: Number> Labelled<T> {
     }
 
     /// Wraps `data` in a tensor with a subset of this one's axes.
-    fn named(&self, places: &[usize], data: Vec<T>) -> Self {
+    fn named(&self, axes: &[usize], data: Vec<T>) -> Self {
         Labelled {
-            labels: places.iter().map(|&at| self.labels[at]).collect(),
-            shape: places.iter().map(|&at| self.shape[at]).collect(),
+            labels: axes.iter().map(|&at| self.labels[at]).collect(),
+            shape: axes.iter().map(|&at| self.shape[at]).collect(),
             data,
         }
     }
@@ -118,13 +118,13 @@ impl<T: Number> Labelled<T> {
         // First sum over the labels that only one operand has and nothing else needs.
         let (of_left, of_right) = (remaining.and(&other.labels), remaining.and(&self.labels));
         let (left, right) = (self.reduced(&of_left), other.reduced(&of_right));
-        let shared = left.places(|label| right.place(label).is_some());
+        let shared = left.axes(|label| right.axis(label).is_some());
         let (batch, inner): (Vec<usize>, Vec<usize>) =
             shared.into_iter().partition(|&at| remaining.asked(left.labels[at]));
-        let rows = left.places(|label| right.place(label).is_none());
-        let columns = right.places(|label| left.place(label).is_none());
-        let in_right = |places: &[usize]| -> Vec<usize> {
-            places.iter().filter_map(|&at| right.place(left.labels[at])).collect()
+        let rows = left.axes(|label| right.axis(label).is_none());
+        let columns = right.axes(|label| left.axis(label).is_none());
+        let in_right = |axes: &[usize]| -> Vec<usize> {
+            axes.iter().filter_map(|&at| right.axis(left.labels[at])).collect()
         };
         let a = left.arranged(&[&batch[..], &rows, &inner].concat());
         let b = right.arranged(&[&in_right(&batch)[..], &columns, &in_right(&inner)].concat());
@@ -138,7 +138,7 @@ impl<T: Number> Labelled<T> {
 
     /// Returns the shape and data, with the axes in the order of `output`.
     pub(super) fn ordered(self, output: &[Label], limits: &Limits) -> Result<(Vec<usize>, Vec<T>), Reason> {
-        let order: Vec<usize> = output.iter().filter_map(|label| self.place(*label)).collect();
+        let order: Vec<usize> = output.iter().filter_map(|label| self.axis(*label)).collect();
         let shape: Vec<usize> = order.iter().map(|&at| self.shape[at]).collect();
         if shape.len() != output.len() {
             return Err("an output label of `equation` appears in no input".to_owned());

@@ -8,7 +8,7 @@ use super::super::super::plan::Reason;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Label {
     /// Counted from the end, because ellipses align at their last axes, as in broadcasting.
-    Stretched(std::cmp::Reverse<usize>),
+    Ellipsis(std::cmp::Reverse<usize>),
     Letter(char),
 }
 
@@ -53,10 +53,10 @@ impl Term {
     }
 
     /// The labels of all axes, given the number of axes that the ellipsis covers.
-    fn labels(&self, stretched: usize) -> Vec<Label> {
+    fn labels(&self, ellipsis_rank: usize) -> Vec<Label> {
         let mut labels: Vec<Label> = self.letters.iter().copied().map(Label::Letter).collect();
         let at = self.ellipsis.unwrap_or(0);
-        let ellipsis = (0..stretched).rev().map(|place| Label::Stretched(std::cmp::Reverse(place)));
+        let ellipsis = (0..ellipsis_rank).rev().map(|index| Label::Ellipsis(std::cmp::Reverse(index)));
         labels.splice(at..at, ellipsis);
         labels
     }
@@ -103,16 +103,16 @@ impl Equation {
                      term in `equation`, `{term:?}`"
                 )
             };
-            let stretched = shape.len().checked_sub(term.letters.len()).ok_or_else(misfit)?;
-            if stretched > 0 && term.ellipsis.is_none() {
+            let ellipsis_rank = shape.len().checked_sub(term.letters.len()).ok_or_else(misfit)?;
+            if ellipsis_rank > 0 && term.ellipsis.is_none() {
                 return Err(misfit());
             }
-            most = most.max(stretched);
-            let labels = term.labels(stretched);
+            most = most.max(ellipsis_rank);
+            let labels = term.labels(ellipsis_rank);
             for (label, &size) in labels.iter().zip(*shape) {
                 match (sizes.insert(*label, size), label) {
                     (Some(other), _) if other == size => {}
-                    (Some(other), Label::Stretched(_)) if other == 1 || size == 1 => {
+                    (Some(other), Label::Ellipsis(_)) if other == 1 || size == 1 => {
                         sizes.insert(*label, if size == 1 { other } else { size });
                     }
                     (Some(other), _) => {
@@ -128,8 +128,8 @@ impl Equation {
         if most > 0 && self.output.ellipsis.is_none() {
             return Err("expected an ellipsis in the output of `equation`, since an input has one".to_owned());
         }
-        let stretched = if self.output.ellipsis.is_some() { most } else { 0 };
-        Ok(Labels { inputs, output: self.output.labels(stretched), sizes })
+        let ellipsis_rank = if self.output.ellipsis.is_some() { most } else { 0 };
+        Ok(Labels { inputs, output: self.output.labels(ellipsis_rank), sizes })
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_equation_without_output_gives_what_occurs_once() {
+    fn an_implicit_output_has_the_letters_that_occur_once() {
         let equation = Equation::parse("b...a , ca", 2).unwrap();
         assert_eq!(equation.output, Term { letters: vec!['b', 'c'], ellipsis: Some(0) });
         assert_eq!(equation.inputs[0], Term { letters: vec!['b', 'a'], ellipsis: Some(1) });

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn ellipses_are_stretched() {
+    fn ellipses_are_broadcast() {
         let batch: (&[usize], &[i64]) = (&[2, 1, 2], &[1, 2, 3, 4]);
         let one: (&[usize], &[i64]) = (&[3, 2], &[1, 1, 1, 0, 0, 1]);
         let given = einsum("...i,...i->...", &[batch, one]);

@@ -9,7 +9,7 @@ use crate::operators::panel::{Packed, each};
 use crate::simd::{dispatch_interleaved, map_registers, vectorized};
 
 /// Adding this rounds to an integer, which is then in the low bits.
-pub(super) const WHOLE: f64 = 6_755_399_441_055_744.0;
+pub(super) const ROUNDER: f64 = 6_755_399_441_055_744.0;
 /// Constants in two parts. Products of the first with integers of up to 20 bits are exact.
 const LN_2: (f64, f64) = (f64::from_bits(0x3fe6_2e42_fee0_0000), 1.908_214_929_270_587_7e-10);
 const PI: (f64, f64) = (f64::from_bits(0x4009_21fb_5440_0000), 1.215_420_101_301_238_4e-10);
@@ -36,8 +36,8 @@ fn parts<S: Simd>(simd: S, x: F64s<S>) -> (F64s<S>, F64s<S>) {
         [6.0, 2.0],
     ];
     let of = |value| simd.splat_f64s(value);
-    let bits = simd.mul_add_e_f64s(x, of(LOG2_E), of(WHOLE));
-    let n = simd.sub_f64s(of(WHOLE), bits);
+    let bits = simd.mul_add_e_f64s(x, of(LOG2_E), of(ROUNDER));
+    let n = simd.sub_f64s(of(ROUNDER), bits);
     let r = simd.mul_add_e_f64s(n, of(LN_2.1), simd.mul_add_e_f64s(n, of(LN_2.0), x));
     let square = simd.mul_f64s(r, r);
     let (mut odd, mut even) = (of(1.0 / FACTORIALS[0][0]), of(1.0 / FACTORIALS[0][1]));
@@ -116,7 +116,7 @@ impl WithSimd for Apply<'_> {
 pub(crate) fn ln(x: f64) -> f64 {
     let (normal, bias) = if x < f64::MIN_POSITIVE { (x * (1_u64 << 54) as f64, 1077.0) } else { (x, 1023.0) };
     let bits = normal.to_bits().wrapping_add(1.0_f64.to_bits() - FRAC_1_SQRT_2.to_bits());
-    let n = f64::from_bits(WHOLE.to_bits() + (bits >> 52)) - WHOLE - bias;
+    let n = f64::from_bits(ROUNDER.to_bits() + (bits >> 52)) - ROUNDER - bias;
     let f = f64::from_bits(bits % (1 << 52) + FRAC_1_SQRT_2.to_bits()) - 1.0;
     let s = f / (2.0 + f);
     let z = s * s;
@@ -171,8 +171,8 @@ fn waves(values: &mut [f32], phase: f64, exact: fn(f32) -> f32) {
 
 #[inline(always)]
 fn wave(x: f32, phase: f64) -> f32 {
-    let n = f64::from(x) * FRAC_1_PI + phase + WHOLE;
-    let turns = n - WHOLE - phase;
+    let n = f64::from(x) * FRAC_1_PI + phase + ROUNDER;
+    let turns = n - ROUNDER - phase;
     let r = f64::from(x) - turns * PI.0 - turns * PI.1;
     let z = r * r;
     let high = 1.0 / 362_880.0 + z * (-1.0 / 39_916_800.0 + z * (1.0 / 6_227_020_800.0));

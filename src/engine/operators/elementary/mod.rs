@@ -17,7 +17,7 @@ type F32s<S> = <S as Simd>::f32s;
 
 /// `1.5 * 2^23`. Adding and then subtracting it rounds to the nearest integer, because the sum has no fraction bits.
 /// The low bits of the sum hold that integer.
-const WHOLE: f32 = 12_582_912.0;
+const ROUNDER: f32 = 12_582_912.0;
 /// `ln 2` in two parts. Products of the first with integers of up to 14 bits are exact.
 const LN_2: (f32, f32) = (0.693_359_4, -2.121_944_4e-4);
 /// Coefficients of `(exp(r) - 1 - r) / r^2` for `|r| <= ln 2 / 2`, from the highest power down.
@@ -45,7 +45,7 @@ fn polynomial<S: Simd, const N: usize>(simd: S, x: F32s<S>, coefficients: [f32; 
 #[inline(always)]
 fn parts<S: Simd>(simd: S, x: F32s<S>, bias: f32) -> (S::u32s, F32s<S>) {
     let of = |value| simd.splat_f32s(value);
-    let whole = of(WHOLE + bias);
+    let whole = of(ROUNDER + bias);
     let n = simd.mul_add_e_f32s(x, of(std::f32::consts::LOG2_E), whole);
     let bits = simd.transmute_u32s_f32s(n);
     let n = simd.sub_f32s(whole, n);
@@ -126,10 +126,11 @@ fn ln<S: Simd>(simd: S, x: F32s<S>) -> F32s<S> {
     const LEAST: u32 = std::f32::consts::FRAC_1_SQRT_2.to_bits();
     let (of, word) = (|value| simd.splat_f32s(value), |value| simd.splat_u32s(value));
     let normal = if_less(simd, x, of(f32::MIN_POSITIVE), simd.mul_f32s(x, of(16_777_216.0)), x);
-    let bias = if_less(simd, x, of(f32::MIN_POSITIVE), of(WHOLE + 127.0 + 24.0), of(WHOLE + 127.0));
+    let bias = if_less(simd, x, of(f32::MIN_POSITIVE), of(ROUNDER + 127.0 + 24.0), of(ROUNDER + 127.0));
     let bits = simd.add_u32s(simd.transmute_u32s_f32s(normal), word(1.0_f32.to_bits() - LEAST));
-    let n = simd
-        .transmute_f32s_u32s(simd.or_u32s(simd.wrapping_dyn_shr_u32s(bits, word(23)), word(WHOLE.to_bits())));
+    let n = simd.transmute_f32s_u32s(
+        simd.or_u32s(simd.wrapping_dyn_shr_u32s(bits, word(23)), word(ROUNDER.to_bits())),
+    );
     let mantissa =
         simd.transmute_f32s_u32s(simd.add_u32s(simd.and_u32s(bits, word((1 << 23) - 1)), word(LEAST)));
     let ln = ln_of_parts(simd, simd.sub_f32s(n, bias), simd.sub_f32s(mantissa, of(1.0)));
@@ -284,10 +285,10 @@ pub(super) fn probabilities(scores: &mut [f32]) {
 /// range beyond which `f32` results are zero or infinite anyway.
 #[inline(always)]
 fn exp_in_64(x: f64) -> f64 {
-    use double::WHOLE;
+    use double::ROUNDER;
     let x = x.clamp(-200.0, 200.0);
-    let n = x * std::f64::consts::LOG2_E + WHOLE;
-    let r = x - (n - WHOLE) * std::f64::consts::LN_2;
+    let n = x * std::f64::consts::LOG2_E + ROUNDER;
+    let r = x - (n - ROUNDER) * std::f64::consts::LN_2;
     // Unrolled by hand, because the compiler does not vectorize a loop that contains another.
     let sum = ((r * (1.0 / 3_628_800.0) + 1.0 / 362_880.0) * r + 1.0 / 40_320.0) * r + 1.0 / 5_040.0;
     let sum = ((sum * r + 1.0 / 720.0) * r + 1.0 / 120.0) * r + 1.0 / 24.0;

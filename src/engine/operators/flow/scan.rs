@@ -189,20 +189,20 @@ impl Scan {
 fn slices<'a>(
     of: impl Iterator<Item = (TensorView<'a>, usize, usize)> + Clone,
 ) -> Result<Vec<Tensor>, Reason> {
-    budget::room(of.clone().map(|(view, at, place)| slice_bytes(view, at, place)).sum())?;
-    Ok(of.map(|(view, at, place)| slice(view, at, place)).collect())
+    budget::room(of.clone().map(|(view, at, index)| slice_bytes(view, at, index)).sum())?;
+    Ok(of.map(|(view, at, index)| slice(view, at, index)).collect())
 }
 
-fn slice_bytes(view: TensorView<'_>, at: usize, place: usize) -> usize {
+fn slice_bytes(view: TensorView<'_>, at: usize, index: usize) -> usize {
     let (before, along, after) = around(view.shape(), at);
-    let blocks = String::of(view).unwrap_or_default().chunks(after.max(1)).skip(place).step_by(along);
+    let blocks = String::of(view).unwrap_or_default().chunks(after.max(1)).skip(index).step_by(along);
     before * after * view.dtype().size() + blocks.flatten().map(String::len).sum::<usize>()
 }
 
 /// Copies the slice at one index of axis `at`, and removes that axis.
-fn slice(view: TensorView<'_>, at: usize, place: usize) -> Tensor {
+fn slice(view: TensorView<'_>, at: usize, index: usize) -> Tensor {
     let mut shape = view.shape().to_vec();
-    let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &[place])));
+    let data = each_width!(view, data => Element::data(pick(data, around(&shape, at), &[index])));
     shape.remove(at);
     Tensor { shape, data }
 }
@@ -216,7 +216,7 @@ mod tests {
         let texts = ["", "a", "", "b"].map(|letter| letter.repeat(1_000));
         let tensor = Tensor::new([2, 2], Data::Str(texts.into()));
         let _budget = budget::Budget::new(&Limits { memory: 5_000, ..Limits::default() });
-        let copies = |count, place| slices(std::iter::repeat_n((tensor.view(), 1, place), count));
+        let copies = |count, index| slices(std::iter::repeat_n((tensor.view(), 1, index), count));
         assert!(copies(3, 0).is_ok() && copies(2, 1).is_ok() && copies(3, 1).is_err());
     }
 }

@@ -26,7 +26,7 @@ struct Arrays<'g> {
 
 /// The children on one side of all splits: their indices, and whether each is a leaf.
 struct Branches<'g> {
-    places: &'g [i64],
+    positions: &'g [i64],
     leaves: &'g [i64],
 }
 
@@ -82,8 +82,8 @@ impl<'g> Arrays<'g> {
         let count = modes.len();
         let thresholds = numbers(spec, "nodes_splits", dtype)?;
         fits("nodes_splits", thresholds.len(), count)?;
-        let branches = |places, leaves| {
-            Ok(Branches { places: list(spec, places, count)?, leaves: list(spec, leaves, count)? })
+        let branches = |positions, leaves| {
+            Ok(Branches { positions: list(spec, positions, count)?, leaves: list(spec, leaves, count)? })
         };
         let missing = match spec.ints("nodes_missing_value_tracks_true")? {
             None | Some([]) => &[],
@@ -127,9 +127,9 @@ fn index(value: i64, count: usize, what: &str) -> Result<usize, Refusal> {
 /// Reads the ensemble.
 pub(super) fn ensemble(spec: &Spec<'_>) -> Result<Ensemble, Refusal> {
     let arrays = Arrays::new(spec)?;
-    let mut growth = Growth::new(&arrays);
+    let mut builder = TreeBuilder::new(&arrays);
     let roots = spec.ints("tree_roots")?.unwrap_or_default();
-    let trees = roots.iter().map(|&root| growth.tree(root)).collect::<Result<_, _>>()?;
+    let trees = roots.iter().map(|&root| builder.tree(root)).collect::<Result<_, _>>()?;
     let targets = usize::try_from(spec.int("n_targets", 1)?).unwrap_or(0);
     let aggregate = match spec.int("aggregate_function", 1)? {
         0 => Aggregate::Average,
@@ -144,31 +144,31 @@ pub(super) fn ensemble(spec: &Spec<'_>) -> Result<Ensemble, Refusal> {
 }
 
 /// Builds trees from the arrays, visiting each node once.
-struct Growth<'a> {
+struct TreeBuilder<'a> {
     arrays: &'a Arrays<'a>,
     /// The index of each membership split's set.
     sets: Vec<usize>,
     /// The tree of each visited split, and its node index in that tree.
-    places: Vec<Option<(usize, u32)>>,
+    positions: Vec<Option<(usize, u32)>>,
     trees: usize,
 }
 
-impl<'a> Growth<'a> {
-    fn new(arrays: &'a Arrays<'a>) -> Growth<'a> {
+impl<'a> TreeBuilder<'a> {
+    fn new(arrays: &'a Arrays<'a>) -> TreeBuilder<'a> {
         let mut count = 0;
         let number = |mode: &u8| {
             count += usize::from(*mode == MEMBER);
             count.saturating_sub(1)
         };
         let sets = arrays.modes.iter().map(number).collect();
-        Growth { arrays, sets, places: vec![None; arrays.modes.len()], trees: 0 }
+        TreeBuilder { arrays, sets, positions: vec![None; arrays.modes.len()], trees: 0 }
     }
 
     fn tree(&mut self, root: i64) -> Result<Tree, Refusal> {
         let mut tree = Tree::default();
         let mut open = Vec::new();
         tree.root = self.split(root, &mut tree, &mut open)?;
-        while let Some((split, place)) = open.pop() {
+        while let Some((split, position)) = open.pop() {
             let on_true = self.branch(split, &self.arrays.on_true, &mut tree, &mut open)?;
             let on_false = self.branch(split, &self.arrays.on_false, &mut tree, &mut open)?;
             let feature = small(self.arrays.features[split], "feature")?;
@@ -176,9 +176,11 @@ impl<'a> Growth<'a> {
             let test = Test { feature, on_true, on_false, missing_true };
             match (mode(self.arrays.modes[split]), self.arrays.modes[split]) {
                 (Some(mode), _) => {
-                    tree.nodes[place as usize] = test.compare(mode, self.arrays.thresholds[split]);
+                    tree.nodes[position as usize] = test.compare(mode, self.arrays.thresholds[split]);
                 }
-                (None, MEMBER) => test.find(&self.arrays.sets[self.sets[split]], place, &mut tree.nodes)?,
+                (None, MEMBER) => {
+                    test.find(&self.arrays.sets[self.sets[split]], position, &mut tree.nodes)?
+                }
                 (None, other) => return Err(Refusal::unsupported(format!("`nodes_modes` value {other}"))),
             }
         }
@@ -188,15 +190,15 @@ impl<'a> Growth<'a> {
 
     /// Returns a split's node index in `tree`. A split seen for the first time is queued in `open`.
     fn split(&mut self, split: i64, tree: &mut Tree, open: &mut Vec<(usize, u32)>) -> Result<u32, Refusal> {
-        let split = index(split, self.places.len(), "node")?;
-        match self.places[split] {
-            Some((owner, place)) if owner == self.trees => Ok(place),
+        let split = index(split, self.positions.len(), "node")?;
+        match self.positions[split] {
+            Some((owner, position)) if owner == self.trees => Ok(position),
             Some(_) => Err(Refusal::invalid(format!("node {split} belongs to two trees"))),
             None => {
-                let place = push(&mut tree.nodes, Node::Leaf { first: 0, count: 0 })?;
-                self.places[split] = Some((self.trees, place));
-                open.push((split, place));
-                Ok(place)
+                let position = push(&mut tree.nodes, Node::Leaf { first: 0, count: 0 })?;
+                self.positions[split] = Some((self.trees, position));
+                open.push((split, position));
+                Ok(position)
             }
         }
     }
@@ -209,9 +211,9 @@ impl<'a> Growth<'a> {
         open: &mut Vec<(usize, u32)>,
     ) -> Result<u32, Refusal> {
         if side.leaves[split] == 0 {
-            return self.split(side.places[split], tree, open);
+            return self.split(side.positions[split], tree, open);
         }
-        let leaf = index(side.places[split], self.arrays.weights.len(), "leaf")?;
+        let leaf = index(side.positions[split], self.arrays.weights.len(), "leaf")?;
         let target = small(self.arrays.targets[leaf], "target")?;
         let first = small(tree.weights.len() as i64, "leaf")?;
         tree.weights.push(Weight { target, value: self.arrays.weights[leaf] });
@@ -220,9 +222,9 @@ impl<'a> Growth<'a> {
 }
 
 fn push(nodes: &mut Vec<Node>, node: Node) -> Result<u32, Refusal> {
-    let place = small(nodes.len() as i64, "node")?;
+    let position = small(nodes.len() as i64, "node")?;
     nodes.push(node);
-    Ok(place)
+    Ok(position)
 }
 
 /// The feature that a split tests, and its children.
@@ -242,15 +244,15 @@ impl Test {
 
     /// Expands a membership test into a binary search rooted at the given node. NaN follows the upper halves to the
     /// last member, whose node applies `missing_true`.
-    fn find(self, members: &[f64], place: u32, nodes: &mut Vec<Node>) -> Result<(), Refusal> {
-        nodes[place as usize] = match members {
+    fn find(self, members: &[f64], position: u32, nodes: &mut Vec<Node>) -> Result<(), Refusal> {
+        nodes[position as usize] = match members {
             [] => self.compare(Mode::Eq, f64::NAN),
             [member] => self.compare(Mode::Eq, *member),
             members => {
                 let (less, rest) = members.split_at(members.len() / 2);
                 let mut half = |members| {
-                    let place = push(nodes, Node::Leaf { first: 0, count: 0 })?;
-                    self.find(members, place, nodes).map(|()| place)
+                    let position = push(nodes, Node::Leaf { first: 0, count: 0 })?;
+                    self.find(members, position, nodes).map(|()| position)
                 };
                 let halves =
                     Test { on_true: half(less)?, on_false: half(rest)?, missing_true: false, ..self };

@@ -22,15 +22,15 @@ pub(in crate::operators) fn extractor(spec: &Spec<'_>) -> Result<Kernel, Refusal
         let mut shape = view.shape().to_vec();
         let last = axis(-1, shape.len())?;
         let size = shape[last];
-        let place = |&index: &i64| {
-            let place = usize::try_from(index).ok().filter(|&place| place < size);
-            place.ok_or_else(|| format!("index {index} is out of range for an axis of size {size}"))
+        let position = |&index: &i64| {
+            let position = usize::try_from(index).ok().filter(|&position| position < size);
+            position.ok_or_else(|| format!("index {index} is out of range for an axis of size {size}"))
         };
-        let places = indices.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+        let positions = indices.iter().map(position).collect::<Result<Vec<_>, _>>()?;
         let around = (shape[..last].iter().product(), size, 1);
-        shape[last] = places.len();
+        shape[last] = positions.len();
         elements(&shape, limit)?;
-        let data = each_width!(view, data => Element::data(pick(data, around, &places)));
+        let data = each_width!(view, data => Element::data(pick(data, around, &positions)));
         if shape.len() == 1 {
             shape.insert(0, 1);
         }

@@ -65,33 +65,33 @@ pub(super) fn small(value: i64, what: &str) -> Result<u32, Refusal> {
 }
 
 /// Maps the node ids of the file to a tree and a node index in it.
-struct Places {
+struct Positions {
     trees: Vec<Vec<usize>>,
     of: HashMap<(i64, i64), (usize, u32)>,
 }
 
-impl Places {
-    fn new(tree_ids: &[i64], node_ids: &[i64]) -> Result<Places, Refusal> {
-        let mut places = Places { trees: Vec::new(), of: HashMap::with_capacity(node_ids.len()) };
+impl Positions {
+    fn new(tree_ids: &[i64], node_ids: &[i64]) -> Result<Positions, Refusal> {
+        let mut positions = Positions { trees: Vec::new(), of: HashMap::with_capacity(node_ids.len()) };
         let mut numbers = HashMap::new();
         for (index, (&tree_id, &node_id)) in tree_ids.iter().zip(node_ids).enumerate() {
-            let trees = &mut places.trees;
+            let trees = &mut positions.trees;
             let tree = *numbers.entry(tree_id).or_insert_with(|| {
                 trees.push(Vec::new());
                 trees.len() - 1
             });
-            let place = small(trees[tree].len() as i64, "node")?;
+            let position = small(trees[tree].len() as i64, "node")?;
             trees[tree].push(index);
-            if places.of.insert((tree_id, node_id), (tree, place)).is_some() {
+            if positions.of.insert((tree_id, node_id), (tree, position)).is_some() {
                 return Err(Refusal::invalid(format!("node {node_id} of tree {tree_id} is defined twice")));
             }
         }
-        Ok(places)
+        Ok(positions)
     }
 
     fn node(&self, tree_id: i64, node_id: i64) -> Result<(usize, u32), Refusal> {
-        let place = self.of.get(&(tree_id, node_id)).copied();
-        place.ok_or_else(|| Refusal::invalid(format!("tree {tree_id} has no node {node_id}")))
+        let position = self.of.get(&(tree_id, node_id)).copied();
+        position.ok_or_else(|| Refusal::invalid(format!("tree {tree_id} has no node {node_id}")))
     }
 }
 
@@ -99,19 +99,19 @@ impl Places {
 fn weights(
     spec: &Spec<'_>,
     of: &str,
-    places: &Places,
+    positions: &Positions,
     wide: &mut bool,
 ) -> Result<Vec<Vec<(u32, Weight)>>, Refusal> {
     let values = numbers(spec, &format!("{of}_weights"), wide)?;
     let list = |name: &str| each(spec, &format!("{of}_{name}"), values.len());
     let (targets, nodes, trees) = (list("ids")?, list("nodeids")?, list("treeids")?);
-    let mut weights = vec![Vec::new(); places.trees.len()];
+    let mut weights = vec![Vec::new(); positions.trees.len()];
     for (((&target, &node), &tree), &value) in targets.iter().zip(nodes).zip(trees).zip(&values) {
-        let (tree, place) = places.node(tree, node)?;
-        weights[tree].push((place, Weight { target: small(target, "target")?, value }));
+        let (tree, position) = positions.node(tree, node)?;
+        weights[tree].push((position, Weight { target: small(target, "target")?, value }));
     }
     // The sort is stable, so each leaf's weights keep their order.
-    weights.iter_mut().for_each(|weights| weights.sort_by_key(|(place, _)| *place));
+    weights.iter_mut().for_each(|weights| weights.sort_by_key(|(position, _)| *position));
     Ok(weights)
 }
 
@@ -132,25 +132,25 @@ pub(super) fn stated(spec: &Spec<'_>, of: &str) -> Result<Stated, Refusal> {
             return Err(uneven(name, given, count));
         }
     }
-    let places = Places::new(tree_ids, node_ids)?;
-    let weights = weights(spec, of, &places, &mut wide)?;
+    let positions = Positions::new(tree_ids, node_ids)?;
+    let weights = weights(spec, of, &positions, &mut wide)?;
     let all_positive = weights.iter().flatten().all(|(_, weight)| weight.value >= 0.0);
-    let mut trees = Vec::with_capacity(places.trees.len());
-    for (indices, held) in places.trees.iter().zip(weights) {
+    let mut trees = Vec::with_capacity(positions.trees.len());
+    for (indices, held) in positions.trees.iter().zip(weights) {
         let mut tree = Tree::default();
-        for (place, &index) in indices.iter().enumerate() {
+        for (position, &index) in indices.iter().enumerate() {
             tree.nodes.push(match mode(&modes[index])? {
                 None => {
-                    let first = held.partition_point(|(other, _)| (*other as usize) < place);
-                    let end = held.partition_point(|(other, _)| (*other as usize) <= place);
+                    let first = held.partition_point(|(other, _)| (*other as usize) < position);
+                    let end = held.partition_point(|(other, _)| (*other as usize) <= position);
                     Node::Leaf { first: first as u32, count: (end - first) as u32 }
                 }
                 Some(mode) => Node::Split {
                     feature: small(features[index], "feature")?,
                     threshold: thresholds[index],
                     mode,
-                    on_true: places.node(tree_ids[index], on_true[index])?.1,
-                    on_false: places.node(tree_ids[index], on_false[index])?.1,
+                    on_true: positions.node(tree_ids[index], on_true[index])?.1,
+                    on_false: positions.node(tree_ids[index], on_false[index])?.1,
                     missing_true: missing.get(index).is_some_and(|&missing| missing != 0),
                 },
             });

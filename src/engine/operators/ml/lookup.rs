@@ -119,13 +119,13 @@ fn finder(keys: Data) -> Result<Find, Refusal> {
 }
 
 /// Maps each key to its index. The last duplicate wins.
-pub(super) fn places<K: Eq + Hash>(keys: impl IntoIterator<Item = K>) -> HashMap<K, usize> {
-    keys.into_iter().enumerate().map(|(place, key)| (key, place)).collect()
+pub(super) fn key_indices<K: Eq + Hash>(keys: impl IntoIterator<Item = K>) -> HashMap<K, usize> {
+    keys.into_iter().enumerate().map(|(position, key)| (key, position)).collect()
 }
 
 fn exact<T: Element + Eq + Hash>(keys: Vec<T>) -> Find {
-    let places = places(keys);
-    Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(value).copied()).collect()))
+    let key_indices = key_indices(keys);
+    Box::new(move |view| Some(T::of(view)?.iter().map(|value| key_indices.get(value).copied()).collect()))
 }
 
 /// A hash key for floats under which `-0.0` equals `0.0` and all NaNs are equal.
@@ -136,14 +136,16 @@ pub(crate) fn float_key(value: f64) -> u64 {
 
 fn by_value<T: Element + Copy + Into<f64>>(keys: Vec<T>) -> Find {
     let key = |value: T| float_key(value.into());
-    let places = places(keys.into_iter().map(key));
-    Box::new(move |view| Some(T::of(view)?.iter().map(|value| places.get(&key(*value)).copied()).collect()))
+    let key_indices = key_indices(keys.into_iter().map(key));
+    Box::new(move |view| {
+        Some(T::of(view)?.iter().map(|value| key_indices.get(&key(*value)).copied()).collect())
+    })
 }
 
 /// Gathers the values at the indices in `found`, with the default for elements that have none.
 fn chosen<T: Element>(values: &[T], found: &[Option<usize>], default: TensorView<'_>) -> Option<Data> {
     let [default] = T::of(default)? else { return None };
-    let value = |place: &Option<usize>| place.map_or(default, |place| &values[place]).clone();
+    let value = |position: &Option<usize>| position.map_or(default, |position| &values[position]).clone();
     Some(T::data(found.iter().map(value).collect()))
 }
 

@@ -181,17 +181,17 @@ fn winner(classes: usize, scores: &[f64]) -> usize {
 }
 
 /// The contents of the classifier's output `Z`.
-enum Beside {
+enum ScoreOutput {
     /// The score of each pair. With two classes, the negated score and the score.
     Scores,
     Probabilities(Vec<Platt>),
 }
 
-impl Beside {
-    fn new(spec: &Spec<'_>, classes: usize) -> Result<Beside, Refusal> {
+impl ScoreOutput {
+    fn new(spec: &Spec<'_>, classes: usize) -> Result<ScoreOutput, Refusal> {
         let (a, b) = (spec.floats("prob_a")?.unwrap_or_default(), spec.floats("prob_b")?.unwrap_or_default());
         if a.is_empty() && b.is_empty() {
-            return Ok(Beside::Scores);
+            return Ok(ScoreOutput::Scores);
         }
         if [a.len(), b.len()] != [pair_count(classes); 2] {
             return Err(Refusal::invalid(format!(
@@ -199,14 +199,14 @@ impl Beside {
             )));
         }
         let platt = |(&a, &b): (&f32, &f32)| Platt { a: a.into(), b: b.into() };
-        Ok(Beside::Probabilities(a.iter().zip(b).map(platt).collect()))
+        Ok(ScoreOutput::Probabilities(a.iter().zip(b).map(platt).collect()))
     }
 
     fn of(&self, classes: usize, scores: &[f64]) -> Numbers {
         match (self, scores) {
-            (Beside::Scores, [score]) => smallvec![-score, *score],
-            (Beside::Scores, scores) => scores.into(),
-            (Beside::Probabilities(platts), scores) => {
+            (ScoreOutput::Scores, [score]) => smallvec![-score, *score],
+            (ScoreOutput::Scores, scores) => scores.into(),
+            (ScoreOutput::Probabilities(platts), scores) => {
                 let first: Numbers =
                     platts.iter().zip(scores).map(|(platt, score)| platt.first(*score)).collect();
                 couple(classes, |i, j| first[pair_number(classes, i, j)])
@@ -219,24 +219,24 @@ pub(in crate::operators) fn classifier(spec: &Spec<'_>) -> Result<Kernel, Refusa
     let labels = classes(spec, "classlabels_ints")?;
     let classes = labels.len();
     let machines = Pairs::new(spec, classes)?;
-    let beside = Beside::new(spec, classes)?;
+    let output = ScoreOutput::new(spec, classes)?;
     let post = Post::new(spec)?;
-    if classes == 2 && post != Post::None && matches!(beside, Beside::Scores) {
+    if classes == 2 && post != Post::None && matches!(output, ScoreOutput::Scores) {
         return Err(Refusal::unsupported("`post_transform` on a single score"));
     }
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
         let (mut scores, mut all, mut chosen) = (Vec::new(), Vec::new(), Vec::new());
         let width =
-            if matches!(beside, Beside::Scores) && classes > 2 { pair_count(classes) } else { classes };
+            if matches!(output, ScoreOutput::Scores) && classes > 2 { pair_count(classes) } else { classes };
         let count = elements(&[matrix(args.view(0)?.shape())?.0, width], limit)?;
-        if let Beside::Probabilities(_) = beside {
+        if let ScoreOutput::Probabilities(_) = output {
             budget::products(count, classes.saturating_mul(coupling::rounds(classes)))?;
         }
         let rows = rows(&machines.similarity, args.view(0)?, |similarities| {
             machines.scores(similarities, &mut scores);
             chosen.push(winner(classes, &scores));
-            all.extend(beside.of(classes, &scores).into_iter().map(|score| score as f32));
+            all.extend(output.of(classes, &scores).into_iter().map(|score| score as f32));
         })?;
         post.apply(&mut all, width);
         Ok(smallvec![labels.of(&chosen), Tensor::f32([rows, width], all)])
@@ -262,10 +262,10 @@ pub(in crate::operators) fn lower_classifier(builder: &mut Builder, call: &Call<
     let mut math = builder.math(Precision::Double);
     let scores = lower_pairs(&mut math, &Pairs::new(call.spec, classes).ok()?, &row)?;
     let votes = lower_votes(&mut math, classes, &scores)?;
-    let scores = match Beside::new(call.spec, classes).ok()? {
-        Beside::Scores if classes == 2 => [math.function("Neg", &scores)?, scores].concat(),
-        Beside::Scores => scores,
-        coupled @ Beside::Probabilities(_) => {
+    let scores = match ScoreOutput::new(call.spec, classes).ok()? {
+        ScoreOutput::Scores if classes == 2 => [math.function("Neg", &scores)?, scores].concat(),
+        ScoreOutput::Scores => scores,
+        coupled @ ScoreOutput::Probabilities(_) => {
             let work = classes * classes * coupling::rounds(classes) / budget::PRODUCTS;
             builder.each_row(&scores, classes, work, move |scores, out| {
                 out.copy_from_slice(&coupled.of(classes, scores))

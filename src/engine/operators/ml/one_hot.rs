@@ -11,7 +11,7 @@ use super::{
         broadcast::elements,
     },
     Refusal, Spec, cast,
-    lookup::places,
+    lookup::key_indices,
 };
 use crate::columnar::{Builder, Call, Lowered};
 
@@ -26,10 +26,10 @@ impl Categories {
     fn new(spec: &Spec<'_>) -> Result<(Categories, usize), Refusal> {
         match (spec.texts("cats_strings")?, spec.ints("cats_int64s")?) {
             (Some(strings), _) if !strings.is_empty() => {
-                Ok((Categories::Strings(places(strings.iter().cloned())), strings.len()))
+                Ok((Categories::Strings(key_indices(strings.iter().cloned())), strings.len()))
             }
             (_, Some(ints)) if !ints.is_empty() => {
-                Ok((Categories::Ints(places(ints.iter().copied())), ints.len()))
+                Ok((Categories::Ints(key_indices(ints.iter().copied())), ints.len()))
             }
             _ => Err(Refusal::invalid("expected categories in `cats_strings` or `cats_int64s`")),
         }

@@ -123,9 +123,9 @@ impl Linear {
         let (rows, targets): ([&[T]; ROWS], _) =
             (std::array::from_fn(|row| &rows[row * self.features..][..self.features]), self.intercepts.len());
         for (target, weights) in self.coefficients.chunks_exact(self.features).enumerate() {
-            let (registers, last) = S::as_simd_f64s(weights);
+            let (vectors, last) = S::as_simd_f64s(weights);
             let mut sums = [simd.splat_f64s(0.0); ROWS];
-            for (number, &weights) in registers.iter().enumerate() {
+            for (number, &weights) in vectors.iter().enumerate() {
                 for (sum, row) in sums.iter_mut().zip(rows) {
                     let values = widened(simd, &row[number * S::F64_LANES..][..S::F64_LANES]);
                     *sum = simd.mul_add_e_f64s(values, weights, *sum);
@@ -160,10 +160,10 @@ impl Linear {
 /// Loads one vector of values as `f64`.
 #[inline(always)]
 fn widened<S: Simd, T: Copy + Into<f64>>(simd: S, values: &[T]) -> S::f64s {
-    let mut register = [simd.splat_f64s(0.0)];
-    let wide: &mut [f64] = bytemuck::cast_slice_mut(&mut register);
+    let mut vector = [simd.splat_f64s(0.0)];
+    let wide: &mut [f64] = bytemuck::cast_slice_mut(&mut vector);
     wide.iter_mut().zip(values).for_each(|(wide, &value)| *wide = value.into());
-    register[0]
+    vector[0]
 }
 
 pub(in crate::operators) fn regressor(spec: &Spec<'_>) -> Result<Kernel, Refusal> {

@@ -114,7 +114,7 @@ impl<T: Float> Factors<T> {
             return Ok(Factors(data));
         }
         let mut factors = Vec::with_capacity(wide.iter().product());
-        walk(wide, [&strides(view.shape(), wide)], |[place]| factors.push(data[place]));
+        walk(wide, [&strides(view.shape(), wide)], |[index]| factors.push(data[index]));
         Ok(Factors(factors))
     }
 

@@ -85,8 +85,8 @@ fn norms<T: Float>(planes: &Planes, data: &[T], power: i32) -> Vec<T> {
 pub(in crate::operators) fn counts(planes: &Planes, counts_padding: bool) -> Vec<f64> {
     let mut counts = vec![1.0];
     for axis in &planes.axes {
-        let along = |place| if counts_padding { axis.inside_padded(place) } else { axis.inside(place) };
-        let along: Vec<f64> = (0..axis.out).map(|place| along(place) as f64).collect();
+        let along = |index| if counts_padding { axis.inside_padded(index) } else { axis.inside(index) };
+        let along: Vec<f64> = (0..axis.out).map(|index| along(index) as f64).collect();
         counts = counts.iter().flat_map(|before| along.iter().map(move |count| before * count)).collect();
     }
     counts

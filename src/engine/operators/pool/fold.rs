@@ -31,14 +31,14 @@ impl<T: Copy, F: Fn(T, T) -> T> WithSimd for Fold<'_, T, F> {
             let lines = data.chunks_exact(axis.size * inner).zip(folded.chunks_exact_mut(axis.out * inner));
             for (line, folded) in lines {
                 for element in 0..axis.kernel {
-                    let places = axis.reached(element);
-                    if places.is_empty() {
+                    let indices = axis.reached(element);
+                    if indices.is_empty() {
                         continue;
                     }
-                    let line = &line[axis.under(places.start, element) * inner..];
-                    let folded = &mut folded[places.start * inner..places.end * inner];
+                    let line = &line[axis.under(indices.start, element) * inner..];
+                    let folded = &mut folded[indices.start * inner..indices.end * inner];
                     if inner == 1 {
-                        self.stretch(folded, line, axis.stride);
+                        self.strided(folded, line, axis.stride);
                         continue;
                     }
                     let rows = line.chunks_exact(inner).step_by(axis.stride);
@@ -56,7 +56,7 @@ impl<T: Copy, F: Fn(T, T) -> T> WithSimd for Fold<'_, T, F> {
 
 impl<T: Copy, F: Fn(T, T) -> T> Fold<'_, T, F> {
     #[inline(always)]
-    fn stretch(&self, folded: &mut [T], line: &[T], stride: usize) {
+    fn strided(&self, folded: &mut [T], line: &[T], stride: usize) {
         match stride {
             1 => self.each::<1>(folded, line),
             2 => self.each::<2>(folded, line),

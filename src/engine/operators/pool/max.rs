@@ -25,14 +25,14 @@ pub(in crate::operators) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal
 pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
     let sliding = Sliding::new(spec)?;
     let columns_first = spec.flag("storage_order", false)?;
-    let wants_places = spec.gives(1);
+    let wants_indices = spec.gives(1);
     let limit = spec.limits().elements;
     Ok(Kernel::host_many(move |args| {
         let view = args.view(0)?;
         let planes = Planes::new(view.shape(), &sliding, limit)?;
         planes.check_padding()?;
-        let places = wants_places.then_some(columns_first);
-        if wants_places {
+        let indices = wants_indices.then_some(columns_first);
+        if wants_indices {
             // Finding the indices scans every window in full.
             budget::work(
                 planes
@@ -43,10 +43,10 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
             )?;
         }
         match view {
-            TensorView::F32 { data, .. } => Ok(pool(&planes, data, places)),
-            TensorView::F64 { data, .. } => Ok(pool(&planes, data, places)),
-            TensorView::I8 { data, .. } => Ok(pool(&planes, data, places)),
-            TensorView::U8 { data, .. } => Ok(pool(&planes, data, places)),
+            TensorView::F32 { data, .. } => Ok(pool(&planes, data, indices)),
+            TensorView::F64 { data, .. } => Ok(pool(&planes, data, indices)),
+            TensorView::I8 { data, .. } => Ok(pool(&planes, data, indices)),
+            TensorView::U8 { data, .. } => Ok(pool(&planes, data, indices)),
             other => Err(format!("expected `X` of a floating-point type, i8 or u8, got {}", other.dtype())),
         }
     }))
@@ -56,19 +56,19 @@ pub(in crate::operators) fn max(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 fn pool<T: Number + Element>(
     planes: &Planes,
     data: &[T],
-    places: Option<bool>,
+    indices: Option<bool>,
 ) -> smallvec::SmallVec<[Tensor; 2]> {
     let tensor = |values| Tensor { shape: planes.shape.clone(), data: T::data(values) };
-    match places {
+    match indices {
         None => smallvec![tensor(largest(planes, data))],
         Some(columns_first) => {
-            let places = places_of_largest(planes, data);
-            let values = places.iter().map(|&place| data[place]).collect();
-            let place = |&place: &usize| {
-                (place - place % planes.size + numbered(planes, place % planes.size, columns_first)) as i64
+            let indices = indices_of_largest(planes, data);
+            let values = indices.iter().map(|&index| data[index]).collect();
+            let index = |&index: &usize| {
+                (index - index % planes.size + numbered(planes, index % planes.size, columns_first)) as i64
             };
-            let places = places.iter().map(place).collect();
-            smallvec![tensor(values), Tensor::i64(planes.shape.clone(), places)]
+            let indices = indices.iter().map(index).collect();
+            smallvec![tensor(values), Tensor::i64(planes.shape.clone(), indices)]
         }
     }
 }
@@ -80,18 +80,18 @@ fn largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<T> {
 }
 
 /// The flat input index of each window's first maximum.
-fn places_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
+fn indices_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
     let within: Vec<usize> = (0..planes.size).collect();
     let mut output = vec![usize::MAX; planes.shape.iter().product()];
     for (plane, output) in output.chunks_exact_mut(planes.out).enumerate() {
         let start = plane * planes.size;
         each_element(&planes.axes, |element| {
-            gather(&planes.axes, element, &within, output, &|best: &mut usize, place: usize| {
-                let value = data[start + place];
+            gather(&planes.axes, element, &within, output, &|best: &mut usize, index: usize| {
+                let value = data[start + index];
                 let better =
                     data.get(*best).is_none_or(|&held| value > held || (value.is_nan() && !held.is_nan()));
                 if better {
-                    *best = start + place;
+                    *best = start + index;
                 }
             });
         });
@@ -100,11 +100,11 @@ fn places_of_largest<T: Number>(planes: &Planes, data: &[T]) -> Vec<usize> {
 }
 
 /// Converts a row-major index within a plane to column-major if `columns_first`.
-fn numbered(planes: &Planes, place: usize, columns_first: bool) -> usize {
+fn numbered(planes: &Planes, index: usize, columns_first: bool) -> usize {
     if !columns_first {
-        return place;
+        return index;
     }
-    let mut rest = place;
+    let mut rest = index;
     let mut number = 0;
     for Axis { size, .. } in planes.axes.iter().rev() {
         number = number * size + rest % size;
@@ -118,10 +118,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_numbered_along_the_columns_too() {
+    fn indices_can_be_column_major() {
         let axis = |size| Axis { size, kernel: 1, stride: 1, dilation: 1, before: 0, after: 0, out: size };
         let planes = Planes { axes: smallvec![axis(2), axis(3)], size: 6, out: 6, shape: vec![1, 1, 2, 3] };
-        let numbers: Vec<_> = (0..6).map(|place| numbered(&planes, place, true)).collect();
+        let numbers: Vec<_> = (0..6).map(|index| numbered(&planes, index, true)).collect();
         assert_eq!(numbers, [0, 2, 4, 1, 3, 5]);
     }
 }

@@ -45,7 +45,7 @@ impl Planes {
 
     /// Fails if any window covers only padding.
     pub(super) fn check_padding(&self) -> Result<(), Reason> {
-        let empty = self.axes.iter().any(|axis| (0..axis.out).any(|place| axis.inside(place) == 0));
+        let empty = self.axes.iter().any(|axis| (0..axis.out).any(|index| axis.inside(index) == 0));
         if empty { Err("`pads` leave a pooling window that covers only padding".to_owned()) } else { Ok(()) }
     }
 }

@@ -71,11 +71,11 @@ fn unpooled(pooled: &[usize], sliding: &Sliding) -> Result<Vec<usize>, Reason> {
     Ok(shape)
 }
 
-fn scattered<T: Float>(values: &[T], places: &[i64], shape: &[usize]) -> Result<Vec<T>, Reason> {
+fn scattered<T: Float>(values: &[T], indices: &[i64], shape: &[usize]) -> Result<Vec<T>, Reason> {
     let mut data = vec![T::zero(); shape.iter().product()];
-    for (&value, &place) in values.iter().zip(places) {
-        let target = usize::try_from(place).ok().and_then(|place| data.get_mut(place));
-        *target.ok_or_else(|| format!("index {place} in `I` is out of range for shape {shape:?}"))? = value;
+    for (&value, &index) in values.iter().zip(indices) {
+        let target = usize::try_from(index).ok().and_then(|index| data.get_mut(index));
+        *target.ok_or_else(|| format!("index {index} in `I` is out of range for shape {shape:?}"))? = value;
     }
     Ok(data)
 }
@@ -88,9 +88,9 @@ fn framed<T: Float>(data: Vec<T>, shape: &[usize], wide: &[usize]) -> Vec<T> {
     let mut frame = vec![T::zero(); wide.iter().product()];
     let mut values = data.into_iter();
     let steps = strides(wide, wide);
-    walk(shape, [&steps], |[place]| {
+    walk(shape, [&steps], |[index]| {
         if let Some(value) = values.next() {
-            frame[place] = value;
+            frame[index] = value;
         }
     });
     frame

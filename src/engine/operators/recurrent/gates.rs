@@ -30,7 +30,7 @@ pub(super) struct Gates<T> {
 /// One batch row in a step: its index in the states, and the offset of its input.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
-    pub(super) place: usize,
+    pub(super) position: usize,
     pub(super) input: usize,
 }
 
@@ -145,7 +145,7 @@ impl<T: Packed> Gates<T> {
         let mut states = [&[][..]; ROWS];
         for ((input, state), row) in inputs.iter_mut().zip(&mut states).zip(rows) {
             *input = &read.input[row.input..][..self.columns];
-            *state = &read.states[row.place * self.panels * self.lanes..][..self.hidden];
+            *state = &read.states[row.position * self.panels * self.lanes..][..self.hidden];
         }
         let mut sums = [registers(&self.bias, 1)[0]; ROWS];
         accumulate::<S, T, ROWS, COUNT, CHAINS>(simd, inputs, of_input, &mut sums);

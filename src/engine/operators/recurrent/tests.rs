@@ -117,13 +117,13 @@ fn difference<T: Packed>(layer: &Layer, batch: usize) -> f64 {
         }
     };
     for row in 0..batch {
-        let place = row * hidden..(row + 1) * hidden;
-        let (mut h, mut c) = (before[place.clone()].to_vec(), cells[place.clone()].to_vec());
+        let position = row * hidden..(row + 1) * hidden;
+        let (mut h, mut c) = (before[position.clone()].to_vec(), cells[position.clone()].to_vec());
         for step in (0..lengths[row]).rev() {
             layer.step(&input[(step * batch + row) * columns..][..columns], &mut h, &mut c);
             compare(&output[(step * batch + row) * hidden..][..hidden], &h);
         }
-        compare(&state[place], &h);
+        compare(&state[position], &h);
     }
     most
 }

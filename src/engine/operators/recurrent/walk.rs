@@ -59,31 +59,33 @@ impl<T: Packed> WithSimd for Walk<'_, T> {
         let mut rows = Vec::with_capacity(batch.min(BLOCK));
         for first in (0..batch).step_by(BLOCK) {
             let lengths = &self.lengths[first..batch.min(first + BLOCK)];
-            let places = |row: usize| self.shapes.state_row(self.number, first + row) * hidden;
+            let positions = |row: usize| self.shapes.state_row(self.number, first + row) * hidden;
             for row in 0..lengths.len() {
-                states.now[row * stride..][..hidden].copy_from_slice(&self.state[places(row)..][..hidden]);
-                states.cell[row * stride..][..hidden].copy_from_slice(&self.cell[places(row)..][..hidden]);
+                states.now[row * stride..][..hidden].copy_from_slice(&self.state[positions(row)..][..hidden]);
+                states.cell[row * stride..][..hidden].copy_from_slice(&self.cell[positions(row)..][..hidden]);
             }
             for step in 0..lengths.iter().copied().max().unwrap_or(0) {
                 let at = |row: usize| if self.reversed { lengths[row] - 1 - step } else { step };
                 rows.clear();
-                for (place, _) in lengths.iter().enumerate().filter(|&(_, &length)| step < length) {
-                    let input = self.shapes.input_row(at(place), first + place) * self.weights.gates.columns;
-                    rows.push(Row { place, input });
+                for (position, _) in lengths.iter().enumerate().filter(|&(_, &length)| step < length) {
+                    let input =
+                        self.shapes.input_row(at(position), first + position) * self.weights.gates.columns;
+                    rows.push(Row { position, input });
                 }
                 self.step(simd, &rows, &mut states, &mut sums);
                 for row in &rows {
-                    let next = &states.next[row.place * stride..][..hidden];
-                    states.now[row.place * stride..][..hidden].copy_from_slice(next);
+                    let next = &states.next[row.position * stride..][..hidden];
+                    states.now[row.position * stride..][..hidden].copy_from_slice(next);
                     if let Some(output) = &mut self.output {
-                        let target = self.shapes.output_row(at(row.place), self.number, first + row.place);
+                        let target =
+                            self.shapes.output_row(at(row.position), self.number, first + row.position);
                         output[target * hidden..][..hidden].copy_from_slice(next);
                     }
                 }
             }
             for row in 0..lengths.len() {
-                self.state[places(row)..][..hidden].copy_from_slice(&states.now[row * stride..][..hidden]);
-                self.cell[places(row)..][..hidden].copy_from_slice(&states.cell[row * stride..][..hidden]);
+                self.state[positions(row)..][..hidden].copy_from_slice(&states.now[row * stride..][..hidden]);
+                self.cell[positions(row)..][..hidden].copy_from_slice(&states.cell[row * stride..][..hidden]);
             }
         }
     }
@@ -111,7 +113,7 @@ impl<T: Packed> Walk<'_, T> {
             let group = first..panels.min(first + together);
             let read = Read { input: self.input, states: reset };
             candidate.sum::<S, 1>(simd, group.clone(), rows, read, sums);
-            for (at, sums) in self.places(group, rows).zip(&*sums) {
+            for (at, sums) in self.positions(group, rows).zip(&*sums) {
                 let (now, update) = (load::<S, T>(now, at), load::<S, T>(next, at));
                 store(gru::<S, T>(simd, now, update, self.of(simd, 1, sums[0])), &mut next[at..]);
             }
@@ -132,22 +134,22 @@ impl<T: Packed> Walk<'_, T> {
         let gates = &self.weights.gates;
         let States { now, next, cell, reset: left } = states;
         let read = Read { input: self.input, states: now };
-        let places = self.places(group.clone(), rows);
+        let positions = self.positions(group.clone(), rows);
         match self.kind {
             Kind::Rnn => {
                 gates.sum::<S, 1>(simd, group, rows, read, sums);
-                for (at, sums) in places.zip(&*sums) {
+                for (at, sums) in positions.zip(&*sums) {
                     store(self.of(simd, 0, sums[0]), &mut next[at..]);
                 }
             }
             Kind::Lstm { coupled } => {
                 gates.sum::<S, 4>(simd, group, rows, read, sums);
-                for (at, sums) in places.clone().zip(&mut *sums) {
+                for (at, sums) in positions.clone().zip(&mut *sums) {
                     let look = |gate| self.look::<S>(gate, at);
                     let cell = load::<S, T>(cell, at);
                     lstm_gates::<S, T>(simd, self.functions, coupled, sums, [look(0), look(2)], cell);
                 }
-                for (at, sums) in places.zip(&*sums) {
+                for (at, sums) in positions.zip(&*sums) {
                     let mut of_cell = load::<S, T>(cell, at);
                     let look = self.look::<S>(1, at);
                     let state = lstm_state::<S, T>(simd, self.functions, *sums, look, &mut of_cell);
@@ -157,7 +159,7 @@ impl<T: Packed> Walk<'_, T> {
             }
             Kind::Gru { linear_before_reset: true } => {
                 gates.sum::<S, 3>(simd, group, rows, read, sums);
-                for (at, &[update, reset, of_state, of_input]) in places.zip(&*sums) {
+                for (at, &[update, reset, of_state, of_input]) in positions.zip(&*sums) {
                     let candidate = T::fused(simd, self.of(simd, 0, reset), of_state, of_input);
                     let (update, candidate) = (self.of(simd, 0, update), self.of(simd, 1, candidate));
                     store(gru::<S, T>(simd, load::<S, T>(now, at), update, candidate), &mut next[at..]);
@@ -165,7 +167,7 @@ impl<T: Packed> Walk<'_, T> {
             }
             Kind::Gru { linear_before_reset: false } => {
                 gates.sum::<S, 2>(simd, group, rows, read, sums);
-                for (at, &[update, reset, ..]) in places.zip(&*sums) {
+                for (at, &[update, reset, ..]) in positions.zip(&*sums) {
                     let reset = T::product(simd, self.of(simd, 0, reset), load::<S, T>(now, at));
                     store(reset, &mut left[at..]);
                     store(self.of(simd, 0, update), &mut next[at..]);
@@ -176,9 +178,9 @@ impl<T: Packed> Walk<'_, T> {
 
     /// The offsets of some panels' vectors in the states, in the order of their sums.
     #[inline(always)]
-    fn places(&self, group: Range<usize>, rows: &[Row]) -> impl Iterator<Item = usize> + Clone {
+    fn positions(&self, group: Range<usize>, rows: &[Row]) -> impl Iterator<Item = usize> + Clone {
         let Gates { panels, lanes, .. } = self.weights.gates;
-        group.flat_map(move |panel| rows.iter().map(move |row| (row.place * panels + panel) * lanes))
+        group.flat_map(move |panel| rows.iter().map(move |row| (row.position * panels + panel) * lanes))
     }
 
     /// A gate's peephole weights for the cells at offset `at`, if there are any.

@@ -175,7 +175,7 @@ impl Resize {
         let resized = (0..old.len()).filter(|&at| !lengths[at].stays());
         let data = match self.mode {
             Mode::Nearest(nearest) => {
-                let source = |at: usize, place| nearest.source(place, &lengths[at], self.coordinates);
+                let source = |at: usize, position| nearest.source(position, &lengths[at], self.coordinates);
                 // Without extrapolation the input may have a type, such as string, that the fill value cannot convert
                 // to.
                 let outside =

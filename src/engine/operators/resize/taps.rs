@@ -47,8 +47,8 @@ impl Nearest {
 }
 
 /// Clamps a coordinate to a valid index.
-fn clamped(place: f64, size: usize) -> usize {
-    (place.max(0.0) as usize).min(size - 1)
+fn clamped(position: f64, size: usize) -> usize {
+    (position.max(0.0) as usize).min(size - 1)
 }
 
 /// An interpolation filter, which weights elements by their distance.
@@ -107,8 +107,8 @@ impl Resampled<'_> {
             for block in 0..before {
                 let out = &mut out[(block * count + at) * after..][..after];
                 out.fill(0.0);
-                for (place, weight) in &taps {
-                    let from = &data[(block * along + place) * after..][..after];
+                for (position, weight) in &taps {
+                    let from = &data[(block * along + position) * after..][..after];
                     out.iter_mut().zip(from).for_each(|(out, value)| *out += value * weight);
                 }
             }
@@ -123,13 +123,13 @@ fn tapped(filter: Filter, source: f64, scale: f64, size: usize) -> Vec<(usize, f
     let (first, last) = ((source - reach).floor() as i64 + 1, (source + reach).ceil() as i64 - 1);
     let mut taps = Vec::new();
     let mut sum = 0.0;
-    for place in first..=last {
-        let weight = filter.weight((place as f64 - source) * scale);
-        if filter.exclude && !(0..size as i64).contains(&place) {
+    for position in first..=last {
+        let weight = filter.weight((position as f64 - source) * scale);
+        if filter.exclude && !(0..size as i64).contains(&position) {
             continue;
         }
         sum += weight;
-        taps.push((clamped(place as f64, size), weight));
+        taps.push((clamped(position as f64, size), weight));
     }
     if (filter.exclude || filter.antialias) && sum != 0.0 {
         taps.iter_mut().for_each(|(_, weight)| *weight /= sum);

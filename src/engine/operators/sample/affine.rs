@@ -44,19 +44,19 @@ pub(in crate::operators) fn grid(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
 
 /// Returns the transformed points in row-major order. Each point lists its last axis first: `(x, y)` or `(x, y, z)`.
 fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>, Reason> {
-    let places: Vec<Vec<f64>> = sizes.iter().map(|&size| places(size, corners)).collect();
+    let positions: Vec<Vec<f64>> = sizes.iter().map(|&size| positions(size, corners)).collect();
     let (count, rank) = (sizes.iter().product::<usize>(), sizes.len());
     let mut points = Vec::with_capacity(maps.len() / (rank + 1) * count);
     let mut point = vec![1.0; rank + 1];
     for map in maps.chunks_exact(rank * (rank + 1)) {
         for number in 0..count {
             let mut rest = number;
-            for (at, places) in places.iter().rev().enumerate() {
-                point[at] = places[rest % places.len()];
-                rest /= places.len();
+            for (at, positions) in positions.iter().rev().enumerate() {
+                point[at] = positions[rest % positions.len()];
+                rest /= positions.len();
             }
             points.extend(map.chunks_exact(rank + 1).map(|row| {
-                T::nearest(row.iter().zip(&point).map(|(&factor, place)| factor.into() * place).sum())
+                T::nearest(row.iter().zip(&point).map(|(&factor, position)| factor.into() * position).sum())
             }));
         }
     }
@@ -64,13 +64,13 @@ fn moved<T: Float>(maps: &[T], sizes: &[usize], corners: bool) -> Result<Vec<T>,
 }
 
 /// `size` evenly spaced coordinates in `[-1, 1]`: including both ends if `corners`, else at the pixel centres.
-fn places(size: usize, corners: bool) -> Vec<f64> {
-    let place = |at: usize| match (corners, size) {
+fn positions(size: usize, corners: bool) -> Vec<f64> {
+    let position = |at: usize| match (corners, size) {
         (true, 1) => 0.0,
         (true, _) => 2.0 * at as f64 / (size - 1) as f64 - 1.0,
         (false, _) => (2 * at + 1) as f64 / size as f64 - 1.0,
     };
-    (0..size).map(place).collect()
+    (0..size).map(position).collect()
 }
 
 #[cfg(test)]
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_at_the_corners_or_between_them() {
-        assert_eq!(places(3, true), [-1.0, 0.0, 1.0]);
-        assert_eq!(places(2, false), [-0.5, 0.5]);
-        assert_eq!(places(1, true), [0.0]);
+    fn coordinates_are_at_corners_or_pixel_centres() {
+        assert_eq!(positions(3, true), [-1.0, 0.0, 1.0]);
+        assert_eq!(positions(2, false), [-0.5, 0.5]);
+        assert_eq!(positions(1, true), [0.0]);
     }
 }

@@ -127,7 +127,7 @@ impl Sampling {
         let (rank, size) = (sizes.len(), sizes.iter().product::<usize>());
         let mut output = vec![T::zero(); grid.len() / rank * channels];
         for (number, point) in grid.chunks_exact(rank).enumerate() {
-            let (batch, place) = (number / points, number % points);
+            let (batch, position) = (number / points, number % points);
             // A grid point lists its last axis first.
             let taps: SmallVec<[Taps<T>; 3]> =
                 point.iter().rev().zip(sizes).map(|(&at, &size)| self.taps(at, size)).collect();
@@ -135,7 +135,7 @@ impl Sampling {
             for channel in 0..channels {
                 let plane = &input[(batch * channels + channel) * size..][..size];
                 let sum = taps.iter().fold(T::zero(), |sum, &(at, weight)| sum + plane[at] * weight);
-                output[(batch * channels + channel) * points + place] = sum;
+                output[(batch * channels + channel) * points + position] = sum;
             }
         }
         output
@@ -159,22 +159,22 @@ impl Sampling {
         }
         let start = at.floor();
         let rest = at - start;
-        let place = |shift: i64| {
-            let place = if start.is_finite() { start.into() as i64 } else { i64::MIN };
-            let place = place.saturating_add(shift);
+        let position = |shift: i64| {
+            let position = if start.is_finite() { start.into() as i64 } else { i64::MIN };
+            let position = position.saturating_add(shift);
             match self.outside {
-                Outside::Border => Some(place.clamp(0, size as i64 - 1) as usize),
+                Outside::Border => Some(position.clamp(0, size as i64 - 1) as usize),
                 Outside::Reflection => {
-                    let inside = reflected(T::nearest(place as f64), low, high).into() as i64;
+                    let inside = reflected(T::nearest(position as f64), low, high).into() as i64;
                     Some(inside.clamp(0, size as i64 - 1) as usize)
                 }
-                Outside::Zeros => usize::try_from(place).ok().filter(|&place| place < size),
+                Outside::Zeros => usize::try_from(position).ok().filter(|&position| position < size),
             }
         };
         match self.mode {
-            Mode::Nearest => smallvec![(place(0), T::one())],
-            Mode::Linear => smallvec![(place(0), T::one() - rest), (place(1), rest)],
-            Mode::Cubic => (0..4).map(|tap| (place(tap - 1), cubic(rest, tap))).collect(),
+            Mode::Nearest => smallvec![(position(0), T::one())],
+            Mode::Linear => smallvec![(position(0), T::one() - rest), (position(1), rest)],
+            Mode::Cubic => (0..4).map(|tap| (position(tap - 1), cubic(rest, tap))).collect(),
         }
     }
 }
@@ -184,8 +184,9 @@ fn combined<T: Float>(taps: &[Taps<T>], sizes: &[usize]) -> Vec<(usize, T)> {
     let mut all = vec![(0, T::one())];
     for (taps, size) in taps.iter().zip(sizes) {
         let inside = |&(at, weight): &(usize, T)| {
-            let tap =
-                move |&(place, by): &(Option<usize>, T)| place.map(|place| (at * size + place, weight * by));
+            let tap = move |&(position, by): &(Option<usize>, T)| {
+                position.map(|position| (at * size + position, weight * by))
+            };
             taps.iter().filter_map(tap)
         };
         all = all.iter().flat_map(inside).collect();
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn a_point_that_is_no_number_is_outside() {
         let sampling = Sampling { mode: Mode::Linear, outside: Outside::Zeros, corners: true };
-        assert!(sampling.taps(f32::NAN, 3).iter().all(|(place, _)| place.is_none()));
-        assert!(sampling.taps(f32::INFINITY, 3).iter().all(|(place, _)| place.is_none()));
+        assert!(sampling.taps(f32::NAN, 3).iter().all(|(position, _)| position.is_none()));
+        assert!(sampling.taps(f32::INFINITY, 3).iter().all(|(position, _)| position.is_none()));
     }
 }

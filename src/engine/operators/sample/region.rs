@@ -122,7 +122,7 @@ impl Align {
         let samples = limited(&[self.rows, self.columns, down, across], self.limit)?;
         budget::room(samples.saturating_mul(size_of::<Corners<T>>()))?;
         budget::work(samples.saturating_mul(channels))?;
-        let place = |start: T, step: T, part: usize, sample: usize, samples: usize| {
+        let position = |start: T, step: T, part: usize, sample: usize, samples: usize| {
             let of = |value: usize| T::nearest(value as f64);
             start + of(part) * step + (of(sample) + T::nearest(0.5)) * step / of(samples)
         };
@@ -131,9 +131,9 @@ impl Align {
             for column in 0..self.columns {
                 let mut bin = Vec::with_capacity(down * across);
                 for at in 0..down {
-                    let y = place(y, step_y, row, at, down);
+                    let y = position(y, step_y, row, at, down);
                     for sample in 0..across {
-                        bin.push(corners(y, place(x, step_x, column, sample, across), height, width));
+                        bin.push(corners(y, position(x, step_x, column, sample, across), height, width));
                     }
                 }
                 bins.push(bin);

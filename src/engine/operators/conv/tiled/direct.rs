@@ -19,8 +19,8 @@ pub(super) fn convolve<S: Simd>(
 ) {
     let columns = layout.columns;
     let output = S::as_mut_simd_f32s(output).0;
-    let places = output.len() / blocks.len();
-    for (block, output) in blocks.iter().zip(output.chunks_exact_mut(places)) {
+    let positions = output.len() / blocks.len();
+    for (block, output) in blocks.iter().zip(output.chunks_exact_mut(positions)) {
         let (weights, _) = S::as_simd_f32s(&block.weights).0.as_chunks::<9>();
         let bias = S::as_simd_f32s(&block.bias).0[0];
         for tile in &layout.tiles {

@@ -62,8 +62,8 @@ impl Layout {
 
     /// The output. It has no padding, so each plane is treated as a single row.
     pub(super) fn output(&self, beside: usize) -> Planes {
-        let places = self.size[0] * self.size[1];
-        Planes { beside, rows: 1, columns: places, first: 0, size: [1, places] }
+        let positions = self.size[0] * self.size[1];
+        Planes { beside, rows: 1, columns: positions, first: 0, size: [1, positions] }
     }
 }
 

@@ -78,11 +78,11 @@ pub(super) struct Tiled {
     /// The layout of the first input, cached because most models see only one image size.
     layout: OnceLock<Layout>,
     /// The buffers of the last call with that layout. Zeroing new ones would take a tenth of a small image's time.
-    room: Mutex<Option<Room>>,
+    workspace: Mutex<Option<Workspace>>,
 }
 
 /// The working buffers of a call.
-struct Room {
+struct Workspace {
     /// The padded input; nothing is ever written into its padding.
     framed: AVec<f32>,
     scratch: AVec<f32>,
@@ -108,7 +108,7 @@ impl Tiled {
             pool: false,
             blocked: [false; 2],
             layout: OnceLock::new(),
-            room: Mutex::default(),
+            workspace: Mutex::default(),
         }
     }
 
@@ -142,11 +142,11 @@ impl Tiled {
     /// Convolves `input` with the filters.
     pub(super) fn convolve(&self, shapes: &Shapes, input: &[f32]) -> Vec<f32> {
         let kept = self.layout.get_or_init(|| Layout::new(shapes, self.pool));
-        let call = |layout: &Layout, room: Option<&Mutex<Option<Room>>>| {
-            self.arch.dispatch(Convolve { filters: self, batch: shapes.batch, layout, room, input })
+        let call = |layout: &Layout, workspace: Option<&Mutex<Option<Workspace>>>| {
+            self.arch.dispatch(Convolve { filters: self, batch: shapes.batch, layout, workspace, input })
         };
         if kept.axes == shapes.axes {
-            call(kept, Some(&self.room))
+            call(kept, Some(&self.workspace))
         } else {
             call(&Layout::new(shapes, self.pool), None)
         }
@@ -170,7 +170,7 @@ struct Convolve<'a> {
     batch: usize,
     layout: &'a Layout,
     /// The cached buffers, if they belong to this layout.
-    room: Option<&'a Mutex<Option<Room>>>,
+    workspace: Option<&'a Mutex<Option<Workspace>>>,
     input: &'a [f32],
 }
 
@@ -191,9 +191,9 @@ impl WithSimd for Convolve<'_> {
         let frame = layout.frame(beside(transformed.is_some()));
         // The fallback for large magnitudes pads the input in another layout, so it cannot reuse the buffers.
         let is_usual = transformed.is_some() == filters.transformed.is_some();
-        let kept = self.room.filter(|_| is_usual && frame.elements(channels) <= KEPT);
-        let left = kept.and_then(|room| room.try_lock().ok()?.take());
-        let mut room = left.unwrap_or_else(|| Room {
+        let kept = self.workspace.filter(|_| is_usual && frame.elements(channels) <= KEPT);
+        let left = kept.and_then(|workspace| workspace.try_lock().ok()?.take());
+        let mut workspace = left.unwrap_or_else(|| Workspace {
             framed: avec![0.0; frame.elements(channels)],
             scratch: transformed.map_or_else(|| avec![], |_| winograd::scratch::<S>(channels)),
         });
@@ -202,16 +202,22 @@ impl WithSimd for Convolve<'_> {
         let mut output = vec![0.0; self.batch * of_sums];
         let inputs = self.input.chunks_exact(given.elements(channels));
         for (input, output) in inputs.zip(output.chunks_exact_mut(of_sums)) {
-            planes::copy(input, given, &mut room.framed, frame, channels);
+            planes::copy(input, given, &mut workspace.framed, frame, channels);
             match transformed {
-                Some(blocks) => {
-                    winograd::convolve(simd, &room.framed, layout, blocks, finish, &mut room.scratch, output)
-                }
-                None => direct::convolve(simd, &room.framed, layout, filters.plain(), finish, output),
+                Some(blocks) => winograd::convolve(
+                    simd,
+                    &workspace.framed,
+                    layout,
+                    blocks,
+                    finish,
+                    &mut workspace.scratch,
+                    output,
+                ),
+                None => direct::convolve(simd, &workspace.framed, layout, filters.plain(), finish, output),
             }
         }
         if let Some(Ok(mut kept)) = kept.map(Mutex::try_lock) {
-            *kept = Some(room);
+            *kept = Some(workspace);
         }
         if filters.blocked[1] {
             return output;

@@ -22,8 +22,8 @@ impl Planes {
     /// The offset of a row of a channel. Uses shifts, because a division would take longer than copying the row.
     fn at(self, channel: usize, row: usize) -> usize {
         let block = channel >> self.beside.trailing_zeros();
-        let place = (block * self.rows + row) * self.columns + self.first;
-        place * self.beside + (channel & (self.beside - 1))
+        let position = (block * self.rows + row) * self.columns + self.first;
+        position * self.beside + (channel & (self.beside - 1))
     }
 }
 
@@ -42,14 +42,14 @@ pub(super) fn copy(input: &[f32], from: Planes, output: &mut [f32], to: Planes, 
     }
     for channel in 0..channels {
         for row in 0..height {
-            let places = &input[from.at(channel, row)..];
+            let positions = &input[from.at(channel, row)..];
             let copies = &mut output[to.at(channel, row)..];
             if to.beside == 1 {
-                let places = places.chunks(from.beside);
-                copies[..width].iter_mut().zip(places).for_each(|(copy, place)| *copy = place[0]);
+                let positions = positions.chunks(from.beside);
+                copies[..width].iter_mut().zip(positions).for_each(|(copy, position)| *copy = position[0]);
             } else {
                 let copies = copies.chunks_mut(to.beside);
-                copies.zip(&places[..width]).for_each(|(copy, place)| copy[0] = *place);
+                copies.zip(&positions[..width]).for_each(|(copy, position)| copy[0] = *position);
             }
         }
     }

@@ -33,10 +33,10 @@ fn shapes() -> impl Strategy<Value = Shapes> {
 
 /// Converts images to the channel-blocked layout, zero-padding the last block to `lanes` channels.
 fn side_by_side(images: &[f32], batch: usize, channels: usize, lanes: usize) -> Vec<f32> {
-    let (size, places) = (images.len() / batch, images.len() / batch / channels);
+    let (size, positions) = (images.len() / batch, images.len() / batch / channels);
     let block = |image: &[f32], first: usize| -> Vec<f32> {
-        let at = |index: usize| image.get((first + index % lanes) * places + index / lanes).copied();
-        (0..places * lanes).map(|index| at(index).unwrap_or(0.0)).collect()
+        let at = |index: usize| image.get((first + index % lanes) * positions + index / lanes).copied();
+        (0..positions * lanes).map(|index| at(index).unwrap_or(0.0)).collect()
     };
     images
         .chunks(size)
@@ -61,7 +61,7 @@ fn tiled(shapes: &Shapes, inputs: &[Tensor; 3], pool: bool, blocked: [bool; 2]) 
 }
 
 #[test]
-fn numbers_that_leave_no_room_for_a_transform_are_summed_as_they_are() {
+fn huge_inputs_bypass_the_winograd_transform() {
     let axis = Axis { size: 4, kernel: 3, stride: 1, dilation: 1, before: 1, after: 1, out: 4 };
     let shapes =
         Shapes { batch: 1, groups: 1, channels: 5, filters: 7, axes: Axes::from_slice(&[axis, axis]) };

@@ -13,17 +13,17 @@ use super::{
 /// Tiles accumulated at a time: few enough to fit in registers, and enough to hide the latency of multiply-add.
 const TILES: usize = 5;
 /// Elements in a tile's 4x4 input patch, and so multiplications per tile and channel.
-const PLACES: usize = 16;
+const POSITIONS: usize = 16;
 
 /// The matrix `G` of the weight transform `G g G^T`.
-const OF_WEIGHTS: [[f64; 3]; 4] = [[1.0, 0.0, 0.0], [0.5, 0.5, 0.5], [0.5, -0.5, 0.5], [0.0, 0.0, 1.0]];
+const WEIGHT_TRANSFORM: [[f64; 3]; 4] = [[1.0, 0.0, 0.0], [0.5, 0.5, 0.5], [0.5, -0.5, 0.5], [0.0, 0.0, 1.0]];
 
 /// Transforms row-major weights `[filters, channels, 3, 3]` into `[filters, 16, channels]`.
 pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
-    let mut transformed = Vec::with_capacity(weights.len() / 9 * PLACES);
+    let mut transformed = Vec::with_capacity(weights.len() / 9 * POSITIONS);
     for filter in weights.chunks_exact(9 * channels) {
-        for place in 0..PLACES {
-            let (down, right) = (OF_WEIGHTS[place / 4], OF_WEIGHTS[place % 4]);
+        for position in 0..POSITIONS {
+            let (down, right) = (WEIGHT_TRANSFORM[position / 4], WEIGHT_TRANSFORM[position % 4]);
             transformed.extend(filter.chunks_exact(9).map(|weights| {
                 let factors = (0..9).map(|at| down[at / 3] * right[at % 3]);
                 factors.zip(weights).map(|(factor, &weight)| factor * f64::from(weight)).sum::<f64>() as f32
@@ -36,7 +36,7 @@ pub(super) fn transformed(weights: &[f32], channels: usize) -> Vec<f32> {
 /// Allocates a buffer for the transformed input of a few tiles and their products with one block of filters.
 #[inline(always)]
 pub(super) fn scratch<S: Simd>(channels: usize) -> AVec<f32> {
-    avec![0.0; PLACES * TILES * (channels.next_multiple_of(S::F32_LANES) + WIDE * S::F32_LANES)]
+    avec![0.0; POSITIONS * TILES * (channels.next_multiple_of(S::F32_LANES) + WIDE * S::F32_LANES)]
 }
 
 /// Convolves a padded, channel-blocked input with blocks of transformed filters.
@@ -52,30 +52,30 @@ pub(super) fn convolve<S: Simd>(
 ) {
     let input = S::as_simd_f32s(input).0;
     let output = S::as_mut_simd_f32s(output).0;
-    let registers: usize = blocks.iter().map(|block| block.bias.len() / S::F32_LANES).sum();
-    let (plane, places) = (layout.rows * layout.columns, output.len() / registers);
-    let (sums, spread) = scratch.split_at_mut(PLACES * TILES * WIDE * S::F32_LANES);
+    let vectors: usize = blocks.iter().map(|block| block.bias.len() / S::F32_LANES).sum();
+    let (plane, positions) = (layout.rows * layout.columns, output.len() / vectors);
+    let (sums, spread) = scratch.split_at_mut(POSITIONS * TILES * WIDE * S::F32_LANES);
     for tiles in layout.tiles.chunks(TILES) {
-        let (of_places, _) = S::as_mut_simd_f32s(spread).0.as_chunks_mut::<TILES>();
-        let (of_blocks, _) = of_places.as_chunks_mut::<PLACES>();
+        let (of_positions, _) = S::as_mut_simd_f32s(spread).0.as_chunks_mut::<TILES>();
+        let (of_blocks, _) = of_positions.as_chunks_mut::<POSITIONS>();
         for (block, spread) in of_blocks.iter_mut().enumerate() {
             for (number, tile) in tiles.iter().enumerate() {
                 let patch = &input[block * plane + tile.input..][..3 * layout.columns + 4];
                 let mut rows = [[simd.splat_f32s(0.0); 4]; 4];
                 for (row, line) in rows.iter_mut().enumerate() {
                     let values = &patch[row * layout.columns..][..4];
-                    *line = differences(simd, [values[0], values[1], values[2], values[3]]);
+                    *line = input_transform(simd, [values[0], values[1], values[2], values[3]]);
                 }
                 for column in 0..4 {
                     let line = [rows[0][column], rows[1][column], rows[2][column], rows[3][column]];
-                    let line = differences(simd, line);
+                    let line = input_transform(simd, line);
                     for row in 0..4 {
                         spread[row * 4 + column][number] = line[row];
                     }
                 }
             }
         }
-        let mut output = output.chunks_exact_mut(places);
+        let mut output = output.chunks_exact_mut(positions);
         for block in blocks {
             if block.bias.len() == S::F32_LANES {
                 products::<S, 1>(simd, spread, tiles, block, finish, sums, &mut output);
@@ -99,18 +99,18 @@ fn products<'a, S: Simd, const R: usize>(
 ) {
     let (weights, _) = S::as_simd_f32s(&block.weights).0.as_chunks::<R>();
     let bias = S::as_simd_f32s(&block.bias).0;
-    let channels = weights.len() / PLACES;
+    let channels = weights.len() / POSITIONS;
     let (of_tiles, _) = S::as_mut_simd_f32s(sums).0.as_chunks_mut::<R>();
-    let (of_places, _) = of_tiles.as_chunks_mut::<TILES>();
-    let sums = &mut of_places.as_chunks_mut::<PLACES>().0[0];
-    let of_place = TILES * S::F32_LANES;
-    for (place, (sums, weights)) in sums.iter_mut().zip(weights.chunks_exact(channels)).enumerate() {
+    let (of_positions, _) = of_tiles.as_chunks_mut::<TILES>();
+    let sums = &mut of_positions.as_chunks_mut::<POSITIONS>().0[0];
+    let of_position = TILES * S::F32_LANES;
+    for (position, (sums, weights)) in sums.iter_mut().zip(weights.chunks_exact(channels)).enumerate() {
         let mut held = [[simd.splat_f32s(0.0); R]; TILES];
-        let input = input.chunks_exact(PLACES * of_place);
+        let input = input.chunks_exact(POSITIONS * of_position);
         for (input, weights) in input.zip(weights.chunks(S::F32_LANES)) {
-            let input = &input[place * of_place..][..of_place];
+            let input = &input[position * of_position..][..of_position];
             for (channel, weights) in weights.iter().enumerate() {
-                let values = &input[channel..][..of_place - S::F32_LANES + 1];
+                let values = &input[channel..][..of_position - S::F32_LANES + 1];
                 for (tile, sums) in held.iter_mut().enumerate() {
                     let value = simd.splat_f32s(values[tile * S::F32_LANES]);
                     for (sum, &weight) in sums.iter_mut().zip(weights) {
@@ -121,16 +121,17 @@ fn products<'a, S: Simd, const R: usize>(
         }
         *sums = held;
     }
-    for (register, &bias) in bias.iter().enumerate().take(R) {
+    for (vector, &bias) in bias.iter().enumerate().take(R) {
         let Some(plane) = output.next() else { return };
         for (number, tile) in tiles.iter().enumerate() {
-            let of = |place: usize| sums[place][number][register];
+            let of = |position: usize| sums[position][number][vector];
             let mut rows = [[bias; 2]; 4];
             for (row, line) in rows.iter_mut().enumerate() {
-                *line = totals(simd, [of(row * 4), of(row * 4 + 1), of(row * 4 + 2), of(row * 4 + 3)]);
+                *line =
+                    output_transform(simd, [of(row * 4), of(row * 4 + 1), of(row * 4 + 2), of(row * 4 + 3)]);
             }
-            let [a, c] = totals(simd, [rows[0][0], rows[1][0], rows[2][0], rows[3][0]]);
-            let [b, d] = totals(simd, [rows[0][1], rows[1][1], rows[2][1], rows[3][1]]);
+            let [a, c] = output_transform(simd, [rows[0][0], rows[1][0], rows[2][0], rows[3][0]]);
+            let [b, d] = output_transform(simd, [rows[0][1], rows[1][1], rows[2][1], rows[3][1]]);
             let results = [
                 simd.add_f32s(a, bias),
                 simd.add_f32s(b, bias),
@@ -144,12 +145,12 @@ fn products<'a, S: Simd, const R: usize>(
 
 /// The input transform `B^T d` of one row or column.
 #[inline(always)]
-fn differences<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 4] {
+fn input_transform<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 4] {
     [simd.sub_f32s(a, c), simd.add_f32s(b, c), simd.sub_f32s(c, b), simd.sub_f32s(b, d)]
 }
 
 /// The output transform `A^T m` of one row or column.
 #[inline(always)]
-fn totals<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 2] {
+fn output_transform<S: Simd>(simd: S, [a, b, c, d]: [S::f32s; 4]) -> [S::f32s; 2] {
     [simd.add_f32s(simd.add_f32s(a, b), c), simd.sub_f32s(simd.sub_f32s(b, c), d)]
 }

@@ -8,7 +8,7 @@ use super::frame::{Frame, RANK};
 const STRIP: usize = 120;
 
 /// The outputs of a convolution, or of a fused MaxPool with non-overlapping windows.
-pub(super) struct Places {
+pub(super) struct Positions {
     /// The first position of each output row.
     pub(super) rows: Vec<usize>,
     /// Outputs per row.
@@ -28,9 +28,9 @@ pub(super) struct Strip {
     pub(super) length: usize,
 }
 
-impl Places {
+impl Positions {
     /// Locates the outputs in `frame`. The pooling kernel `pool` must fit into the convolution's output.
-    pub(super) fn new(frame: &Frame, pool: &[usize]) -> Places {
+    pub(super) fn new(frame: &Frame, pool: &[usize]) -> Positions {
         let missing = RANK - pool.len();
         let pool: [usize; RANK] = std::array::from_fn(|at| if at < missing { 1 } else { pool[at - missing] });
         let [planes, rows, columns] = &frame.tracks;
@@ -49,7 +49,7 @@ impl Places {
         let (width, step) = (columns.axis.out / pool[2], pool[2]);
         let strips = strips(&starts, (width - 1) * step + others.last().unwrap_or(&0) + 1);
         others.remove(0);
-        Places { rows: starts, width, step, others, strips }
+        Positions { rows: starts, width, step, others, strips }
     }
 
     /// The number of results.
