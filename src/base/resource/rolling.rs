@@ -12,7 +12,7 @@ use crate::{
         },
         schema_file::check_column,
     },
-    types::{Error, Result, shown_name},
+    types::{Error, Result, check_expression_length, shown_name},
 };
 
 /// Aggregates over the earlier events of a row's entity.
@@ -115,6 +115,10 @@ impl FeatureSpec {
         if self.of.is_none() && self.agg != Aggregate::Count {
             return Err(Error::invalid(format!("`{}` needs a value to aggregate", self.agg))
                 .hint("name a column or an expression, for example `of = \"amount\"`"));
+        }
+        // Each window gets a copy of the expressions, and a spec is checked before the caller's grants are.
+        for expression in self.of.iter().chain(&self.condition) {
+            check_expression_length(expression)?;
         }
         let windows = match &self.over {
             Windows::One(window) => std::slice::from_ref(window),

@@ -14,6 +14,19 @@ pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 const MAX_TOKENS: usize = 300_000;
 /// The most tables and arrays of a document. The parser takes over a kilobyte for each.
 const MAX_TABLES: usize = 8_192;
+/// The longest SQL expression, in bytes.
+const MAX_EXPRESSION_BYTES: usize = 16 << 10;
+
+/// Refuses a SQL expression that is too long to parse.
+pub fn check_expression_length(text: &str) -> Result<()> {
+    if text.len() <= MAX_EXPRESSION_BYTES {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the expression has {} bytes, more than the limit of {MAX_EXPRESSION_BYTES}",
+        text.len()
+    )))
+}
 
 /// Reads a TOML document into `T`, which denies unknown fields.
 ///

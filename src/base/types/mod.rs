@@ -20,7 +20,7 @@ mod transcode;
 pub use access_token::AccessToken;
 pub use backoff::Backoff;
 pub use categories::{Categories, CategoryValues, TruncatedText};
-pub use document::{Document, MAX_DOCUMENT_BYTES, read_toml};
+pub use document::{Document, MAX_DOCUMENT_BYTES, check_expression_length, read_toml};
 pub use error::{CallError, Class, Error, Result, nearest};
 pub use id::{
     BindingId, CatalogVersion, Digest, Epoch, Generation, Incarnation, JobId, JobsVersion, JoinId, MapId,

@@ -10,10 +10,8 @@ use sqlparser::{
     tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Word},
 };
 
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, check_expression_length};
 
-/// The longest expression, in bytes.
-const MAX_TEXT_BYTES: usize = 16 << 10;
 /// The most tokens, spaces included: it bounds the tree, and with it the stack that dropping one takes.
 pub(super) const MAX_TOKENS: usize = 4096;
 /// The recursion limit of sqlparser.
@@ -98,12 +96,7 @@ pub(super) fn position(location: Location) -> String {
 }
 
 fn parser<'a>(text: &str, dialect: &'a Sql) -> Result<Parser<'a>> {
-    if text.len() > MAX_TEXT_BYTES {
-        return Err(Error::invalid(format!(
-            "the expression has {} bytes, more than the limit of {MAX_TEXT_BYTES}",
-            text.len()
-        )));
-    }
+    check_expression_length(text)?;
     let mut tokens: Vec<TokenWithSpan> = Tokenizer::new(dialect, text)
         .tokenize_with_location()
         .map_err(|error| Error::invalid(format!("{}{}", error.message, position(error.location))))?;

@@ -217,6 +217,15 @@ fn errors_name_file_and_line() {
 }
 
 #[test]
+fn an_overlong_expression_is_refused_before_it_is_copied_for_each_window() {
+    for key in ["of", "where"] {
+        let text = ALL.replace("agg = 'count'", &format!("agg = 'count', {key} = '{}'", "1".repeat(20_000)));
+        let error = parse(&[&text], None).unwrap_err();
+        assert!(error.message.contains("feature `n`: the expression has 20000 bytes"), "{error}");
+    }
+}
+
+#[test]
 fn each_change_is_one_line_of_the_log() {
     let mut catalog = defined();
     assert_eq!(resource_events(&Catalog::default(), &catalog), [""; 0]);
