@@ -34,7 +34,7 @@ impl Service {
         let ApplyOptions { dry_run, create_only, target } = options;
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await?;
-        let (set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
+        let (mut set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
         set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
 
         let mut acts = if dry_run { Vec::new() } else { begin_acts(caller, &set)? };

@@ -1,11 +1,14 @@
 //! A set of resources that is applied atomically, as one command.
 
-use std::collections::BTreeMap;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
-use crate::catalog::{Catalog, Command};
+use crate::catalog::{Action, Catalog, Command};
 use embergrid_base::{
     resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
     types::{Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
@@ -28,6 +31,8 @@ pub struct ChangeSet {
     pub backfills: BTreeMap<String, u64>,
     /// The start time of those jobs.
     pub at: Timestamp,
+    /// The maps on which [`authorize`](Self::authorize) has found the grant `admin`. `None` for a set that needs no grants.
+    pub authorized_maps: Option<BTreeSet<String>>,
 }
 
 /// One resource of a [`ChangeSet`].
@@ -62,7 +67,13 @@ impl Definition {
 
 impl ChangeSet {
     pub(super) fn new(definitions: Vec<Definition>) -> Self {
-        ChangeSet { definitions, create_only: false, backfills: BTreeMap::new(), at: Timestamp(0) }
+        ChangeSet {
+            definitions,
+            create_only: false,
+            backfills: BTreeMap::new(),
+            at: Timestamp(0),
+            authorized_maps: None,
+        }
     }
 
     /// Parses and validates the resources of some documents, without a look at the catalog.
@@ -106,11 +117,33 @@ impl ChangeSet {
     }
 
     /// Passes `check` each action that the set needs a grant for, and stops at its first error.
-    pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
-        self.entries()?.into_iter().try_for_each(|(kind, definition)| {
-            kind.check_references(definition, check)?;
-            check(kind.to_change(catalog, &definition.name))
-        })
+    pub fn authorize(&mut self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
+        let maps = RefCell::new(BTreeSet::new());
+        let record = |need: Need<'_>| -> Result<()> {
+            check(need)?;
+            if let Action::Define(map) = need.action() {
+                maps.borrow_mut().insert(map.to_owned());
+            }
+            Ok(())
+        };
+        for (kind, definition) in self.entries()? {
+            kind.check_references(definition, &record)?;
+            record(kind.to_change(catalog, &definition.name))?;
+        }
+        self.authorized_maps = Some(maps.into_inner());
+        Ok(())
+    }
+
+    /// Refuses to replace a resource that belongs to a map whose grant was not checked. The set may have been authorized against
+    /// an older catalog, in which the resource did not exist or belonged to another map.
+    fn check_authorized(&self, catalog: &Catalog, kind: &dyn ResourceKind, name: &str) -> Result<()> {
+        match (&self.authorized_maps, kind.to_change(catalog, name)) {
+            (Some(maps), Need::Indirect(Action::Define(map))) if !maps.contains(map) => {
+                Err(Error::conflict(format!("the {} `{name}` was changed by another request", kind.name()))
+                    .hint("look at it, and apply again"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Applies the set to a copy of the catalog, which replaces it on success.
@@ -118,6 +151,7 @@ impl ChangeSet {
         let (entries, mut next) = (self.entries()?, catalog.clone());
         for (kind, definition @ Definition { name, .. }) in &entries {
             check_name(kind.name(), name)?;
+            self.check_authorized(catalog, *kind, name)?;
             if self.create_only && kind.exists(catalog, name) {
                 return Err(Error::conflict(format!("there is a {} `{name}` already", kind.name()))
                     .hint("`embergrid apply` changes it"));

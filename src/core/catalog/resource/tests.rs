@@ -159,6 +159,30 @@ fn a_score_column_and_the_administration_change_hands_in_one_set() {
 }
 
 #[test]
+fn a_binding_that_appears_after_the_check_of_grants_is_not_taken_from_its_map() {
+    let authorized = |text: &str, against: &Catalog| {
+        let mut set = parse(&[text], None).unwrap();
+        set.authorize(against, &|_| Ok(())).unwrap();
+        Command::Apply(set)
+    };
+    let binding =
+        "[binding.screen]\nmap = 'mine'\nmodel = 'cancer@1'\noutputs = { malignant = 'p.malignant' }\n";
+    let taker = format!(
+        "{binding}[map.mine]\nkey = {{ name = 'id', type = 'i64' }}\ncolumns = [{{ name = 'radius', type = 'f64' }}]\n\
+         scores = [{{ name = 'malignant', type = 'f32' }}]"
+    );
+    let (stale, mut catalog) = (deployed(), defined());
+    let error = catalog.apply(&authorized(&taker, &stale)).unwrap_err();
+    assert_eq!(error.message, "the binding `screen` was changed by another request");
+    assert_eq!(catalog, defined());
+
+    catalog.apply(&authorized(&binding.replace("mine", "screening"), &stale)).unwrap();
+    let current = authorized(&taker, &catalog);
+    catalog.apply(&current).unwrap();
+    assert_eq!(catalog.binding("screen").unwrap().spec.map, "mine");
+}
+
+#[test]
 fn a_change_is_reported_with_its_diff_and_its_consequences() {
     let (before, mut after) = (defined(), defined());
     let set = parse(&["map = 'cache'\nkind = 'plain'\nwhen_full = 'evict'\nttl = '60m'"], None).unwrap();
