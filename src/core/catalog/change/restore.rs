@@ -83,7 +83,13 @@ fn begin(
     ready_series: &BTreeMap<MapId, usize>,
 ) -> Result<()> {
     check_empty(catalog)?;
-    catalog.stored = metadata.stored.clone();
+    // The backup is outside input, so its indexes of the maps are rebuilt.
+    let maps = || metadata.stored.maps.values();
+    catalog.stored = Stored {
+        maps: maps().map(|map| (map.id, map.clone())).collect(),
+        map_ids: maps().map(|map| (map.name.clone(), map.id)).collect(),
+        ..metadata.stored.clone()
+    };
     catalog.next.map = metadata.next_map;
     catalog.next.schema = metadata.next_schema;
     catalog.next.binding = metadata.next_binding;

@@ -39,6 +39,16 @@ fn an_open_restore_is_unavailable_and_keeps_its_definitions() {
 }
 
 #[test]
+fn the_index_of_a_damaged_backup_is_not_trusted() {
+    let mut command = begin(1, "old");
+    let Command::Restore(RestoreStep::Begin { metadata, .. }) = &mut command else { unreachable!() };
+    metadata.stored.map_ids = [("other".to_owned(), MapId(1))].into();
+    let mut catalog = cluster(3, 6, 1, 1);
+    catalog.apply(&command).unwrap();
+    assert_eq!(catalog, restoring());
+}
+
+#[test]
 fn after_an_abort_the_cluster_takes_new_maps_or_another_backup() {
     let mut aborted = restoring();
     aborted.apply(&Command::Restore(RestoreStep::Abort)).unwrap();
