@@ -91,6 +91,11 @@ impl DeviceTensor {
         self.len().saturating_mul(self.dtype.size())
     }
 
+    /// Charges work that a primitive takes on burn-ndarray only, whose loops are often scalar or build an array view in each step.
+    pub(crate) fn charge_on_cpu(&self, units: usize) -> Result<(), Reason> {
+        if std::ptr::addr_eq(self.device, super::ndarray()) { budget::work(units) } else { Ok(()) }
+    }
+
     /// Charges the budget for a result, and for `scratch` bytes while it is computed; then computes it.
     fn compute(
         &self,
@@ -274,6 +279,10 @@ impl DeviceTensor {
         };
         let shape = self.resized(axis, size)?;
         budget::computed(self.len() * copies.max(1))?;
+        // Apart from reductions of contiguous lanes, these take a view of each slice along the axis.
+        if matches!(op, Prod | CumSum | CumProd) || axis + 1 < shape.len() {
+            self.charge_on_cpu(self.shape[axis].saturating_mul(INDEX_COST))?;
+        }
         self.compute((&shape, dtype), copies * self.bytes(), &|device| device.along(op, &self.handle, axis))
     }
 

@@ -95,10 +95,14 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
             .reshape(&[all.len(), matrix[0], matrix[1]])?
             .select(0, &walked(&all, batch, &strides(own, batch)))
     };
+    // Both factors of each product are packed, which takes most of the time if one of them is narrow.
     let (left, right) = if outer(right.shape()).is_empty() {
+        left.charge_on_cpu(left.len().saturating_add(right.len()))?;
         (left.reshape(&[left.len() / inner, inner])?, right.reshape(&[inner, columns])?)
     } else {
-        budget::work(factors.batch.iter().product::<usize>().saturating_mul(MATRIX_WORK))?;
+        let count: usize = factors.batch.iter().product();
+        budget::work(count.saturating_mul(MATRIX_WORK))?;
+        left.charge_on_cpu(count.saturating_mul((rows + columns).saturating_mul(inner)))?;
         (matrices(left, [rows, inner])?, matrices(right, [inner, columns])?)
     };
     left.layer(Layer::MatMul, &[Some(right)], &factors.product(), 0)

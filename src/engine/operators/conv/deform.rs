@@ -3,7 +3,7 @@
 use super::{
     super::{
         super::{
-            Tensor,
+            Tensor, budget,
             device::Layer,
             plan::{Args, Kernel, Reason},
         },
@@ -39,7 +39,10 @@ pub(in crate::operators) fn deform(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let layer =
             Layer::DeformConv { windows: [windows[0], windows[1]], groups, offset_groups: of_offsets };
         let others = (1..5).map(|index| operands.optional(index)).collect::<Result<Vec<_>, _>>()?;
-        Ok(operands.get(0)?.layer(layer, &others, &shape, 2 * columns + shapes.padded_len())?.into())
+        let input = operands.get(0)?;
+        // Each element of a window is interpolated from four.
+        input.charge_on_cpu(columns.saturating_mul(4 * budget::COMPUTED))?;
+        Ok(input.layer(layer, &others, &shape, 2 * columns + shapes.padded_len())?.into())
     })
 }
 

@@ -108,6 +108,7 @@ pub(super) fn on_device(
 ) -> Result<Output, Fault> {
     let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
     let layer = Layer::Conv { windows: &shapes.windows(), groups: shapes.groups };
+    input.charge_on_cpu(shapes.direct_work())?;
     // burn pads a copy of the input, twice if the padding is asymmetric.
     Ok(input.layer(layer, &others, output, shapes.padded_len().saturating_mul(2))?.into())
 }

@@ -9,6 +9,10 @@ use super::super::{
 
 /// The number of window positions that a backend unfolds (im2col) at a time.
 const TILE: usize = 512;
+/// Units of work for burn-ndarray to address a row of a matrix.
+const ROW_WORK: usize = 8;
+/// Units of work for burn-ndarray to slice an array of higher rank.
+const SLICE_WORK: usize = 32;
 
 /// Filters `[groups * filters, channels, ..]` over an input `[batch, groups * channels, ..]`.
 #[derive(Clone, Debug)]
@@ -61,6 +65,17 @@ impl Shapes {
             * self.groups
             * self.channels
             * volume(&self.axes, |axis| axis.size + axis.before + axis.after)
+    }
+
+    /// The work of burn-ndarray's convolution, which loops over the rows of the output for each weight.
+    /// [`Shapes::output`] has checked the sizes.
+    pub(super) fn direct_work(&self) -> usize {
+        let width = self.axes.last().map_or(1, |axis| axis.out);
+        let rows = volume(&self.axes, |axis| axis.out) / width.max(1);
+        let row = width / 2 + if self.axes.len() == 3 { SLICE_WORK } else { ROW_WORK };
+        let plane = volume(&self.axes, |axis| axis.kernel).saturating_mul(rows).saturating_mul(row);
+        let planes = (self.batch * self.groups * self.filters).saturating_mul(self.channels);
+        planes.saturating_mul(plane.saturating_add(SLICE_WORK))
     }
 
     /// Returns the output shape. Fails if the output or an intermediate buffer exceeds `limit` elements.

@@ -172,7 +172,11 @@ fn on_device(
     let window =
         |&Spread { stride, dilation, extra, .. }: &Spread| Window { stride, dilation, padding: (0, extra) };
     let windows: Vec<Window> = spreads.iter().map(window).collect();
-    let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
+    let (input, filters) = (operands.get(0)?, operands.get(1)?);
+    // burn-ndarray indexes three arrays for each product.
+    let products = input.len().saturating_mul(filters.len() / filters.shape()[0]);
+    input.charge_on_cpu(products.saturating_mul(budget::COMPUTED))?;
+    let others = [Some(filters), operands.optional(2)?];
     let mut output = input.layer(Layer::ConvTranspose { windows: &windows, groups }, &others, whole, 0)?;
     for (at, spread) in spreads.iter().enumerate() {
         output = output.narrow(2 + at, spread.from..spread.to)?;

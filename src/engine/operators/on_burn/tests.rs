@@ -286,6 +286,22 @@ fn results_and_temporaries_on_burn_are_charged() {
     assert!(refusal("Softmax", &[floats(&[10_000])], memory).contains("the memory in bytes"));
 }
 
+#[test]
+fn the_slow_loops_of_burn_ndarray_are_charged() {
+    let options = Options { limits: Limits { work: 200_000, ..Limits::default() }, ..on(Backend::Ndarray) };
+    // Vectorised kernels would compute each of these within the limit.
+    for (name, inputs) in [
+        ("Conv", [floats(&[1, 1, 600, 1]), floats(&[1, 1, 300, 1])]),
+        #[cfg(feature = "media")]
+        ("ConvTranspose", [floats(&[1, 1, 300, 1]), floats(&[1, 1, 300, 1])]),
+        ("CumSum", [floats(&[5000]), Tensor::i64([1], vec![0])]),
+        ("MatMul", [floats(&[1, 500]), floats(&[500, 500])]),
+    ] {
+        let error = run(&model(name, &inputs, &[], &options).unwrap(), &inputs).unwrap_err();
+        assert!(error.contains("elementary operations"), "{name}: {error}");
+    }
+}
+
 #[cfg(not(feature = "media"))]
 #[test]
 fn an_operator_that_the_build_lacks_names_its_feature() {
