@@ -54,6 +54,20 @@ async fn versions_of_one_file_keep_their_backends_through_restart_and_restore() 
     assert_eq!(backends(other.grid(0)), [Native, Native, Ndarray]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_is_not_deployed_to_run_on_different_backends() {
+    let cluster = Cluster::found_with_each(3, options(), |node, options| {
+        options.engine.backend = (node == 2).then_some(Backend::Ndarray);
+    })
+    .await;
+    cluster.wait_until_healthy().await;
+    let client = cluster.client(0).await;
+    let refusal = client.deploy(model()).await.unwrap_err().to_string();
+    assert!(refusal.contains("on backend `native`, got `ndarray`"), "{refusal}");
+    assert!(cluster.grid(0).catalog().models().is_empty());
+    assert_eq!(client.deploy(on_backend(1, "native")).await.unwrap().nodes, 3);
+}
+
 #[cfg(not(feature = "gpu"))]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_the_backend_refuses_a_deploy_and_never_falls_back() {

@@ -57,11 +57,22 @@ impl Cluster {
 
     /// Founds a cluster of `count` nodes. The ports are chosen before, so that each can name the others.
     pub(crate) async fn found_with(count: u32, options: Options) -> Self {
+        Cluster::found_with_each(count, options, |_, _| {}).await
+    }
+
+    /// The same, with options that `adjust` changes for the first start of each node.
+    pub(crate) async fn found_with_each(
+        count: u32,
+        options: Options,
+        adjust: fn(usize, &mut Options),
+    ) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let ports: Vec<String> = (0..count).map(|_| free_port()).collect();
         let options = Options { seeds: ports.clone(), expect: Some(count), ..options };
         let starting = ports.into_iter().enumerate().map(|(number, peers)| {
-            tokio::spawn(Member::start(options.clone(), folder.path().join(number.to_string()), peers, None))
+            let mut options = options.clone();
+            adjust(number, &mut options);
+            tokio::spawn(Member::start(options, folder.path().join(number.to_string()), peers, None))
         });
         let starting: Vec<_> = starting.collect();
         let mut nodes = Vec::new();

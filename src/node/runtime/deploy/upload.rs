@@ -52,6 +52,8 @@ struct Prepare {
     version: Option<u32>,
     manifest: Option<String>,
     model_file: String,
+    /// The name of the backend that runs the model on the node that asks.
+    backend: String,
 }
 
 impl Call for Prepare {
@@ -89,7 +91,8 @@ pub(super) async fn try_at(
             net.call(node, &part, PART_WITHIN).await?;
         }
     }
-    let prepare = Prepare { number, name, version, manifest, model_file };
+    let backend = grid.loaded_model(expected)?.model.backend().to_string();
+    let prepare = Prepare { number, name, version, manifest, model_file, backend };
     let prepared = net.call(node, &prepare, TRIAL_WITHIN).await?;
     if prepared != *expected {
         return Err(Error::internal("the model is another one there than here")
@@ -157,9 +160,16 @@ fn deploy_id(from: Peer, number: u64) -> DeployId {
 
 async fn prepare_here(node: &Grid, from: Peer, prepare: Prepare) -> Result<ModelVersion> {
     let deploy = deploy_id(from, prepare.number);
-    let Prepare { name, version, manifest, model_file, .. } = prepare;
+    let Prepare { name, version, manifest, model_file, backend, .. } = prepare;
     let files = node.inner.deploys.uploads.files(deploy)?;
-    node.try_model(deploy, Package { name, version, alias: None, manifest, model_file, files }).await
+    let package = Package { name, version, alias: None, manifest, model_file, files };
+    let tried = node.try_model(deploy, package).await?;
+    let here = node.loaded_model(&tried)?.model.backend();
+    if here.name() != backend {
+        return Err(Error::conflict(format!("expected the model to run on backend `{backend}`, got `{here}`"))
+            .hint("nothing was deployed; set `backend` in the manifest, or give all nodes the same `scoring.backend`"));
+    }
+    Ok(tried)
 }
 
 #[cfg(test)]
