@@ -41,7 +41,7 @@
 //!
 //! `tests/architecture.rs` checks every import against this table.
 
-/// How Embergrid works and how it is used: pages that tests compare with the code.
+/// Guides and reference pages, which tests compare with the code.
 pub mod docs {
     // A link between pages leads to a module here, and to a file where the page is read in the repository.
 
@@ -114,7 +114,7 @@ pub mod docs {
     }
 }
 
-/// What the README says in Rust compiles.
+/// Compiles the README's Rust examples as doc tests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 mod readme {}

@@ -89,7 +89,7 @@ class AsyncMap:
         """See `Map.update_all`."""
         native, rows = await self._open(), _updates.frame_of(frame)
         info = await self._session.run(native.refresh())
-        # The stored rows have what the models read.
+        # The stored rows already have the models' inputs.
         info["model_inputs"] = []
         zone = timezone or self._timezone
         keys, columns = await self._session.compute(lambda: self._encode(rows, info, zone, affinity))

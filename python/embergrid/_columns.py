@@ -59,7 +59,7 @@ class TypedColumn:
         return bool(self.array.null_count == len(self.array))
 
     def largest_magnitude(self) -> int:
-        """Of its integers; 0 if it has none."""
+        """The largest absolute value of its integers; 0 if it has none."""
         if not pa.types.is_integer(self.array.type):
             return 0
         return int(max(abs(end or 0) for end in pc.min_max(self.array).as_py().values()))
@@ -110,7 +110,7 @@ class ObjectColumn:
         return self.kind() is None
 
     def largest_magnitude(self) -> int:
-        """Of its integers; 0 if it has none."""
+        """The largest absolute value of its integers; 0 if it has none."""
         return max((abs(int(each)) for each in self.objects if isinstance(each, int | np.integer)), default=0)
 
     def encode(self, zone: Zone) -> InputColumn:

@@ -43,7 +43,7 @@ class Frame(ABC):
 
     @abstractmethod
     def like(self, table: pa.Table) -> Any:
-        """A table with a row for each of this frame's, in this frame's kind."""
+        """Converts a table with one row per row of this frame to this frame's type."""
 
     @abstractmethod
     def take(self, positions: list[int]) -> Any: ...

@@ -45,7 +45,7 @@ def connect(
 
 
 def local(*, timeout: Seconds = 10) -> Grid:
-    """Starts a node on free ports and connects to it. The node and all it holds end with `close`, or with this process.
+    """Starts a node on free ports and connects to it. `close` or process exit stops it and discards its data.
 
     Example::
 
@@ -80,7 +80,7 @@ class Grid:
         tolerance: float = 1e-5,
         backend: Literal["native", "ndarray", "wgpu"] | None = None,
     ) -> Deployed:
-        """Deploys a trained model as the next version of `name`, if the grid predicts what its library does.
+        """Deploys a trained model as the next version of `name`, if the grid's predictions match its library's.
 
         Args:
             model: An estimator or pipeline of scikit-learn; a model of XGBoost, LightGBM or CatBoost; or a PyTorch

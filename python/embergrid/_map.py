@@ -154,7 +154,7 @@ class Map:
         return complete(self._rows.get_features(entity, at=at))
 
     def forget(self, entity: str | int) -> bool:
-        """Drops what rolling features keep of an entity, and tells whether there was anything. Its rows stay."""
+        """Drops an entity's rolling-feature state, and returns whether it had any. Its rows are kept."""
         return complete(self._rows.forget(entity))
 
     def forget_idle(self, idle: Seconds) -> int:

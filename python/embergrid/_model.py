@@ -86,7 +86,7 @@ class ModelVersion:
         return {stem: [*named.values()][-1]} if is_binary or len(named) == 1 else named
 
     def held(self, column: str, bindings: list[_native.BindingInfo]) -> Score | None:
-        """What this model's bindings write into a column of that name. Those that use this version come first."""
+        """The output that this model's bindings write to that column. Bindings of this version take precedence."""
         writers = [each for each in bindings if each["model"] == self.name and column in each["outputs"]]
         writers = [each for each in writers if each["model_version"] == self.version] or writers
         selectors = sorted({each["outputs"][column] for each in writers})

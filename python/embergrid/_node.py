@@ -23,7 +23,7 @@ def binary() -> str:
 
 
 class LocalNode:
-    """A node on free ports of loopback. It has a process group of its own, so Ctrl-C in a notebook spares it."""
+    """A node on free loopback ports. It has its own process group, so it survives Ctrl-C in a notebook."""
 
     def __init__(self) -> None:
         command = [binary(), "--json", "node", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]

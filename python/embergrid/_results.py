@@ -13,7 +13,7 @@ EventKind = Literal["snapshot", "added", "updated", "removed"]
 
 
 class StoredRow(Row):
-    """A dict of a row's columns and scores, which also knows where the scores come from.
+    """A dict of a row's columns and scores, with the lineage of the scores.
 
     Attributes:
         model_versions: By score column, the version of the model that computed it.
@@ -78,7 +78,7 @@ class Applied:
 
 @dataclass(slots=True)
 class Defined:
-    """What `create_map` did. Each of the `changes` names an alteration, and what holds for stored rows and windows."""
+    """The result of `create_map`. Each of the `changes` names a change and its effect on rows and windows."""
 
     outcome: Literal["created", "changed", "unchanged"]
     changes: list[str]

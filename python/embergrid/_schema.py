@@ -69,5 +69,5 @@ def _data_column(name: str, sample: Frame, features: dict[str, str]) -> dict[str
     if kind is None:
         hint = "take a sample in which it has a value, or give it a type with `astype`"
         raise InvalidError(f"the column `{name}` has neither a type nor a value in the sample", hint)
-    # Whether a feature may be null is for the model's manifest to say, version by version.
+    # Each model version's manifest decides whether a feature may be null.
     return {"name": name, "type": kind, "nullable": True}

@@ -1,7 +1,7 @@
 """Sessions: a connection, and the way in which calls wait for it.
 
 All logic is written once, as coroutines. Those of a blocking session never suspend, so `complete` runs them without an
-event loop, also inside a notebook's. A forked child has none of the parent's threads: it connects anew on first use.
+event loop, also inside a notebook's. A forked child has none of the parent's threads: it reconnects on first use.
 """
 
 from __future__ import annotations

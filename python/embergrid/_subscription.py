@@ -75,7 +75,7 @@ class Subscription:
 
     @property
     def token(self) -> str | None:
-        """For `subscribe(resume=)`: where the events that were returned end. None until the snapshot is over.
+        """The position after the last returned event, for `subscribe(resume=)`. None during the snapshot.
 
         Changes that were committed together with the last event may come again.
         """
@@ -86,7 +86,7 @@ class Subscription:
         return complete(self._events.next(timeout))
 
     def close(self) -> None:
-        """Ends the subscription, and with it a loop over it in another thread."""
+        """Closes the subscription, which also ends an iteration in another thread."""
         self._events.close()
 
     def __iter__(self) -> Subscription:

@@ -1,4 +1,4 @@
-"""The frame of a partial update, and the report of what became of it."""
+"""The input frame of a partial update, and the report of its results."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ class Error(Exception):
 
 
 class InvalidError(Error, ValueError):
-    """The request can never succeed as it stands."""
+    """The request is invalid: retrying it unchanged cannot succeed."""
 
 
 class NotFoundError(Error, LookupError):
@@ -21,11 +21,11 @@ class NotFoundError(Error, LookupError):
 
 
 class ConflictError(Error):
-    """The request contradicts what the grid has."""
+    """The request conflicts with the grid's current state."""
 
 
 class OverloadedError(Error):
-    """The grid has no room. The request had no effect, and may be retried."""
+    """The grid is at capacity. The request had no effect, and may be retried."""
 
 
 class UnavailableError(Error, ConnectionError):

@@ -13,7 +13,7 @@ use crate::{
 
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 4 << 20;
-/// Packing lets the connections work after so many rows.
+/// The number of rows packed before yielding to the connections.
 const YIELD_ROWS: usize = 128;
 
 /// The keys of a frame.
@@ -128,7 +128,7 @@ async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize
         }
         let packed = packer.pack_partial(row, |column| order.reads(column));
         let sort_key = keys.get(row).and_then(|key| Ok(order.sort_key(&key, &packed?)));
-        // A row that cannot be packed is refused wherever it stands.
+        // The position of a row that cannot be packed does not matter: it is refused.
         sort_keys.push(sort_key.unwrap_or_else(|_| SortKey { time: Timestamp(i64::MIN), key: Key::from(0) }));
     }
     event_order(&sort_keys)

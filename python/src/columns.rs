@@ -93,7 +93,7 @@ impl<'s> Packer<'s> {
         Ok(self.build(row, |_| true)?.finish()?.into())
     }
 
-    /// Packs some columns of a row, which are chosen by their places in the schema.
+    /// Packs the columns of a row that are selected by their indices in the schema.
     pub(crate) fn pack_partial(&self, row: usize, is_wanted: impl Fn(usize) -> bool) -> Result<Vec<u8>> {
         self.build(row, is_wanted)?.finish_partial()
     }

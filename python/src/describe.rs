@@ -98,13 +98,13 @@ struct OutputInfo {
     name: String,
     kind: String,
     is_classifier: bool,
-    /// Of a classifier the classes, else the labels of the elements.
+    /// The classes of a classifier; otherwise the labels of the elements.
     labels: Vec<String>,
     /// The labels, as they are spelled in the names of columns.
     words: Vec<String>,
     /// For each label, the text that the grid reports for a column that is bound to it.
     selectors: Vec<String>,
-    /// Elements a row: one fewer than labels if the first class has none.
+    /// Elements per row: one fewer than labels if the first class has none.
     width: usize,
 }
 

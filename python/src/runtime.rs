@@ -18,7 +18,7 @@ use tokio::{task::AbortHandle, time::timeout};
 
 use crate::exception;
 
-/// How often a blocked caller looks for Ctrl-C, and how often idle connections are served.
+/// The interval at which a blocked caller checks for Ctrl-C, and idle connections are polled.
 const TICK: Duration = Duration::from_millis(100);
 
 /// A result that becomes a Python object once a Python thread asks for it.
@@ -80,7 +80,7 @@ impl Runtime {
         Runtime::driven_by(|runtime| runtime.block_on(std::future::pending()))
     }
 
-    /// Runs a call to its end, without the GIL. An exception from a signal handler cancels it.
+    /// Runs a call to completion, without the GIL. An exception from a signal handler cancels it.
     fn wait(&self, py: Python<'_>, call: &Call) -> PyResult<Py<PyAny>> {
         let mut request = call.take()?;
         loop {
@@ -91,7 +91,7 @@ impl Runtime {
         }
     }
 
-    /// Starts a call. When it has ended, `completions` has `id`.
+    /// Starts a call. Its `id` is added to `completions` when it completes.
     fn start(&self, call: &Call, completions: &Completions, id: u64) -> PyResult<Task> {
         let (request, reply) = (call.take()?, Arc::new(Mutex::new(None)));
         let (slot, notice) = (reply.clone(), Notice { queue: completions.0.clone(), id });

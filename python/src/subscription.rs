@@ -63,7 +63,7 @@ impl Subscription {
 
 #[pymethods]
 impl Subscription {
-    /// Waits until there is an event or the subscription has ended. Gives false after the timeout.
+    /// Waits until there is an event or the subscription has ended. Returns false on timeout.
     fn ready(&self, timeout: Option<Duration>) -> Call {
         let inbox = self.inbox.clone();
         Call::new(async move {

@@ -33,7 +33,7 @@ impl Backup {
         bar.finish_and_clear();
         written?;
         let text = format!("{} written to {}", bytes(total), self.directory.display());
-        let object = json!({ "folder": self.directory.to_string_lossy(), "bytes": total });
+        let object = json!({ "directory": self.directory.to_string_lossy(), "bytes": total });
         answer(context, &self.directory, object, text).await
     }
 }

@@ -12,7 +12,7 @@ use embergrid_base::{
 /// Files are uploaded in chunks of this size.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A model version to upload: the files of its folder.
+/// A model version to upload: the files of its directory.
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
     /// The model's name.
@@ -25,7 +25,7 @@ pub struct Deployment {
     pub manifest: Option<String>,
     /// The path of the model among the files.
     pub model_file: String,
-    /// The path within the folder and the content of each file.
+    /// The path within the directory and the content of each file.
     pub files: Vec<(String, Bytes)>,
 }
 

@@ -83,7 +83,7 @@ impl Map {
         self.count(None).await
     }
 
-    /// How many rows have no score of a binding: they were stored before it, refused, or scored by a former definition.
+    /// Counts the rows that have no score of a binding: they were stored before it, refused, or scored by a former definition.
     pub async fn unscored(&self, binding: &str) -> Result<u64> {
         self.count(Some(binding.to_owned())).await
     }

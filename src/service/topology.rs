@@ -19,7 +19,7 @@ impl Service {
     }
 }
 
-/// What a client was told last, and where the next topology comes from.
+/// The topology last sent to a client, and the source of the next one.
 struct Published {
     catalog: watch::Receiver<Arc<Catalog>>,
     last: v1::Topology,

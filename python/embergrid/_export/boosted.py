@@ -16,7 +16,7 @@ from .sample import Golden, Sample
 
 
 def is_xgboost(model: Any) -> bool:
-    # The file does not say that a number such as -999 means missing. A graph can.
+    # The native file cannot declare a number such as -999 as missing, but an ONNX graph can.
     is_estimator = is_instance(model, "xgboost", "XGBModel") and pd.isna(model.missing)
     return is_estimator or is_instance(model, "xgboost", "Booster")
 
@@ -64,7 +64,7 @@ def _xgboost_categories(booster: Any, sample: Sample) -> dict[str, list[Any]]:
 
 
 def _restored(stored: Any, column: pd.Series) -> list[Any]:
-    """XGBoost 3.2 cuts texts beyond ASCII at the wrong places. The sample has them whole."""
+    """XGBoost 3.2 truncates non-ASCII strings. They are restored from the sample."""
     if pa.types.is_string(stored.type) and isinstance(column.dtype, pd.CategoricalDtype):
         whole, pieces = list(column.cat.categories), stored.cast(pa.binary()).to_pylist()
         if list(map(len, whole)) == list(map(len, pieces)) and "".join(whole).encode().startswith(b"".join(pieces)):
@@ -127,7 +127,7 @@ def _predict(model: Any, rows: Any) -> Any:
     if not hasattr(model, "predict_proba"):
         return model.predict(rows)
     probabilities = model.predict_proba(rows)
-    # Of two classes a booster gives the second alone, unless it was trained as for many.
+    # A binary booster outputs only the second class, unless it was trained with a multiclass objective.
     is_binary = probabilities.shape[1:] == (2,) and np.allclose(probabilities.sum(axis=1), 1)
     return probabilities[:, 1] if is_binary and not str(model.objective).startswith("multi") else probabilities
 

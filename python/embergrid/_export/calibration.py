@@ -16,7 +16,7 @@ def calibrate(graph: Graph, responses: str, calibrators: list[Any]) -> str:
     ]
     if len(parts) == 1:
         return both_classes(graph, parts[0])
-    # Where all are 0, all classes are equally likely.
+    # If all are 0, all classes are equally likely.
     joined = graph.add("Add", graph.add("Concat", *parts, axis=1), graph.constant(np.finfo(float).tiny, "f64"))
     return graph.add("Div", joined, graph.add("ReduceSum", joined, graph.constant([1], "i64")))
 

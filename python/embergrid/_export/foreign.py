@@ -36,7 +36,7 @@ DOUBLE = (
 def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, method: str, converters: Converters) -> str:
     """Adds a step to the graph, and returns the result of its `method`. `given` is the sample as it reaches it."""
     graph.foreign_steps.append(type(fitted).__name__)
-    # Of a classifier skl2onnx has only the probabilities in 64 bits.
+    # For a classifier, skl2onnx computes only the probabilities in 64 bits.
     is_double = type(fitted).__module__.startswith(DOUBLE) and (method == "predict_proba" or not _is_classifier(fitted))
     kind = "f64" if is_double and type(fitted) not in converters else "f32"
     if all(column.matrix.kind == "str" for column in columns):

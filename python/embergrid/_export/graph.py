@@ -22,7 +22,7 @@ ELEMENTS = {"f32": TensorProto.FLOAT, "f64": TensorProto.DOUBLE, "i64": TensorPr
 
 
 class Unsupported(Exception):
-    """Why a step cannot be converted. The pipeline adds which step it is."""
+    """A step cannot be converted. The pipeline adds the step's name."""
 
 
 @dataclass(frozen=True)

@@ -107,7 +107,7 @@ class Package:
     def files(self) -> list[tuple[str, bytes]]:
         rows, expected = self.golden.rows(), self.expected()
         tensors = {f"input_{at}": each.tensor(rows) for at, each in enumerate(self.inputs)}
-        # Boosters give a vector where a row has one prediction.
+        # Boosters return a vector if there is one prediction per row.
         tensors["output_0"] = expected.ravel() if self.kind != "onnx" and expected.shape[1] == 1 else expected
         golden = [
             (f"{GOLDEN}/{name}.pb", numpy_helper.from_array(data).SerializeToString()) for name, data in tensors.items()

@@ -172,7 +172,7 @@ def _impute_column(graph: Graph, step: Step, at: int) -> list[Column]:
         missing, fill = graph.add("Equal", found, graph.constant(1, "i64")), str(fill)
     else:
         missing = _is_missing_number(graph, values, kind, marker)
-        # No encoder takes numbers and texts in one column, so it cannot know this text: the value stays missing.
+        # No encoder accepts mixed numbers and strings, so this string is unknown to it: the value stays missing.
         fill = np.nan if isinstance(fill, str) else fill
     filled = graph.add("Where", missing, graph.constant([fill], kind), values)
     return [

@@ -1,4 +1,4 @@
-"""Probes: rows generated from the sample, with what a sample seldom has, and the library's predictions for them.
+"""Probes: edge-case rows generated from the sample, and the library's predictions for them.
 
 They depend on the sample and the model alone, and their number is bounded. A row that the library refuses is left out.
 """
@@ -190,7 +190,7 @@ def _split_points(golden: Golden, numbers: dict[str, Any], random: Any) -> list[
     ]
 
     def change(row: int, name: str, point: float) -> Change:
-        # By way of decimal digits: 3 * 0.1 is not the 0.3 that a row would hold.
+        # Goes through decimal digits: 3 * 0.1 is not the 0.3 that a row would hold.
         values, value = numbers[name], float(f"{point * steps[name]:.15g}")
         return Change(row, name, values.dtype.type(min(max(value, values[0]), values[-1])).item())
 

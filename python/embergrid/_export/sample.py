@@ -50,7 +50,7 @@ class Sample:
         return sys.modules["polars"].from_pandas(frame) if self.origin is PolarsFrame else frame
 
     def with_none(self) -> set[str]:
-        """The columns whose missing values the library sees as None. scikit-learn tells that from NaN."""
+        """The columns whose missing values the library sees as None, which scikit-learn distinguishes from NaN."""
         if self.origin is PolarsFrame:
             return set(self.frame.select_dtypes(exclude=["number", "bool"]))
         return {name for name, values in self.frame.items() if any(value is None for value in values)}
@@ -77,7 +77,7 @@ class Golden:
     def plain(self, *frames: pd.DataFrame) -> pd.DataFrame:
         """Rows for the grid."""
         rows = pd.concat([frame.astype(object) for frame in frames], ignore_index=True)
-        # A null has turned bools and integers into floats in some rows, to have room for NaN.
+        # In some rows a null has converted bools and integers to floats, which can represent NaN.
         dtypes = self.sample.frame.dtypes.items()
         return rows.astype({name: float for name, each in dtypes if isinstance(each, np.dtype) and each.kind in "biu"})
 
@@ -86,7 +86,7 @@ class Golden:
         return np.concatenate(self._predictions)
 
     def probe_nulls(self, names: list[str], with_none: Container[str] = ()) -> bool:
-        """Whether the library takes nulls in all these columns. If so, adds a row with a null for each."""
+        """Whether the library accepts nulls in all these columns. If so, adds a row with a null for each."""
         if not self.sample.takes_nulls:
             return False
         frame, positions = self.sample.frame, np.arange(len(names))

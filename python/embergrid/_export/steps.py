@@ -140,7 +140,7 @@ class Converter:
         """The input of a stack's final estimator."""
         graph, data, columns = self.graph, model.transform(copy.deepcopy(flow.data)), []
         for each, response, width in zip(model.estimators_, model.stack_method_, model._n_feature_outs, strict=True):
-            # Of two classes the second alone is passed on.
+            # With two classes, only the second is passed on.
             value = graph.add("Flatten", graph.cast(self.predict(each, flow, response), "f64"))
             value = graph.add("Gather", value, graph.constant(range(-width, 0), "i64"), axis=1)
             columns += Matrix(value, "f64", width).columns(sources(flow.columns))

@@ -26,7 +26,7 @@ def refuse_overrides(fitted: Any, method: str) -> None:
     classes = type(fitted).__mro__
     known = [each for each in classes if is_known(each)]
     if not any(RESPONSES & set(vars(each)) for each in known):
-        # It is no subclass of an estimator that has a converter, and is refused for that.
+        # Not a subclass of a supported estimator: it is refused elsewhere for lack of a converter.
         return
     # A threshold in a classifier's `predict` leaves its probabilities as they are.
     unused = {"predict"} if method == "predict_proba" and any("predict_proba" in vars(each) for each in known) else ()

@@ -84,7 +84,7 @@ def lightgbm(graph: Graph, model: Any, columns: list[Column], method: str) -> st
     def decision(node: dict[str, Any]) -> tuple[int, float, bool]:
         feature, threshold = node["split_feature"], node["threshold"]
         if node["decision_type"] == "<=":
-            # Where the training had no NaN, it counts as 0.
+            # If the training data had no NaN, NaN is treated as 0.
             return feature, threshold, node["default_left"] if node["missing_type"] == "NaN" else threshold >= 0
         left = [float(code) for code in str(threshold).split("||")]
         code = graph.add("Floor", graph.gather([columns[feature]], "f32"))

@@ -73,7 +73,7 @@ async def _compare(session: Session, version: ModelVersion, package: Package, at
 async def _compare_probes(
     session: Session, version: ModelVersion, package: Package, probes: Probes, rtol: float, atol: float
 ) -> None:
-    """The grid may refuse a probe, as it would tell the writer of such a row. It must not give another value."""
+    """The grid may refuse a probe, since a writer would see that error. It must not return a different value."""
     batches, dtype = Halving(len(probes.rows)), DTYPES[package.output.kind]
     for batch in batches:
         try:

@@ -30,7 +30,7 @@ pub enum Grant {
     Monitor,
 }
 
-/// How grants are written, for messages.
+/// The syntax of grants, for messages.
 const FORMS: &str = "grants are read:MAP, write:MAP, admin:MAP, predict:MODEL, deploy:MODEL, operate, monitor and all; `*` ends a pattern";
 
 /// The words that grants begin with.

@@ -21,7 +21,7 @@ pub const MAX_KEEP: u32 = 100_000;
 pub struct Rolling {
     /// The column that holds the event time.
     pub time: String,
-    /// How much older than its entity's newest event an event may be and still get features, in milliseconds.
+    /// The allowed lateness in milliseconds: an event further behind its entity's newest event gets no features.
     pub lateness_ms: i64,
     /// The number of an entity's newest events that are kept one by one. Windows over them are exact.
     pub keep: u32,

@@ -13,11 +13,11 @@ pub struct MapFile {
     pub map: String,
     /// The name of the key, as files with rows call it; a feature map has one.
     pub key_name: Option<String>,
-    /// What the keys are; `None` for a plain map that takes any.
+    /// The type of the keys; `None` for a plain map that accepts any.
     pub key_kind: Option<KeyKind>,
     /// A feature map's columns, under schema id 0 until the catalog gives one; `None` for a plain map.
     pub schema: Option<Schema>,
-    /// What becomes of a write that there is no room for.
+    /// The policy for writes at the memory limit.
     #[serde(default)]
     pub when_full: WhenFull,
     /// The rolling features. The catalog adds their columns to the schema.
@@ -28,7 +28,7 @@ pub struct MapFile {
     pub expiry: Expiry,
 }
 
-/// What becomes of a write that adds bytes while a node that has to keep them is at its memory limit.
+/// The policy for a write that adds bytes while a node that must store them is at its memory limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WhenFull {

@@ -15,7 +15,7 @@ use embergrid_base::resource::Resource;
 
 /// Apply a binding file: from now on a write to its map is scored.
 ///
-/// Says how many stored rows have no score yet, and names the job that would score them.
+/// Prints the number of stored rows without a score, and the job command that scores them.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid binding apply cluster/screening.binding.toml")]
 pub(super) struct Apply {

@@ -62,7 +62,7 @@ pub(super) fn dialect(source: impl Read + Send, given: &Dialect) -> Result<Diale
     }
     let mut dialect = given.clone();
     let of_numbers = || columns.iter().zip(&names).filter(|(column, _)| column.is_of_numbers());
-    // Where commas separate cells and other numbers have points, `"1,5"` is a text.
+    // If commas separate cells and other numbers have points, `"1,5"` is text.
     let has_points = delimiter == b',' && of_numbers().any(|(column, _)| column.points > 0);
     if given.decimal.is_none() && !has_points && of_numbers().any(|(column, _)| column.commas > 0) {
         if !of_numbers().any(|(column, _)| column.is_certain) {

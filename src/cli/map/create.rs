@@ -34,7 +34,7 @@ pub(super) struct Create {
     /// A plain map: values are opaque bytes.
     #[arg(long)]
     plain: bool,
-    /// What a plain map does at the memory limit: `refuse` new rows, or `evict` rows that are seldom read for those of any map.
+    /// A plain map's policy at the memory limit: `refuse` new rows, or `evict` rarely read rows to free memory for any map.
     #[arg(long, value_name = "HOW", conflicts_with = "schema", value_parser = ["refuse", "evict"])]
     when_full: Option<String>,
     /// Rows of a plain map expire so long after a put, such as `30d`, unless the put has a time to live of its own.

@@ -20,7 +20,7 @@ pub(super) struct Drop {
 impl Drop {
     pub(super) async fn run(self, context: &Context) -> Result {
         let client = context.connect().await?;
-        // Who may drop a map may not be allowed to count its rows.
+        // A user who may drop a map might not be allowed to count its rows.
         let rows = client.map(&self.map).await?.size().await.ok();
         if rows != Some(0) {
             let rows = rows.map_or("its rows".to_owned(), |rows| format!("its {} rows", count(rows)));

@@ -24,7 +24,7 @@ use embergrid_engine::Limits;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model bench models/payments/1 --batch 1,64,1024")]
 pub(super) struct Bench {
-    /// A model file or version folder.
+    /// A model file or version directory.
     file: PathBuf,
     /// Rows a call, several separated by commas.
     #[arg(long, value_name = "ROWS,..", value_delimiter = ',', default_value = "1,8,64,1024",
@@ -34,7 +34,7 @@ pub(super) struct Bench {
     backend: BackendFlag,
 }
 
-/// What one batch size came to.
+/// The measurements for one batch size.
 #[derive(Debug, Serialize)]
 struct Cell {
     /// The backend that ran the model.

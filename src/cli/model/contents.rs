@@ -1,4 +1,4 @@
-//! `embergrid model show FILE`: what a file holds, what it costs, and what would be refused.
+//! `embergrid model show FILE`: the contents, cost and unsupported operators of a model file.
 
 use std::path::Path;
 
@@ -18,17 +18,17 @@ use crate::{
 };
 use embergrid_engine::{Contents, Execution, Executor, Limits, Model, Port, Summary};
 
-/// Rows a call at which the cost is measured: one as it is written, and a batch.
+/// The batch sizes at which the cost is measured: a single write, and a batch.
 const BATCHES: [usize; 2] = [1, 64];
 
-/// What a row costs at one batch size.
+/// The cost per row at one batch size.
 #[derive(Debug, Serialize)]
 struct Cost {
     batch: usize,
     us_per_row: f64,
 }
 
-/// What is known of a file.
+/// The report on a model file.
 struct Shown {
     path: String,
     format: String,
@@ -38,11 +38,11 @@ struct Shown {
     /// `None` if the model is refused.
     execution: Option<Execution>,
     costs: Vec<Cost>,
-    /// What the engine does not compute: each operator, with the reason.
+    /// The unsupported operators, each with the reason.
     refused: Vec<String>,
 }
 
-/// Shows a model file, or the one of a version folder.
+/// Shows a model file, given directly or by its version directory.
 pub(super) fn show(path: &Path, backend: BackendFlag, context: &Context) -> Result {
     let file = ModelFile::read(path)?;
     let limits = Limits::default();

@@ -19,9 +19,10 @@ use embergrid_client::Deployment;
 pub(super) struct Deploy {
     /// The model's name; the manifest's must agree.
     name: String,
-    /// A version folder with its manifest, or a bare model file, which inherits the features, nulls and backend of the version before.
+    /// A version directory with its manifest, or a bare model file, which inherits the features, nulls and backend of the
+    /// previous version.
     path: PathBuf,
-    /// The version, where the manifest does not say it; never reused.
+    /// The version, if the manifest has none; never reused.
     #[arg(long, value_name = "N")]
     version: Option<u32>,
     /// Move this alias to the version once it is deployed.

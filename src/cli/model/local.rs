@@ -32,19 +32,19 @@ impl BackendFlag {
     }
 }
 
-/// A model's file, with what stands beside it.
+/// A model file and its accompanying files.
 pub(super) struct ModelFile {
     pub(super) path: PathBuf,
     pub(super) format: Format,
     pub(super) bytes: Vec<u8>,
     /// The manifest, if there is one and it is of this file.
     pub(super) manifest: Option<Manifest>,
-    /// Where it lies.
+    /// The directory that contains the file.
     folder: PathBuf,
 }
 
 impl ModelFile {
-    /// Reads a model file, or the one of a version folder.
+    /// Reads a model file, given directly or by its version directory.
     pub(super) fn read(path: &Path) -> Result<Self> {
         let folder = if path.is_dir() { path } else { path.parent().unwrap_or(Path::new("")) };
         let (path, manifest) = if path.is_dir() {
@@ -71,17 +71,17 @@ impl ModelFile {
     }
 }
 
-/// A model that is loaded, with what stands beside it.
+/// A loaded model and its accompanying files.
 pub(super) struct Local {
     pub(super) model: Model,
     /// Its manifest, if there is one and it is of this file.
     pub(super) manifest: Option<Manifest>,
-    /// Where it lies.
+    /// The directory that contains the file.
     pub(super) folder: PathBuf,
 }
 
 impl Local {
-    /// Loads a model file, or the one of a version folder.
+    /// Loads a model file, given directly or by its version directory.
     pub(super) fn load(path: &Path, backend: BackendFlag) -> Result<Self> {
         let file = ModelFile::read(path)?;
         let options = backend.options(file.manifest.as_ref(), Limits::attended())?;
@@ -89,7 +89,7 @@ impl Local {
         Ok(Local::of(file, model))
     }
 
-    /// Whether its manifest says which features fill its inputs.
+    /// Whether its manifest names the features of its inputs.
     pub(super) fn names_features(&self) -> bool {
         self.manifest.as_ref().is_some_and(|manifest| !manifest.inputs.is_empty())
     }

@@ -1,4 +1,4 @@
-//! How long a model takes.
+//! Measurement of a model's running time.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use embergrid_engine::{Model, Tensor, TensorView};
 
 /// Runs before the measurement.
 const WARM_UP: Duration = Duration::from_millis(100);
-/// How long a batch size is measured: the median of so many parts of so long.
+/// The length of one measurement interval. The result for a batch size is the median over the intervals.
 const PART: Duration = Duration::from_millis(50);
 const PARTS: usize = 11;
 

@@ -13,10 +13,10 @@ use embergrid_client::Deployment;
 use embergrid_core::catalog::Manifest;
 use embergrid_engine::Format;
 
-/// The manifest's name within a version's folder.
+/// The manifest's name within a version's directory.
 const MANIFEST: &str = "manifest.toml";
 
-/// Reads a version folder, or a bare model file. The model's name and version stay to be filled in.
+/// Reads a version directory, or a bare model file. The caller fills in the model's name and version.
 pub(super) fn read(path: &Path) -> Result<Deployment> {
     if !path.is_dir() {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -26,7 +26,7 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     if !manifest_path.exists() {
         let Some(model) = bare_model(path) else {
             return Err(Error::not_found(format!("{}: no {MANIFEST} and no model in it", path.display()))
-                .hint("name a version's folder, as in `models/breast-cancer/1`, or a model file"));
+                .hint("name a version's directory, as in `models/breast-cancer/1`, or a model file"));
         };
         return read(&model);
     }
@@ -39,7 +39,7 @@ pub(super) fn read(path: &Path) -> Result<Deployment> {
     Ok(Deployment { manifest: Some(text), model_file: manifest.file, files, ..Deployment::default() })
 }
 
-/// The model in a folder without a manifest: the file that is called so.
+/// Finds the model file in a directory without a manifest, by its name.
 pub(super) fn bare_model(folder: &Path) -> Option<PathBuf> {
     let files = Format::ALL.into_iter().flat_map(Format::files);
     files.map(|file| folder.join(file)).find(|file| file.exists())
@@ -49,7 +49,7 @@ fn bare(name: String, bytes: Bytes) -> Deployment {
     Deployment { model_file: name.clone(), files: vec![(name, bytes)], ..Deployment::default() }
 }
 
-/// Adds the files of a folder of golden samples, in the order of their names.
+/// Adds the files of a directory of golden samples, in the order of their names.
 fn read_samples(folder: &Path, dir: &str, files: &mut Vec<(String, Bytes)>) -> Result<()> {
     let path = folder.join(dir);
     let entries = fs::read_dir(&path).map_err(|error| unreadable(&path, &error))?;
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_version_folder_brings_its_model_and_samples() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../models/breast-cancer/1");
-        let deployment = read(&folder).expect("a version folder");
+        let deployment = read(&folder).expect("a version directory");
         let names: Vec<&str> = deployment.files.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(deployment.model_file, "model.onnx");
         assert_eq!(names[..2], ["model.onnx", "test_data_set_0/input_0.pb"]);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn what_is_no_model_is_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let refused = |path: &Path| read(path).expect_err("no model").message.into_owned();
         assert!(refused(folder.path()).ends_with("no manifest.toml and no model in it"));
         assert!(refused(&folder.path().join("absent.onnx")).ends_with("absent.onnx: no such file"));

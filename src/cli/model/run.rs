@@ -25,7 +25,7 @@ use embergrid_engine::{Data, Tensor, TensorView};
     after_help = "Example:\n  embergrid model run models/breast-cancer/1 --input models/breast-cancer/data.csv"
 )]
 pub(super) struct Run {
-    /// A model file or version folder.
+    /// A model file or version directory.
     file: PathBuf,
     /// The rows: `.csv` with a header, `.jsonl` or `.npy`.
     #[arg(long, value_name = "ROWS")]

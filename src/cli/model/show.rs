@@ -15,14 +15,16 @@ use embergrid_base::{
     types::Error,
 };
 
-/// Show a deployed model's versions, aliases, inputs and outputs and what differs between versions, or what a model file holds.
+/// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents of a model file.
 ///
-/// Of a file: its inputs, outputs, operators, parameters and size, what a row costs on this machine, and what would be refused when it is
-/// deployed, and why. Of both: what executes the model, and which node of its graph, if any, keeps it from the columnar program.
+/// For a file: its inputs, outputs, operators, parameters and size, the cost per row on this machine, and any reasons why a
+/// deploy would be refused. For both: what executes the model, and which node of its graph, if any, keeps it from the columnar
+/// program.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model show models/payments/1/model.onnx")]
 pub(super) struct Show {
-    /// The name of a deployed model, as `breast-cancer`, or a model file or version folder: what has a `/` or a `.` in it.
+    /// The name of a deployed model, such as `breast-cancer`, or a model file or version directory. A value with `/` or `.` is a
+    /// path.
     #[arg(value_name = "NAME|FILE")]
     model: String,
     #[command(flatten)]

@@ -28,8 +28,8 @@ use embergrid_node::scoring::Signature;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model verify models/ --rtol 1e-5 --atol 1e-5")]
 pub(super) struct Verify {
-    /// Folders to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with `test_data_set_*`.
-    /// With `--expect`: one model file or version folder.
+    /// Directories to search, recursively, for `model.onnx`, `.safetensors`, `.json`, `.ubj` or `.txt` with `test_data_set_*`.
+    /// With `--expect`: one model file or version directory.
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
     /// Rows (CSV or JSONL) with the features and the columns of `--expect`.

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::{context::Context, failure::Result, table::Table};
 
-/// List the users and what they may do.
+/// List the users and their grants.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user list")]
 pub(super) struct List {}

@@ -1,4 +1,4 @@
-//! `embergrid user`: who may do what.
+//! `embergrid user`: users and their grants.
 
 use clap::{Args, Subcommand};
 use serde_json::json;

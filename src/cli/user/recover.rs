@@ -11,15 +11,15 @@ use embergrid_node::runtime::TokenRequest;
 
 /// Get a new administrator's token after it was lost, and print it.
 ///
-/// Run it on the machine of a running node, as a user who may write to its data folder; it needs no token. The administrator's
-/// present token ends at once. The node notes it in its audit log.
+/// Run it on the machine of a running node, as a user who can write to its data directory; it needs no token. The administrator's
+/// current token is revoked immediately. The node records this in its audit log.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user recover --data-dir /var/lib/embergrid")]
 pub(super) struct Recover {
     /// The administrator's name. If there is no such user, it is added with the grant `all`.
     #[arg(default_value = FIRST_ADMINISTRATOR)]
     name: String,
-    /// The node's data folder.
+    /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
 }

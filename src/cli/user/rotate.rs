@@ -9,14 +9,14 @@ use crate::{context::Context, failure::Result};
 
 /// Give a user a new access token, and print it.
 ///
-/// The present token stays valid for a while, so that clients can change over one by one. With `--overlap 0` it ends at once, as
-/// it should when somebody else has seen it.
+/// The current token stays valid for a while, so that clients can switch one by one. Use `--overlap 0` to revoke it immediately
+/// if it has leaked.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user rotate checkout --overlap 86400")]
 pub(super) struct Rotate {
     /// The user's name.
     name: String,
-    /// How long the present token stays valid.
+    /// The time for which the current token stays valid.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     overlap: u64,
 }

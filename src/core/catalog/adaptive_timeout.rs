@@ -1,8 +1,8 @@
 //! Adaptive failure timeouts.
 
-/// The timeout is so many times the longest recent gap.
+/// The timeout, as a multiple of the longest recent gap.
 const GAP_FACTOR: u64 = 2;
-/// The timeout is at most so many times the configured one.
+/// The largest timeout, as a multiple of the configured one.
 const MAX_FACTOR: u64 = 4;
 /// With every heartbeat the timeout decays by this part of it, and so by half within ninety heartbeats.
 const DECAY: u64 = 128;

@@ -34,7 +34,7 @@ pub enum RestoreStep {
     },
     /// All rows are there.
     End,
-    /// The restore is given up: its maps, models and bindings are dropped.
+    /// Aborts the restore: its maps, models and bindings are dropped.
     Abort,
 }
 
@@ -45,7 +45,7 @@ pub(crate) const WHILE_RESTORING: &str = "wait for `embergrid restore`; if it wa
     with `embergrid restore --abort`";
 
 impl Catalog {
-    /// What a backup has of it.
+    /// The part of the catalog that a backup contains.
     pub fn metadata(&self) -> Metadata {
         Metadata {
             stored: self.stored.clone(),

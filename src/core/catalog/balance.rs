@@ -42,8 +42,8 @@ impl Catalog {
         self.configurations.iter().all(is_free)
     }
 
-    /// Refuses to drain the last node that could take over for others. It is asked before the command is proposed: what
-    /// is in the log already is applied as it always was.
+    /// Refuses to drain the last node that could take over for others. Checked before the command is proposed, so that commands
+    /// already in the log are applied unchanged.
     pub fn check_drain(&self, node: NodeId) -> Result<()> {
         let Some(member) = self.member(node).filter(|member| !member.draining) else { return Ok(()) };
         if self.staying().into_iter().any(|other| other != node) {

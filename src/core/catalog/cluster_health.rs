@@ -13,9 +13,9 @@ use embergrid_base::types::{NodeId, PartitionId};
 pub struct Observations {
     /// The nodes that have failed, by this node's own failure detector.
     pub silent: BTreeSet<NodeId>,
-    /// The partitions whose primary does not serve them, because it has no lease, each with the node that says so.
+    /// The partitions whose primary has no lease and does not serve them, each with the reporting node.
     pub unserved: BTreeSet<(NodeId, PartitionId)>,
-    /// The nodes whose disks are full or hang, as their last heartbeats told.
+    /// The nodes whose disks are full or hang, as of their last heartbeats.
     pub full_disks: BTreeSet<NodeId>,
     /// The voters without which the control group would have no majority.
     pub needed_voters: BTreeSet<NodeId>,

@@ -25,7 +25,7 @@ pub enum Command {
         /// Compare-and-set on the incarnation, which makes a retried proposal idempotent. 0: the node is not
         /// a member yet. None: unconditional.
         after: Option<Incarnation>,
-        /// What it has found on its disk; none if it kept no rows.
+        /// The replicas found on its disk; none if it kept no rows.
         found: Option<Inventory>,
     },
     /// A node has failed: it leaves all partitions that have another in-sync replica.
@@ -42,8 +42,8 @@ pub enum Command {
         /// Its incarnation that sends them.
         incarnation: Incarnation,
     },
-    /// A node will be stopped: other nodes take over its replicas, as far as there is room. Its next start
-    /// ends the drain.
+    /// Prepares a node to be stopped: other nodes take over its replicas, as far as their capacity allows. Its next start ends
+    /// the drain.
     DrainNode {
         /// The node.
         node: NodeId,
@@ -58,14 +58,14 @@ pub enum Command {
     FailDisk {
         /// The node.
         node: NodeId,
-        /// Its incarnation that says so.
+        /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
     /// A node's disk is well again.
     RestoreDisk {
         /// The node.
         node: NodeId,
-        /// Its incarnation that says so.
+        /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
     /// Removes a member that is down and has no last copy. If it starts again, it joins as a new member.
@@ -80,9 +80,9 @@ pub enum Command {
     Lead,
     /// Changes the configurations of partitions. Each change succeeds or fails on its own, in order.
     Configure(Vec<ConfigurationChange>),
-    /// Puts a format in force that all nodes know.
+    /// Activates a format that all nodes support.
     Upgrade(Format),
-    /// Changes nothing. The release before cannot read it, which is what a test of upgrades needs.
+    /// Changes nothing. The previous release cannot decode it, which the upgrade test relies on.
     #[cfg(feature = "next-release")]
     Canary,
     /// A step of a restore.
@@ -94,7 +94,7 @@ pub enum Command {
         /// lease has run out.
         unavailable: bool,
     },
-    /// Ends every divergence: one side's writes since then are given up.
+    /// Resolves every divergence by discarding one side's writes since it began.
     Resolve(Keep),
     /// Sets partition time back to cluster time in every partition (protocol rule 56).
     ResetTime,
@@ -184,17 +184,17 @@ pub enum Command {
         token: Digest,
         /// The present time.
         at: Timestamp,
-        /// How long the present token stays valid, in milliseconds.
+        /// The time for which the current token stays valid, in milliseconds.
         overlap_ms: u64,
     },
-    /// Adds an authority for clients' connections: the first is in force at once, another one is announced.
+    /// Adds a CA for client connections. The first is active immediately; a later one is announced.
     AddAuthority {
         /// The authority.
         authority: Authority,
         /// Changes nothing if there is one already.
         is_first: bool,
     },
-    /// Puts the announced authority in force, and removes the one before.
+    /// Activates the announced CA, and removes the previous one.
     SwitchAuthority,
     /// Grants a block of session ids.
     GrantSessions {
@@ -258,7 +258,7 @@ pub enum Response {
         /// Whether anything changed.
         changed: bool,
     },
-    /// The authority is added or in force, as requested.
+    /// The CA was added or activated, as requested.
     Authority {
         /// Whether anything changed.
         changed: bool,

@@ -13,7 +13,7 @@ use embergrid_base::{
 /// A partition whose rows are lost has no replicas: see [`Configuration::is_lost`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// Increases when the partition's rows are given up.
+    /// Increases when the partition's rows are discarded.
     pub generation: Generation,
     /// Increases with every change of the configuration.
     pub epoch: Epoch,
@@ -121,7 +121,7 @@ pub enum Step {
         /// A node with an in-sync or eligible replica, or a former holder.
         node: NodeId,
     },
-    /// Lets an unverified primary go on without the copies that are silent. Proposed by that primary.
+    /// Lets an unverified primary proceed without the unreachable copies. Proposed by that primary.
     Waive {
         /// The end of its log.
         end: Position,
@@ -131,14 +131,14 @@ pub enum Step {
         /// A backup or an eligible replica.
         join: JoinId,
     },
-    /// Tells the commit point of a copy that was waived. Proposed by its node.
+    /// Reports the commit point of a copy that was waived. Proposed by its node.
     Compare {
         /// The node.
         node: NodeId,
         /// The last entry that it knows to be committed.
         committed: Position,
     },
-    /// Tells what a former holder has of a partition without in-sync replicas. Proposed by that node.
+    /// Reports a former holder's copy of a partition without in-sync replicas. Proposed by that node.
     Offer {
         /// The node.
         node: NodeId,

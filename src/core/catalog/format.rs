@@ -42,7 +42,7 @@ impl Command {
 }
 
 impl Catalog {
-    /// The members that know no later format than the one in force.
+    /// The members that support no later format than the active one.
     pub fn outdated(&self) -> impl Iterator<Item = &Member> {
         self.members().filter(|member| member.node.format <= self.format)
     }
@@ -61,7 +61,7 @@ impl Catalog {
         .hint(format!("finish the upgrade; these nodes run the older release: {}", names.join(", "))))
     }
 
-    /// Refuses a node whose release does not know the format in force.
+    /// Refuses a node whose release does not support the active format.
     pub fn check_release(&self, name: &str, known: Format) -> Result<()> {
         if (self.format.0..=self.format.0.saturating_add(1)).contains(&known.0) {
             return Ok(());

@@ -40,8 +40,8 @@ impl Health {
 }
 
 impl Catalog {
-    /// The health of a partition with this configuration, by the catalog alone: see
-    /// [`ClusterHealth`](super::ClusterHealth) for what a node finds.
+    /// The health of a partition with this configuration, by the catalog alone. See [`ClusterHealth`](super::ClusterHealth) for
+    /// the health that a node observes.
     pub fn health(&self, configuration: &Configuration) -> Health {
         let in_sync = configuration.in_sync.len();
         if configuration.is_lost() && !configuration.is_recovering {

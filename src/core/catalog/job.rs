@@ -141,7 +141,7 @@ impl Job {
 }
 
 impl JobState {
-    /// Whether it has ended for good.
+    /// Whether the state is terminal.
     pub fn is_over(self) -> bool {
         matches!(self, JobState::Done | JobState::Cancelled | JobState::Failed)
     }

@@ -16,7 +16,7 @@ pub struct Manifest {
     pub format: u32,
     /// The model's name.
     pub name: String,
-    /// The version number. It equals the name of the folder, and is never reused.
+    /// The version number. It equals the name of the directory, and is never reused.
     pub version: u32,
     /// The model file, beside the manifest.
     pub file: String,
@@ -75,7 +75,7 @@ pub struct OutputFile {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GoldenFile {
-    /// Folders beside the manifest.
+    /// Directories beside the manifest.
     pub dirs: Vec<String>,
     /// Relative tolerance.
     #[serde(default = "default_rtol")]
@@ -130,7 +130,7 @@ impl Manifest {
     }
 }
 
-/// Checks that a path stays in the manifest's folder.
+/// Checks that a path stays in the manifest's directory.
 fn check_beside(what: &str, path: &str) -> Result<()> {
     let inside = !path.is_empty()
         && path.len() <= 255
@@ -140,7 +140,7 @@ fn check_beside(what: &str, path: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!("`{}` is not a path of {what}", path.escape_debug()))
-        .hint("paths are relative to the manifest's folder and stay inside it"))
+        .hint("paths are relative to the manifest's directory and stay inside it"))
 }
 
 /// Checks the format number of a file.

@@ -26,7 +26,7 @@ pub struct Map {
     pub key_kind: Option<KeyKind>,
     /// The type of its values.
     pub kind: MapKind,
-    /// What becomes of a write that there is no room for.
+    /// The policy for writes at the memory limit.
     pub when_full: WhenFull,
     /// Its rolling features.
     pub rolling: Option<Rolling>,

@@ -103,7 +103,7 @@ pub const MAX_NODES: usize = 256;
 pub const MAX_BACKUPS: u8 = 6;
 /// The most configuration changes in one command.
 pub const MAX_CONFIGURATION_CHANGES: usize = MAX_PARTITIONS as usize;
-/// The most jobs that are kept, with those that have ended.
+/// The maximum number of jobs kept, including finished ones.
 pub const MAX_JOBS: usize = 64;
 /// The most jobs that are running or paused.
 pub const MAX_RUNNING_JOBS: usize = 16;

@@ -1,4 +1,4 @@
-//! Errors about names, and what they may tell a user.
+//! Errors about unknown names, and which names they may disclose to a user.
 //!
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
 //! passes each error through [`Catalog::disclose`], which knows the user.
@@ -6,12 +6,12 @@
 use super::{Action, Catalog, User, kind_named};
 use embergrid_base::types::{Class, Error, nearest, shown_name};
 
-/// The error that there is no `what` of this name.
+/// The error for an unknown `what` of this name.
 pub(super) fn unknown(what: &str, name: &str) -> Error {
     Error::not_found(format!("there is no {what} `{}`", shown_name(name)))
 }
 
-/// The same with the nearest known name, where all who get the error may know all the names.
+/// As `unknown`, and suggests the nearest name. Only for names that every recipient of the error may see.
 pub(super) fn missing<'a>(what: &str, name: &str, known: impl IntoIterator<Item = &'a String>) -> Error {
     suggest(unknown(what, name), name, known.into_iter().map(String::as_str))
 }

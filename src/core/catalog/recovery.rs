@@ -94,7 +94,7 @@ impl Configuration {
         self.former_holder(node).is_some_and(|former| former.divergence.is_some())
     }
 
-    /// Whether the partition waits for the node to say what it has.
+    /// Whether the partition waits for the node to report its copy.
     pub fn awaits_offer(&self, node: NodeId) -> bool {
         self.is_lost() && self.former_holder(node).is_some_and(|former| former.offer.is_none())
     }

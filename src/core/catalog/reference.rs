@@ -1,4 +1,4 @@
-//! The reference of files keeps to what is read: each example is, and together they show every key that can stand in a file.
+//! Tests the reference of files: every example parses, and together they show every valid key.
 
 use super::{BindingFile, Manifest};
 use embergrid_base::{row::schema_file::MapFile, types::Result};
@@ -13,7 +13,7 @@ fn examples(of: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// The keys that can stand in each table of an example: an unknown one is refused with a list of them.
+/// The valid keys of each table of an example, taken from the error for an unknown key.
 fn keys(text: &str, read: fn(&str) -> Result<()>) -> Vec<String> {
     const UNKNOWN: &str = "zzzz = 0";
     let tables = text.match_indices("{ ").map(|(at, _)| (at + 2, format!("{UNKNOWN}, ")));

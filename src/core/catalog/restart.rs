@@ -25,7 +25,7 @@ impl Catalog {
         self.restart.is_some_and(|restart| restart.node == node)
     }
 
-    /// Whether a partition waits for the restarting node, which has left it. One that cannot commit waits for nobody.
+    /// Whether a partition waits for the restarting node, which has left it. A partition that cannot commit does not wait.
     pub(super) fn awaits_restart(&self, held: &Configuration) -> bool {
         let has_left = |node| held.former_holder(node).is_some() && held.replica_at(node).is_none();
         self.restart.is_some_and(|restart| has_left(restart.node) && !held.protects_copy(restart.node))

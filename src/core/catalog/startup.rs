@@ -6,9 +6,9 @@ use embergrid_base::types::NodeId;
 /// The reason why a node that has started holds up a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holdup {
-    /// So many of its replicas are not complete.
+    /// The number of its replicas that are incomplete.
     Incomplete(usize),
-    /// So many partitions have fewer copies than the nodes that are up allow.
+    /// The number of partitions with fewer copies than the live nodes allow.
     UnderReplicated(usize),
 }
 

@@ -40,7 +40,7 @@ pub struct Catalog {
     pub min_in_sync: u8,
     /// The supervisor's term. Every new control leader increases it.
     pub term: SupervisorTerm,
-    /// The format in force.
+    /// The active format.
     pub format: Format,
     /// The id of the backup that is being restored.
     pub restoring: Option<u64>,
@@ -60,7 +60,7 @@ pub struct Catalog {
     pub(super) stored: Stored,
     pub(super) jobs: BTreeMap<JobId, Arc<Job>>,
     pub(super) users: BTreeMap<String, Arc<User>>,
-    /// The one in force, and the announced one.
+    /// The active CA, and the announced one.
     pub(super) authorities: Vec<Arc<Authority>>,
     pub(super) next: Next,
 }
@@ -231,7 +231,7 @@ impl Catalog {
 
 #[cfg(test)]
 impl Catalog {
-    /// One that knows of nothing but who holds the partitions.
+    /// A catalog that contains only the placement of partitions.
     pub(crate) fn placed(placement: PlacementVersion, configurations: Vec<Configuration>) -> Self {
         Catalog { placement, configurations: Arc::new(configurations), ..Catalog::default() }
     }

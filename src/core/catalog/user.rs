@@ -12,7 +12,7 @@ use embergrid_base::types::{Class, Digest, Error, Result, Timestamp, shown_name}
 pub struct User {
     /// Its name.
     pub name: String,
-    /// What it may do. A change ends the user's streams, so that open streams need not ask again.
+    /// The user's grants. A change closes the user's streams, so that open streams need not be checked again.
     pub grants: BTreeSet<Grant>,
     /// The digest of its access token.
     pub token: Digest,
@@ -29,7 +29,7 @@ pub struct PreviousToken {
     pub expires_at: Timestamp,
 }
 
-/// What a client asks for, as far as it needs a grant.
+/// An operation that requires a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action<'a> {
     /// Opens a session, and learns where the nodes are. Every user may.
@@ -40,11 +40,11 @@ pub enum Action<'a> {
     Read(&'a str),
     /// Writes rows of a map.
     Write(&'a str),
-    /// Writes rows of a map depending on what is there, and so learns about it.
+    /// Writes rows of a map depending on their contents, and so can reveal them.
     Update(&'a str),
     /// Creates or drops a map, binds a model to it, or runs a job on it.
     Define(&'a str),
-    /// Learns what a model takes and gives.
+    /// Reads a model's inputs and outputs.
     DescribeModel(&'a str),
     /// Runs a model on inputs that are not stored.
     Predict(&'a str),
@@ -65,7 +65,7 @@ impl User {
         }
     }
 
-    /// Refuses what the user may not do.
+    /// Fails unless the user's grants allow the action.
     pub fn check(&self, action: Action<'_>) -> Result<()> {
         if self.may(action) {
             return Ok(());
@@ -109,7 +109,7 @@ fn allows(grant: &Grant, action: Action<'_>) -> bool {
 }
 
 impl Action<'_> {
-    /// The map or model that it is about, cut if it is long: clients ask for what they like.
+    /// The name of the map or model, truncated if it is long: it comes from the client.
     pub fn subject(&self) -> Option<String> {
         let name = match self {
             Action::Connect | Action::Monitor | Action::Operate => return None,
@@ -144,7 +144,7 @@ impl Action<'_> {
     }
 }
 
-/// What a user may not do, in the words of a refusal.
+/// The action, worded for a permission error.
 impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.subject().unwrap_or_default();
@@ -187,7 +187,7 @@ mod tests {
         Action::Predict("m"),
     ];
 
-    /// What each grant allows, a digit for each action.
+    /// The actions that each grant allows, one digit per action.
     #[test]
     fn each_grant_allows_what_it_says_and_no_more() {
         let allowed = |grants: &[&str]| -> String {

@@ -111,7 +111,7 @@ pub fn verify_dirs_with(
             let files = Format::ALL.iter().flat_map(|format| format.files()).map(|file| format!("`{file}`"));
             let files = files.collect::<Vec<_>>().join(" or ");
             return Err(types::Error::invalid(format!("{}: no {files} in it", dir.display()))
-                .hint("give a folder in ONNX's test layout: model.onnx, test_data_set_0/input_0.pb, .."));
+                .hint("give a directory in ONNX's test layout: model.onnx, test_data_set_0/input_0.pb, .."));
         }
         for (case, file) in found {
             let name = match case.strip_prefix(dir) {

@@ -13,7 +13,7 @@ use embergrid_base::types::{Backoff, Class, Error, Result};
 use embergrid_core::catalog::{Catalog, ModelVersion};
 use embergrid_engine::Model;
 
-/// What a model that was not tried here is assumed to cost until it has run, in nanoseconds a row.
+/// The assumed cost of a model that was not measured here, until it has run, in nanoseconds per row.
 const UNKNOWN_ROW_COST_NS: u64 = 10_000;
 /// Delays between attempts to load the models that are unavailable.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));

@@ -32,7 +32,7 @@ pub(super) async fn answer(
     })
 }
 
-/// Receives what comes before the files.
+/// Receives the head, which precedes the files.
 async fn receive_head(parts: &mut Streaming<v1::DeployRequest>) -> Result<v1::DeployHead> {
     match parts.message().await.map_err(from_status)?.and_then(|request| request.part) {
         Some(Part::Head(head)) => Ok(head),

@@ -33,12 +33,12 @@ pub(crate) struct MessageAdmission {
 }
 
 impl MessageAdmission {
-    /// For messages of at most so many bytes.
+    /// `max_bytes` is the size limit of a message.
     pub(crate) fn new(max_bytes: usize) -> Result<Arc<Self>> {
         Ok(Arc::new(MessageAdmission { descriptors: Descriptors::new()?, max_bytes }))
     }
 
-    /// Has `share` pay for each message of the request as it is read. Other requests pass as they are.
+    /// Charges each message of the request to `share` as it is read. Other requests pass unchanged.
     pub(crate) fn guard(self: &Arc<Self>, request: Request, share: &Arc<ReceiveShare>) -> Request {
         let Some(name) = self.descriptors.request(request.uri().path()) else { return request };
         let encoding = request.headers().get("grpc-encoding").cloned();

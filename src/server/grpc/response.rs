@@ -1,4 +1,4 @@
-//! The two ends of every gRPC method: its caller, and its reply or status.
+//! Shared by all gRPC methods: extracts the caller, and builds the reply or status.
 
 use tonic::{Extensions, Request, Response, Status};
 

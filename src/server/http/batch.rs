@@ -31,7 +31,7 @@ use embergrid_service::{
     schema_to_update,
 };
 
-/// A batch with more malformed rows is refused whole: to explain a refusal costs more than to store a row.
+/// A batch with more malformed rows is refused entirely: building an error costs more than storing a row.
 const MAX_MALFORMED: usize = 1_000;
 /// The most keys that are copied at a time to see whether they have rows.
 const PROBED_KEYS: usize = 1_024;
@@ -112,16 +112,16 @@ fn value(verb: &Verb) -> &[u8] {
 /// Adds the answer for one row to a page.
 type Encode = fn(&mut Page, &MapView, &Key, Done) -> Result<()>;
 
-/// What an element of a request comes to. The inner error refuses this element, the outer one the whole batch.
+/// A decoded element of a request. The inner error refuses this element, the outer one the whole batch.
 type Element = Result<Result<(Key, Verb)>>;
 
 /// The elements of a request.
 struct Decoded {
-    /// Of those that are well-formed.
+    /// The operations of the well-formed elements.
     operations: Vec<(Key, Verb)>,
     /// The others, and those whose rows were not found.
     refused: VecDeque<Refused>,
-    /// Packed rows may be longer than their text: null columns take room.
+    /// Packed rows may be longer than their text: null columns take space.
     memory: ReceiveShare,
 }
 
@@ -225,8 +225,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Whether each key without an affinity has a row as it is. It reads before anything is written, so that
-    /// the updates of a row keep their order.
+    /// Whether each key without an affinity matches a row exactly. It reads before anything is written, so that the updates of a
+    /// row keep their order.
     async fn are_keys_complete(&mut self) -> Result<bool> {
         for operations in self.decoded.operations.chunks(PROBED_KEYS) {
             let mut reads = Vec::new();
@@ -275,13 +275,13 @@ impl Batch {
         let page = self.next_page(usize::MAX).await?;
         let head = format!(r#"{{"failed":{},{members}"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
-        // The writes are done, so their answer is sent even if the budget has no room for it.
+        // The writes are done, so their response is sent even if it exceeds the budget.
         drop(self.decoded.memory.take(page.bytes()));
         let body = charged([head.as_bytes(), page.as_first(), b"]}"].concat(), self.decoded.memory);
         Ok((status, encode::response(body.into())).into_response())
     }
 
-    /// The next answers, of about so many bytes; none at the end.
+    /// The next results, about `bytes` long; none at the end.
     async fn next_page(&mut self, bytes: usize) -> Result<Page> {
         let mut page = Page::default();
         while page.bytes() < bytes {

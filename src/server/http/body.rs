@@ -14,7 +14,7 @@ use embergrid_base::types::{Error, Result};
 use embergrid_node::runtime::ReceiveBudget;
 use embergrid_service::reservation::charged;
 
-/// The longest body, and the setting that says so.
+/// The size limit of a body, and the setting that defines it.
 #[derive(Clone, Copy)]
 pub(super) struct BodyLimit {
     pub(super) bytes: usize,

@@ -74,7 +74,7 @@ pub(super) fn key(map: &Map, text: &[u8]) -> Result<Key> {
     key_of(map, text, |_, _| false)
 }
 
-/// A member is offered to `other` first, which returns true if it is no part of the key.
+/// A member is offered to `other` first, which returns true if it is not part of the key.
 fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValue) -> bool) -> Result<Key> {
     if !text.starts_with(b"{") {
         return KeyMembers { key: parse(text)?, ..KeyMembers::default() }.key(map);
@@ -133,7 +133,7 @@ impl KeyMembers {
     }
 }
 
-/// A key or an affinity as it would stand in a URL. A float may have been rounded, and is refused.
+/// A key or an affinity in its URL form. A float may have been rounded, and is refused.
 fn key_text(name: &str, value: Value) -> Result<Option<String>> {
     match value {
         Value::Null => Ok(None),
@@ -151,7 +151,7 @@ fn not_json(error: serde_json::Error) -> Error {
     Error::invalid(format!("the body is not JSON: {error}"))
 }
 
-/// Splits a JSON array, and gives the texts of its elements to `read`.
+/// Splits a JSON array, and passes the text of each element to `read`.
 pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>) -> Result<T> {
     let refuse = |reason: String| {
         Error::invalid(format!("the batch cannot be read: {reason}"))

@@ -16,7 +16,7 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[derive(Debug)]
 pub(crate) struct Refusal(pub(crate) Error);
 
-/// The body of a refusal, and what stands for a row that failed in a batch.
+/// The JSON form of an error: a response body, or the result of a failed row in a batch.
 pub(super) fn to_json(error: &Error) -> Value {
     json!({ "error": error.message, "class": error.class.name(), "hint": error.hint })
 }

@@ -41,7 +41,7 @@ pub(super) async fn subscribe(call: Call) -> Result<Response> {
     Ok((UNBUFFERED, Sse::new(events).keep_alive(KeepAlive::default())).into_response())
 }
 
-/// The events that come together. The last of them has the id, unless a snapshot is under way.
+/// Encodes a group of events. The last one carries the id, except during a snapshot.
 fn encode(notice: Notice, map: &MapView, subscription: &Subscription) -> Result<Vec<sse::Event>> {
     let mut events = match notice {
         Notice::Events { partition, events, .. } => {

@@ -52,7 +52,7 @@ pub(crate) fn not_ready(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
-/// The startup check: a rollout may go on to the next node.
+/// The startup check: a rollout may proceed to the next node.
 pub(super) fn started(service: &Service) -> Response {
     match why_not_started(service.grid()) {
         None => Json(json!({ "started": true })).into_response(),
@@ -109,12 +109,12 @@ pub(crate) fn not_started(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
-/// Whether the node can be stopped in good order: every partition has an in-sync replica on another node that is up, and
-/// the others can go on without the node's vote.
+/// Whether the node can be stopped safely: every partition has an in-sync replica on another live node, and the others have a
+/// quorum without the node's vote.
 pub(super) fn safe_to_stop(service: &Service) -> Response {
     let (catalog, health) = (service.grid().catalog(), service.grid().health());
     let (me, has_leader) = (service.grid().me(), service.grid().leader().is_some());
-    // A cluster of one node comes back with what its disk has, and has nobody to wait for.
+    // A single-node cluster restarts from its disk, and has no other node to wait for.
     let is_kept = catalog.members().all(|member| member.node.id == me && member.is_durable());
     let alone = if is_kept { Vec::new() } else { held_alone(&catalog, &health, me) };
     let reason = match rows(service, &alone) {
@@ -131,7 +131,7 @@ pub(super) fn safe_to_stop(service: &Service) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
-/// Why the nodes that are left could not decide without this one; none if it can hand over its vote, or leaves nobody.
+/// The reason why the remaining nodes would lack a quorum; none if this node can hand over its vote, or is the last one.
 fn vote_is_needed(
     catalog: &Catalog,
     health: &ClusterHealth,

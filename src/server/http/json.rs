@@ -1,6 +1,6 @@
 //! Bounded deserialization of clients' JSON: no tree of values is built, and no list grows past its limit.
 //!
-//! Serde quotes the whole of a string that stands in the wrong place, at up to six times its length. These types never do.
+//! Serde's type errors quote a whole string, at up to six times its length. These types never do.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-/// The longest text of a [`Short`] value, in bytes: room for an expression of which every character is escaped.
+/// The longest text of a [`Short`] value, in bytes: enough for an expression in which every character is escaped.
 const SHORT_BYTES: usize = 128 << 10;
 
 /// A value whose text is short enough to be deserialized without further bounds.

@@ -56,7 +56,7 @@ async fn package(call: &Call) -> Result<Package> {
     Ok(Package { name: call.segment("model").to_owned(), version, alias, manifest, model_file, files })
 }
 
-/// The files of a form. The file name of a part is its path within the version's folder.
+/// The files of a form. The file name of a part is its path within the version's directory.
 async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
     let refuse =
         |error: multer::Error| Error::invalid(format!("the upload cannot be read: {error}")).hint(UPLOAD);

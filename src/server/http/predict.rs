@@ -60,7 +60,7 @@ struct Packed {
     memory: ReceiveShare,
 }
 
-/// Members that are no features are ignored.
+/// Members that are not features are ignored.
 fn pack(model: &ModelVersion, texts: &[&[u8]], memory: ReceiveShare) -> Result<Packed> {
     let schema = Arc::new(infer_schema(model, texts)?);
     let pack = |(at, text): (usize, &&[u8])| {

@@ -15,7 +15,7 @@ pub(crate) struct Route {
     pub(super) audit_name: &'static str,
     pub(crate) path: &'static str,
     pub(super) handler: Handler,
-    /// What it does, for the reference.
+    /// The description, for the reference.
     pub(crate) says: &'static str,
     /// Its query parameters. These and the following are names among the components of the OpenAPI description.
     pub(super) parameters: &'static [&'static str],

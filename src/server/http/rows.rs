@@ -44,7 +44,7 @@ pub(super) async fn get(call: Call) -> Result<Response> {
 pub(super) async fn put(call: Call) -> Result<Response> {
     let (map, key) = locate(&call)?;
     let (options, deadline_ms) = (put_options(&call)?, deadline_ms(&call)?);
-    // Not before: what no map can take is not worth its memory.
+    // The body is read last, so that no memory is spent on a request that is refused anyway.
     let put = v1::PutOp { value: value(&call, &map).await?, ..options };
     let outcome = call.service.put(&call.caller, &map, &key, put, deadline_ms).await?;
     let written = written(&map, &key, &outcome)?;

@@ -30,8 +30,8 @@ impl Caller {
         self.user().is_none_or(|user| user.may(action))
     }
 
-    /// Refuses what the caller may not do, and notes it. `call` says what was called. Its token may have been revoked since the
-    /// request began: whoever waits for the rest of a request checks again.
+    /// Fails, and records the refusal, unless the caller may perform the action. `call` names the method. A token may be revoked
+    /// during a request, so a handler that waits for more input checks again.
     pub fn check(&self, call: &'static str, action: Action<'_>) -> Result<()> {
         let checked = self.login.check().and_then(|()| self.user().map_or(Ok(()), |user| user.check(action)));
         checked.inspect_err(|error| self.note_refusal(call, action.subject(), error))
@@ -64,7 +64,7 @@ impl Caller {
         self.login.check().is_ok()
     }
 
-    /// Checks the grant for an administrative act on `subject`, and begins the act. The audit log records it however it ends.
+    /// Checks the grant for an administrative action on `subject`, and begins it. The audit log records every outcome.
     pub(crate) fn begin(&self, call: &'static str, action: Action<'_>, subject: &str) -> Result<Act> {
         self.check(call, action).map(|()| self.act(call, subject))
     }
@@ -90,11 +90,11 @@ impl Caller {
     }
 }
 
-/// An administrative act that is under way.
+/// An administrative action in progress.
 pub(crate) struct Act {
     caller: Caller,
     call: &'static str,
-    /// What it is about. None once its end is noted.
+    /// The subject; `None` once the outcome is recorded.
     on: Option<String>,
 }
 
@@ -103,7 +103,7 @@ impl Act {
         &self.caller
     }
 
-    /// Notes how it ended. Failures are counted as refusals are: a client can repeat them at no cost.
+    /// Records the outcome. Failures are counted like refusals, because a client can repeat them at no cost.
     pub(crate) async fn end(&mut self, error: Option<&Error>) {
         let on = self.on.take();
         let caller = &self.caller;
@@ -115,7 +115,7 @@ impl Act {
 }
 
 impl Drop for Act {
-    /// The client has hung up. What it asked for may have been done.
+    /// The client has disconnected. The action may have taken effect.
     fn drop(&mut self) {
         if let Some(on) = self.on.take() {
             let unknown = Error::unavailable("the client hung up before the outcome was known");

@@ -1,4 +1,4 @@
-//! The access tokens that are valid at the moment, and the streams that end with them.
+//! The currently valid access tokens. Revoking one closes its streams.
 
 use std::{
     collections::HashMap,
@@ -33,7 +33,7 @@ impl Login {
         self.ended.cancel();
     }
 
-    /// Refuses what is asked for after the login was revoked.
+    /// Fails if the login was revoked.
     pub(super) fn check(&self) -> Result<()> {
         self.revoked.get().cloned().map_or(Ok(()), Err)
     }
@@ -110,7 +110,7 @@ impl Logins {
         renewed
     }
 
-    /// Ends the streams of all logins that are not among the others.
+    /// Closes the streams of all logins that are not in `others`.
     pub(super) fn end_all_but(&self, others: &Logins) {
         if let Some(anyone) = self.anyone.as_ref().filter(|_| others.anyone.is_none()) {
             anyone.revoke(invalid_token());
@@ -119,7 +119,7 @@ impl Logins {
             match others.of(*token) {
                 None => login.revoke(invalid_token()),
                 Some(other) if Arc::ptr_eq(login, other) => {}
-                // A transient error, so that clients connect again and go on under the new grants.
+                // A transient error, so that clients reconnect with the new grants.
                 Some(_) => {
                     login.revoke(Error::unavailable("the user's grants have changed").hint("connect again"))
                 }

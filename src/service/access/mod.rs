@@ -1,4 +1,4 @@
-//! Access control: who calls, and what they may do.
+//! Access control: authentication and authorization.
 //!
 //! - [`Service::authenticate`] finds the caller of every request by its access token, once, before anything else looks at it.
 //! - Each method of the service checks the grant that it needs, with [`Caller::check`].
@@ -35,7 +35,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// Follows the users of the cluster for as long as the tasks live. All streams end at the shutdown.
+    /// Tracks the cluster's users while the tasks run. All streams are closed at shutdown.
     pub(super) fn start(
         grid: &Grid,
         audit: Audit,
@@ -57,7 +57,7 @@ impl Access {
         if let Some(login) = logins.of(token) {
             return Ok(login.clone());
         }
-        // The node may have heard of the user a moment ago.
+        // The user may have been added a moment ago.
         let version = self.grid.catalog().version;
         let mut following = self.logins.clone();
         let latest = following.wait_for(|logins| logins.version() >= version).await;

@@ -8,7 +8,8 @@ use embergrid_client::wire::v1;
 use embergrid_core::catalog::{Action, Job, JobTask};
 
 impl Service {
-    /// Starts a job over the rows that the map has now. A condition takes `read`, as the progress tells how many rows match it.
+    /// Starts a job over the map's current rows. A condition requires `read`, because the progress reveals how many rows match
+    /// it.
     pub async fn start_job(
         &self,
         caller: &Caller,
@@ -88,7 +89,7 @@ impl Service {
     }
 }
 
-/// What tells of rows is left out for a caller who may not read them.
+/// Omits information about rows for a caller who may not read them.
 fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription {
     let may_read = caller.may(Action::Read(&job.map_name));
     let (binding, condition, features) = match job.task.clone() {

@@ -35,7 +35,7 @@ impl Service {
         self.propose(act, Command::RemoveModel { model: name.to_owned(), version }).await.map(drop)
     }
 
-    /// Adds to a model's status what executes each version on this node.
+    /// Adds each version's executor on this node to a model's status.
     pub(super) fn observe_model(&self, catalog: &Catalog, resource: Resource) -> Result<Resource> {
         let mut status: ModelStatus = resource.status.parse()?;
         let versions = catalog.model(&resource.name)?.versions().values();

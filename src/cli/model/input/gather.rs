@@ -139,7 +139,7 @@ fn encode(feature: &Feature, given: Given) -> Result<Given> {
     }
 }
 
-/// What stands for a null.
+/// The substitute for a null.
 fn null(input: &Input, feature: &Feature) -> Result<Given> {
     match (&input.missing, input.null) {
         (Some(text), _) => Ok(Given::Text(text.clone())),
@@ -182,7 +182,7 @@ impl Given {
         }
     }
 
-    /// Of a real number there are several spellings.
+    /// `None` for a float, which has several spellings.
     fn text(&self) -> Option<String> {
         match self {
             Given::Text(text) => Some(text.clone()),

@@ -30,14 +30,14 @@ const ROWS: usize = 256;
 pub(super) struct Batch {
     pub(super) rows: usize,
     pub(super) inputs: Vec<Tensor>,
-    /// Of each row its line and its values in the columns of `--expect`; empty without those.
+    /// Each row's line number and its values in the `--expect` columns; empty without that option.
     pub(super) expected: Vec<(u64, Vec<Value>)>,
 }
 
 /// The batches of a file.
 type Batches = Box<dyn Iterator<Item = Result<Batch>>>;
 
-/// Reads a file by what its name says it is. The columns `expect` are no features.
+/// Reads a file in the format that its name indicates. The columns `expect` are not features.
 pub(super) fn read(path: &Path, local: &Local, dialect: &Dialect, expect: &[String]) -> Result<Batches> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     let place = path.display().to_string();
@@ -100,7 +100,7 @@ fn jsonl(file: File, local: &Local, expect: Vec<String>) -> Result<Batches> {
     }))
 }
 
-/// Calls `add`, which adds one row and says whether there was one, batch by batch.
+/// Builds batches by calling `add`, which adds one row and returns whether there was one.
 fn batches(plan: Plan, mut add: impl FnMut(&mut Gathering<'_>) -> Result<bool> + 'static) -> Batches {
     let mut next = move || {
         let mut gathering = Gathering::new(&plan);

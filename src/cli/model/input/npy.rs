@@ -9,7 +9,7 @@ use embergrid_engine::{DType, Data, Model, Tensor};
 /// The longest header.
 const MOST_HEADER_BYTES: usize = 64 << 10;
 
-/// What the header says.
+/// The parsed header.
 #[derive(Clone, Debug, PartialEq)]
 struct Header {
     dtype: DType,

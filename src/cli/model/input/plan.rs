@@ -1,4 +1,4 @@
-//! Which values of a row go where.
+//! The mapping from the values of a row to the model's inputs.
 
 use super::super::local::Local;
 use embergrid_base::types::{CategoryValues, Error, Result, nearest};
@@ -9,7 +9,7 @@ use embergrid_core::{
 use embergrid_engine::{DType, Dim, Missing, Port};
 use embergrid_node::scoring::{Signature, find_feature};
 
-/// Which values of a row go where.
+/// The mapping from the values of a row to the model's inputs.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) inputs: Vec<Input>,
@@ -31,13 +31,13 @@ pub(super) struct Feature {
     pub(super) name: String,
     /// Its place in a CSV line.
     pub(super) cell: usize,
-    /// Whether rows hold texts for it.
+    /// Whether its values are strings.
     pub(super) is_text: bool,
     pub(super) codes: Option<Codes>,
 }
 
 impl Plan {
-    /// `header`: the names of a CSV's cells, in their order. Those without a name are no features.
+    /// `header`: the names of a CSV's columns, in order. Unnamed columns are not features.
     pub(super) fn new(local: &Local, header: Option<&[String]>) -> Result<Self> {
         let ports = local.model.inputs();
         let by_name = Signature::of(&local.model, local.manifest.as_ref()).and_then(|signature| {
@@ -57,7 +57,7 @@ impl Plan {
         let is_open = !local.names_features() && summary.features.is_empty();
         let inputs = match (by_name, ports) {
             (Ok(inputs), _) => inputs,
-            // One matrix whose columns nobody has named: a header with as many is taken in its order.
+            // A single matrix with unnamed columns: a header of the same width is used in its order.
             (Err(_), [port]) if is_open && port.shape.last() == Some(&Dim::Fixed(names.len())) => {
                 let null = if summary.missing == [Some(Missing::Nan)] {
                     NullPolicy::Nan

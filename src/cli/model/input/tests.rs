@@ -17,7 +17,7 @@ fn rows(name: &str, write: impl FnOnce(&[&str], &[Vec<&str>]) -> Vec<u8>) -> Res
     let mut lines = text.lines().map(|line| line.split(',').collect::<Vec<_>>());
     let header = lines.next().expect("a header");
     let lines: Vec<Vec<&str>> = lines.take(2).collect();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join(name);
     fs::write(&path, write(&header, &lines)).expect("written");
     read(&path, &local, &Dialect::default(), &[])?.collect()

@@ -30,7 +30,7 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Res
         }
     };
     if let Some(before) = catalog.stored.bindings.insert(binding.name.clone(), Arc::new(binding)) {
-        jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was defined anew");
+        jobs::fail(catalog, |job| job.binding() == Some(before.id), "the binding was redefined");
     }
     Ok(())
 }

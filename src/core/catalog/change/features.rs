@@ -25,7 +25,7 @@ pub(super) fn evolve(
             "[rolling] has the time `{}`, which cannot change",
             present.time
         ))
-        .hint("drop the map to define it anew"));
+        .hint("drop the map to redefine it"));
     }
     let mut features = present.features.clone();
     for feature in &mut features {

@@ -94,7 +94,7 @@ impl Compiler<'_> {
             Expr::Extract { field, expr, .. } => match Field::of(field) {
                 Some(field) => self.extract(field, expr, depth),
                 None => Err(Error::invalid(format!("EXTRACT does not support {field}{}", at(expr)))
-                    .hint("expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH")),
+                    .hint("expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY or EPOCH")),
             },
             Expr::Ceil { expr, field } => self.rounding("ceil", expr, field, depth),
             Expr::Floor { expr, field } => self.rounding("floor", expr, field, depth),

@@ -48,7 +48,7 @@ fn refusals_name_position_and_nearest_name() {
         ("CAST(embedding AS INT)", "vector cannot be cast to INT at column 6"),
         (
             "EXTRACT(CENTURY FROM at)",
-            "EXTRACT does not support CENTURY at column 22 (expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY and EPOCH)",
+            "EXTRACT does not support CENTURY at column 22 (expected YEAR, QUARTER, MONTH, WEEK, DAY, HOUR, MINUTE, SECOND, DOW, ISODOW, DOY or EPOCH)",
         ),
         (
             "EXTRACT(HOUR FROM at AT TIME ZONE 'Paris')",

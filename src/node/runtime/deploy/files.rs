@@ -1,4 +1,4 @@
-//! The files of a model's folder, as they arrive in pieces.
+//! The files of a model version, assembled from chunks.
 
 use std::collections::BTreeMap;
 
@@ -15,23 +15,23 @@ const MAX_PATH_BYTES: usize = 1_024;
 #[derive(Debug)]
 pub struct IncomingFiles {
     files: BTreeMap<String, BytesMut>,
-    /// Of paths and contents.
+    /// The total size of paths and contents.
     bytes: usize,
     most_bytes: usize,
 }
 
 impl IncomingFiles {
-    /// No file yet, and room for so many bytes.
+    /// An empty set of files, with a limit on their total size in bytes.
     pub fn new(most_bytes: usize) -> Self {
         IncomingFiles { files: BTreeMap::new(), bytes: 0, most_bytes }
     }
 
-    /// How much of a file has arrived.
+    /// The number of bytes received of a file.
     pub(super) fn length(&self, path: &str) -> usize {
         self.files.get(path).map_or(0, BytesMut::len)
     }
 
-    /// Adds to the end of a file.
+    /// Appends to a file.
     pub fn append(&mut self, path: String, content: &[u8]) -> Result<()> {
         if path.len() > MAX_PATH_BYTES {
             return Err(Error::invalid(format!("the path of a model's file has {} bytes", path.len()))

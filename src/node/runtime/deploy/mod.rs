@@ -1,10 +1,10 @@
-//! Deploying a model: load it beside what serves, try it on every node, and only then tell the cluster of it. A deploy
-//! that fails anywhere has changed nothing.
+//! Model deployment: every node loads and tests the version beside the serving ones before it is added to the catalog. A deploy
+//! that fails on any node changes nothing.
 //!
-//! The node that is asked goes first: most of what can be wrong with a model is wrong everywhere. Then it hands the files
-//! to every other node that is up, and each loads the model and runs its golden samples itself: another processor may
-//! compute otherwise. A node that is away meanwhile fetches the bytes when the catalog names them to it.
-//! A model that names a backend which some nodes may lack is deployed only while all nodes are up.
+//! The coordinating node goes first, because most faults of a model show on any node. It then uploads the files to every other
+//! live node, and each loads the model and runs its golden samples, since results may differ between processors. A node that is
+//! down fetches the file later, when it sees the version in the catalog. A model that names a backend which some nodes may lack
+//! is deployed only while all nodes are up.
 
 mod files;
 mod trial;
@@ -27,10 +27,10 @@ use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
 
-/// How long another node may take to learn that a deploy is over.
+/// The timeout for notifying another node that a deploy has finished.
 const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A model version as it is uploaded: the files of its folder.
+/// A model version as it is uploaded: the files of its directory.
 #[derive(Clone, Debug, Default)]
 pub struct Package {
     /// The model's name.
@@ -41,28 +41,28 @@ pub struct Package {
     pub alias: Option<String>,
     /// The manifest's text.
     pub manifest: Option<String>,
-    /// Which of the files is the model.
+    /// The path of the model file.
     pub model_file: String,
-    /// Path within the folder to content.
+    /// The contents by path within the directory.
     pub files: BTreeMap<String, Bytes>,
 }
 
-/// What a deploy did.
+/// The result of a deploy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deployed {
     /// The model's name.
     pub name: String,
     /// The version deployed.
     pub version: u32,
-    /// Of the model's bytes.
+    /// The digest of the model file.
     pub digest: Digest,
     /// The alias that names it now.
     pub alias: Option<String>,
-    /// How many nodes have loaded it.
+    /// The number of nodes that have loaded it.
     pub nodes: u32,
     /// The version whose features, nulls and backend a file without a manifest has inherited.
     pub inherited_from: Option<u32>,
-    /// What differs from the version before, a sentence each.
+    /// The differences from the previous version, one sentence each.
     pub changes: Vec<String>,
 }
 
@@ -71,8 +71,7 @@ pub struct Deployed {
 pub(super) struct Deploys {
     /// One deploy through this node at a time.
     turn: tokio::sync::Mutex<()>,
-    /// One model is loaded at a time, whoever deploys it: a load makes its neighbours slow. Nothing else is waited for
-    /// by whoever holds it, least of all another node.
+    /// Serializes model loads, which slow down other work. The holder waits for nothing else, in particular not for another node.
     loading: tokio::sync::Mutex<()>,
     begun: AtomicU64,
     uploads: Uploads,
@@ -87,7 +86,7 @@ struct DeployId {
 }
 
 impl Grid {
-    /// Loads a model on every node beside what serves, tries it there, and only then adds it to the cluster.
+    /// Loads and tests a model on every node, and only then adds it to the catalog.
     pub async fn deploy(&self, mut package: Package) -> Result<Deployed> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.turn.lock().await;
@@ -100,7 +99,7 @@ impl Grid {
         let deployed = async {
             self.check_backend(package.clone(), &others).await?;
             let version = self.try_model(deploy, package.clone()).await?;
-            // From now on nobody is to choose.
+            // Fixes the version number, so that other nodes do not choose one.
             package.version = Some(version.version);
             self.try_elsewhere(deploy.number, &package, &version, &others).await?;
             let (name, number, digest) = (version.name.clone(), version.version, version.digest);
@@ -185,13 +184,13 @@ impl Grid {
         Ok(())
     }
 
-    /// The deploy is over: what was loaded for it goes, unless the cluster has come to know it.
+    /// Finishes a deploy: unloads its model unless the catalog now has it.
     fn settle(&self, deploy: DeployId) {
         self.inner.deploys.uploads.end(deploy);
         self.release_models();
     }
 
-    /// Forgets what other nodes began to deploy here and will not end.
+    /// Drops the uploads that other nodes have abandoned.
     pub(super) fn expire_uploads(&self) {
         let catalog = self.catalog();
         let is_there = |deploy: DeployId| {
@@ -230,8 +229,8 @@ impl Grid {
         }
     }
 
-    /// Tells the others that the deploy is over. Who does not hear it holds a model too many until the next deploy
-    /// through this node.
+    /// Notifies the other nodes that the deploy has finished. A node that misses this keeps the model loaded until the next
+    /// deploy through this node.
     async fn settle_elsewhere(&self, number: u64, others: &[(NodeId, String)]) {
         let Some(net) = self.net() else { return };
         let version = self.catalog().version;
@@ -253,7 +252,7 @@ impl Grid {
         others.map(|member| (member.node.id, member.node.name.clone())).collect()
     }
 
-    /// Lets other nodes deploy models of up to so many bytes here.
+    /// Accepts deploys from other nodes, of models of up to `most_bytes`.
     pub fn answer_deploys(&self, most_bytes: usize) {
         upload::answer(self, most_bytes);
     }

@@ -1,4 +1,4 @@
-//! What a model has to pass on every node before the cluster is told of it.
+//! The checks that a model must pass on every node before it is added to the catalog.
 
 use bytes::Bytes;
 
@@ -27,11 +27,11 @@ const TRIAL_ROWS: usize = 8;
 const WARM_UPS: usize = 3;
 /// Runs whose median is the measure.
 const TRIALS: usize = 5;
-/// A run that takes longer, in microseconds, is measured as it is.
+/// A run that takes longer than this, in microseconds, is not repeated for measurement.
 const SLOW_US: u64 = 1_000_000;
-/// How long all golden samples together may take, in microseconds.
+/// The time limit for all golden samples together, in microseconds.
 const SAMPLES_US: u64 = 60_000_000;
-/// What a row is taken to cost of which nothing is known, in nanoseconds. The first rows correct it.
+/// The assumed cost of a row if none was measured, in nanoseconds. The first rows correct it.
 const UNKNOWN_NS: u64 = 20_000;
 
 /// Loads and tries the package's model, a new version of `known`. Takes long: not for a thread that serves.
@@ -93,7 +93,7 @@ pub(super) fn backend(
     }
 }
 
-/// The version's number, after what the command line and the manifest say was compared.
+/// The version number. Fails if the command line and the manifest disagree.
 fn agree(package: &Package, manifest: Option<&Manifest>, next_version: u32) -> Result<u32> {
     let Some(manifest) = manifest else { return Ok(package.version.unwrap_or(next_version)) };
     if manifest.name != package.name {
@@ -132,7 +132,7 @@ fn reproduce(
         let inputs = numbered(package, dir, "input_");
         if inputs.is_empty() {
             return Err(Error::invalid(format!("the upload lacks the golden samples `{dir}`"))
-                .hint("upload the whole folder, or remove [golden] from the manifest"));
+                .hint("upload the whole directory, or remove [golden] from the manifest"));
         }
         let outputs = numbered(package, dir, "output_");
         let sample = Sample::decode(dir.clone(), &inputs, &outputs, model, &options.limits)?;
@@ -144,7 +144,7 @@ fn reproduce(
     Ok(())
 }
 
-/// The files `prefix0.pb`, `prefix1.pb`, .. of a folder, by number.
+/// The files `prefix0.pb`, `prefix1.pb`, .. of a directory, by number.
 fn numbered(package: &Package, dir: &str, prefix: &str) -> Vec<(String, Vec<u8>)> {
     let file = |number: usize| {
         let name = format!("{prefix}{number}.pb");
@@ -154,7 +154,7 @@ fn numbered(package: &Package, dir: &str, prefix: &str) -> Vec<(String, Vec<u8>)
     (0..).map_while(file).collect()
 }
 
-/// Warms the model up and measures what a row costs, in nanoseconds.
+/// Warms the model up and measures the cost per row, in nanoseconds.
 fn try_out(model: &Model, inputs: &[InputSignature], clock: Clock) -> Result<u64> {
     let rows: Vec<Tensor> =
         model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, TRIAL_ROWS)).collect();

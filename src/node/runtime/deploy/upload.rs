@@ -15,15 +15,15 @@ use embergrid_core::catalog::ModelVersion;
 
 /// The most of a file that travels at once.
 pub(super) const PART_BYTES: usize = 8 << 20;
-/// How long a node that is up may take to be connected.
+/// The timeout for connecting to a live node.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// How often that is looked at.
+/// The interval between checks of the connection.
 const CONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// How long one part may take.
+/// The timeout for uploading one part.
 pub(super) const PART_WITHIN: Duration = Duration::from_secs(60);
-/// How long a node may take to load and try a model.
+/// The timeout for a node to load and test a model.
 const TRIAL_WITHIN: Duration = Duration::from_secs(300);
-/// How long the catalog may take to say whether it knows a deployed model.
+/// The timeout for the local catalog to catch up with a deploy.
 const ADOPT_WITHIN: Duration = Duration::from_secs(5);
 
 /// The next part of a file.
@@ -31,9 +31,9 @@ const ADOPT_WITHIN: Duration = Duration::from_secs(5);
 pub(super) struct Part {
     /// The deploy, counted by the node that asks.
     pub(super) number: u64,
-    /// Path within the folder.
+    /// Path within the directory.
     pub(super) path: String,
-    /// Where in the file it belongs.
+    /// The offset in the file.
     pub(super) at: u64,
     pub(super) bytes: Raw,
 }
@@ -62,11 +62,11 @@ impl Call for Prepare {
     type Answer = ModelVersion;
 }
 
-/// The deploy is over.
+/// Notifies a node that the deploy has finished.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Settle {
     pub(super) number: u64,
-    /// A version of the catalog that has the model, if the deploy has come to its end.
+    /// A catalog version that has the model, if the deploy succeeded.
     pub(super) version: CatalogVersion,
 }
 
@@ -145,8 +145,8 @@ pub(super) fn answer(grid: &Grid, most_bytes: usize) {
         let node = node.upgrade();
         async move {
             let node = node?;
-            // By then it is known whether the catalog names what was loaded; a model that goes too early is loaded
-            // again when it does.
+            // That version shows whether the catalog has the loaded model. A model that is unloaded too early is loaded again
+            // later.
             let _ = tokio::time::timeout(ADOPT_WITHIN, node.adopt(version)).await;
             node.settle(deploy_id(from, number));
             Ok(())

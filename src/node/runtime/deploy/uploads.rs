@@ -1,4 +1,4 @@
-//! What other nodes have uploaded here so far.
+//! Uploads in progress from other nodes.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -20,7 +20,7 @@ use crate::{
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::LoadKey;
 
-/// An upload of which nothing has come for so long is abandoned: the other node gives up a part before.
+/// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
 
 /// One upload of each node at a time: its next one takes the place of whatever is left of the last.
@@ -32,7 +32,7 @@ struct Upload {
     deploy: DeployId,
     /// None before the first part, and once they were handed over.
     files: Option<IncomingFiles>,
-    /// The memory of the files, until the deploy is over.
+    /// The memory reserved for the files, until the deploy finishes.
     share: Option<ReceiveShare>,
     /// When the last part came.
     since_us: u64,
@@ -40,7 +40,7 @@ struct Upload {
     held: Option<LoadKey>,
 }
 
-/// What bounds an upload.
+/// The limits of an upload.
 pub(super) struct Bounds<'a> {
     pub(super) most_bytes: usize,
     pub(super) budget: &'a ReceiveBudget,

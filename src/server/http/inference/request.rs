@@ -50,7 +50,7 @@ struct Parameters {
     shared_memory_region: Option<IgnoredAny>,
 }
 
-/// The length of the JSON at the beginning of a body of so many bytes.
+/// The length of the JSON prefix of a body.
 pub(super) fn json_length(headers: &HeaderMap, bytes: usize) -> Result<usize> {
     let Some(header) = headers.get(JSON_LENGTH) else { return Ok(bytes) };
     let length = header.to_str().ok().and_then(|text| text.parse().ok()).filter(|length| *length <= bytes);

@@ -20,7 +20,7 @@ use embergrid_engine::Tensor;
 use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::{inference::tensor, reservation::charged};
 
-/// A shorter response fits into one packet as it is.
+/// A shorter response fits into one packet uncompressed.
 const COMPRESS_BYTES: usize = 1 << 10;
 /// About the length of a number as JSON.
 const NUMBER_BYTES: usize = 16;

@@ -177,7 +177,7 @@ fn a_job_follows_its_binding_while_that_is_there() {
     let failed = job(&catalog, FIRST);
     assert_eq!(
         (failed.state, failed.reason.as_deref()),
-        (JobState::Failed, Some("the binding was defined anew"))
+        (JobState::Failed, Some("the binding was redefined"))
     );
 
     step(&mut catalog, &score("screen", 0));
