@@ -209,7 +209,7 @@ def _owner(
     map_name: str, bindings: list[_native.BindingInfo], model: str, columns: set[str]
 ) -> _native.BindingInfo | None:
     """The binding to replace: the one with exactly these columns, or our own of the same model with some of them."""
-    # Only the hashed names are surely ours: people call their bindings `map-score`, too.
+    # Only hashed names are certainly generated: users also name their bindings `map-score`.
     own_name = re.compile(re.escape(map_name[: MAX_NAME - 9]) + "-[0-9a-f]{8}")
     for binding in bindings:
         written = {*binding["outputs"]}

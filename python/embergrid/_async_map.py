@@ -19,7 +19,7 @@ from .errors import InvalidError, LateRowsError, PutAllError, _of_class
 
 
 class AsyncMap:
-    """A `Map` for asyncio. Concurrent calls share the connections and travel together."""
+    """A `Map` for asyncio. Concurrent calls share the connections and are batched."""
 
     def __init__(self, session: Session, name: str, timezone: Zone) -> None:
         self.name = name
@@ -191,5 +191,5 @@ class AsyncMap:
 
 def _entity(entity: str | int) -> str:
     if not isinstance(entity, str | Integral):
-        raise InvalidError(f"the entity is {entity!r}", "give a text or an integer")
+        raise InvalidError(f"the entity is {entity!r}", "give a string or an integer")
     return str(entity)

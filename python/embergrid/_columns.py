@@ -71,7 +71,7 @@ class TypedColumn:
             array = self._instants(zone) if self.buffered == "timestamp" else self.array
             array = array.cast(ARROW_TYPES[self.buffered])
         except pa.ArrowException:
-            # Arrow cannot convert some value. At most its row is to be refused.
+            # Arrow cannot convert some value. Only that value's row should be refused.
             return self.array.to_pylist(), zone
         nulls = array.is_null().to_numpy(zero_copy_only=False).tobytes() if array.null_count else b""
         if self.buffered == "bool":
@@ -93,7 +93,7 @@ class TypedColumn:
 
 @dataclass(frozen=True)
 class ObjectColumn:
-    """Python objects, each of which is taken or refused by itself."""
+    """Python objects, each of which is accepted or refused individually."""
 
     name: str
     objects: list[Any]
@@ -128,7 +128,7 @@ def feature_kind(column: Column, model_input: str) -> str:
 
 
 def _localized(times: pa.Array, zone: tzinfo) -> pa.Array:
-    """Arrow looks a zone up by its name, which only a `ZoneInfo` is sure to mean: `CET` may name a fixed offset."""
+    """Arrow looks a zone up by name, which is reliable only for a `ZoneInfo`: `CET` may name a fixed offset."""
     if isinstance(zone, timezone):
         return pc.subtract_checked(times, pa.scalar(zone.utcoffset(None), pa.duration(times.type.unit)))
     if not (isinstance(zone, ZoneInfo) and zone.key):
@@ -152,7 +152,7 @@ def _kind_of(value: Any) -> str | None:
 
 def from_pandas(name: str, values: pd.Series | pd.Index) -> Column:
     dtype = values.dtype.categories.dtype if isinstance(values.dtype, pd.CategoricalDtype) else values.dtype
-    # Arrow guesses a type for objects, and would take a time without a zone for UTC.
+    # Arrow infers a type for objects, and would treat a naive time as UTC.
     if not pd.api.types.is_object_dtype(dtype) and not isinstance(dtype, pd.IntervalDtype | pd.PeriodDtype):
         with suppress(pa.ArrowException, TypeError):
             return from_arrow(name, pa.array(values, from_pandas=True))

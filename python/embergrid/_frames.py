@@ -1,4 +1,4 @@
-"""One interface to the frames of pandas, polars and Arrow. Results go back in the kind that came in."""
+"""A common interface to pandas, polars and Arrow frames. Results have the type of the input."""
 
 import sys
 from abc import ABC, abstractmethod
@@ -23,7 +23,7 @@ class Frame(ABC):
 
     @property
     def data_names(self) -> list[str]:
-        """The names, without those under which a query gives the origin of scores."""
+        """The column names, without the lineage columns of a query."""
         return [name for name in self.names if not name.startswith(("__model.", "__unscored."))]
 
     def column(self, name: str, role: str = "column") -> Column:
@@ -105,7 +105,7 @@ class NumpyFrame(PandasFrame):
 
 class ArrowFrame(Frame):
     def __init__(self, table: pa.Table) -> None:
-        # `Table.from_pandas` keeps an index without a name under such a one.
+        # `Table.from_pandas` stores an unnamed index under such a name.
         self.table = table.drop_columns([name for name in table.column_names if name.startswith("__index_level_")])
         super().__init__(self.table.column_names, table.num_rows)
 
@@ -156,7 +156,8 @@ def wrap(data: Any) -> Frame:
     if hasattr(data, "__arrow_c_stream__") and type(data).__name__ != "Series":
         return ArrowFrame(pa.table(data))
     raise InvalidError(
-        f"a {type(data).__name__} is no frame", "give a frame of pandas or polars, an Arrow table, or a list of dicts"
+        f"a {type(data).__name__} is not a frame",
+        "give a frame of pandas or polars, an Arrow table, or a list of dicts",
     )
 
 

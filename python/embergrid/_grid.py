@@ -24,18 +24,18 @@ def connect(
     cert: tuple[File, File] | None = None,
     timeout: Seconds = 10,
 ) -> Grid:
-    """Connects to a cluster. One node is enough to begin: the client learns the others from it.
+    """Connects to a cluster. One address is enough: the client discovers the other nodes.
 
     Args:
         address: `host:port`, or several. Default: `$EMBERGRID_ADDR`, else `127.0.0.1:7700`.
         token: The access token. Default: `$EMBERGRID_TOKEN`, else the content of `$EMBERGRID_TOKEN_FILE`.
-        ca: Turns TLS on: a PEM file with the authorities to trust, or `"system"`. Default: `$EMBERGRID_CA`.
+        ca: Turns TLS on: a PEM file with the CAs to trust, or `"system"`. Default: `$EMBERGRID_CA`.
         cert: The files of a client certificate and its key. Default: `$EMBERGRID_CLIENT_CERT`, `$EMBERGRID_CLIENT_KEY`.
         timeout: Seconds that an operation may take, retries and failover included.
 
     Raises:
         UnavailableError: No node answers.
-        UnauthenticatedError: The cluster has users, and the token is none of theirs.
+        UnauthenticatedError: The cluster has users, and the token is not valid.
 
     Example::
 
@@ -57,7 +57,7 @@ def local(*, timeout: Seconds = 10) -> Grid:
 
 
 class Grid:
-    """A connection to a cluster, from `connect` or `local`. Threads may share it, and it works on after `fork`."""
+    """A connection to a cluster, from `connect` or `local`. Thread-safe, and usable after `fork`."""
 
     def __init__(self, settings: Settings, node: LocalNode | None = None) -> None:
         session = BlockingSession(settings)
@@ -92,7 +92,7 @@ class Grid:
                 as XGBoost and PyTorch do. Two labels for one output say that it is the probability of the second.
             converters: skl2onnx's hooks for steps of your own: `{Step: (shape_calculator, converter)}`, with a parser
                 as an optional third.
-            nulls: `auto`: a feature may be null if the library takes that. `reject`: none may be.
+            nulls: `auto`: a feature may be null if the library accepts that. `reject`: none may be.
             tolerance: How far predictions may differ, times the largest in the sample if that is above 1. Generated
                 rows may differ ten times as far.
             backend: What runs the model on every node: `native` (the grid's own kernels), `ndarray` (burn on the CPU)
@@ -177,7 +177,7 @@ class Grid:
 
         Args:
             key: The sample's column or index that identifies a row.
-            model: `name@alias` follows the alias. `name@2` stays with that version, `name` with the highest of today.
+            model: `name@alias` follows the alias. `name@2` stays with that version, `name` with the current highest.
             sample: Rows as they will be written, for their names and types. They are not stored.
             score: Another name for the scores, or the class for each column: `{"risk": "malignant"}`.
             deadline: Seconds that a write waits for its score. Default: 0.05.
@@ -230,7 +230,7 @@ class Grid:
         return complete(self._grid.maps())
 
     def drop_map(self, name: str) -> None:
-        """Drops a map with its rows and its bindings, without asking."""
+        """Drops a map with its rows and its bindings, without confirmation."""
         complete(self._grid.drop_map(name))
 
     def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
@@ -269,7 +269,7 @@ class Grid:
         return complete(self._grid.resources(kind))
 
     def delete(self, kind: str, name: str) -> None:
-        """Deletes a resource with its data, without asking. Raises `ConflictError` while another one refers to it."""
+        """Deletes a resource with its data. Raises `ConflictError` while another resource refers to it."""
         complete(self._grid.delete(kind, name))
 
     def close(self) -> None:

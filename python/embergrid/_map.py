@@ -18,7 +18,7 @@ class Map:
     An `affinity` is a part of the key that keeps related rows in one partition.
 
     Attributes:
-        defined: What `Grid.create_map` did, if the map comes from there; else None.
+        defined: What `Grid.create_map` did, if it returned this map; otherwise None.
     """
 
     def __init__(self, rows: AsyncMap) -> None:
@@ -47,7 +47,7 @@ class Map:
 
         Raises:
             InvalidError: The map or the model does not take the row. Nothing is stored.
-            DeadlineError: The score or the answer did not come in time.
+            DeadlineError: The score or the response did not arrive in time.
 
         Example::
 
@@ -65,13 +65,13 @@ class Map:
         allow_late: bool = False,
         lineage: bool = False,
     ) -> Any:
-        """Stores and scores the rows of a frame. Of rows with equal keys the last wins.
+        """Stores and scores the rows of a frame. For duplicate keys the last row wins.
 
         A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
         Rows that it has already keep the features of their first write, and a warning counts them.
 
         Args:
-            frame: A frame of pandas or polars, an Arrow table, or a list of dicts (answered as pandas). The key is the
+            frame: A frame of pandas or polars, an Arrow table, or a list of dicts (returned as pandas). The key is the
                 column with the name of the map's key, else the index of that name.
             timezone: The zone of times that have none.
             time_unit: The unit of numbers in timestamp columns. Without it they must be plausible as milliseconds.
@@ -104,7 +104,7 @@ class Map:
     ) -> Updated:
         """Sets the frame's columns in the stored rows with its keys, nulls included. No row is created.
 
-        A row keeps its other columns, its rolling features and its expiry. Of equal keys the last wins. A frame may
+        A row keeps its other columns, its rolling features and its expiry. The last duplicate key wins. A frame may
         lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. Where
         the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
 
@@ -141,7 +141,7 @@ class Map:
     def predict(
         self, key: Key, row: Mapping[str, Any], *, timezone: Zone = None, time_unit: TimeUnit = None
     ) -> StoredRow:
-        """The row with the rolling features and the scores of the present models. Nothing is stored or counted."""
+        """The row with the rolling features and the scores of the current models. Nothing is stored or counted."""
         return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
     def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
@@ -158,7 +158,7 @@ class Map:
         return complete(self._rows.forget(entity))
 
     def forget_idle(self, idle: Seconds) -> int:
-        """Forgets all entities whose newest event is at least so old, and returns their number."""
+        """Forgets all entities that have been idle for at least this long, and returns their number."""
         return complete(self._rows.forget_idle(idle))
 
     def size(self) -> int:
@@ -187,7 +187,7 @@ class Map:
         Args:
             kinds: Only these of `snapshot`, `added`, `updated` and `removed`. With `added`, a label repeats no alert.
             snapshot: Whether the rows that are already there come first.
-            resume: The `token` of an earlier subscription with the same condition, to go on after it.
+            resume: The `token` of an earlier subscription with the same condition, to continue after it.
 
         Example::
 

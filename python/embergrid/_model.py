@@ -52,7 +52,7 @@ class ModelVersion:
     async def resolve(session: Session, reference: str) -> ModelVersion:
         """Looks up `name@alias`, `name@1`, or `name` for the highest version."""
         if not isinstance(reference, str):
-            raise InvalidError(f"a {type(reference).__name__} is no model's name", 'deploy it, then say "name@alias"')
+            raise InvalidError(f"a {type(reference).__name__} is not a model name", 'deploy it, then say "name@alias"')
         name, _, tag = reference.partition("@")
         info = await session.run((await session.client()).model(name))
         known = {str(version): version for version in sorted(info["versions"])} | info["aliases"]
@@ -115,7 +115,7 @@ class ModelVersion:
         kinds = {column.name: feature_kind(column, self.features[column.name]) for column in columns}
         while True:
             try:
-                # Binding a model does not take the grant to predict with it.
+                # Binding a model does not require the grant to predict with it.
                 with suppress(DeniedError):
                     await session.run(
                         client.predict(self.pinned, 0, [(name, ([], None)) for name in kinds], [*kinds.values()])
@@ -140,5 +140,5 @@ def _canonical(selector: str) -> str:
 
 
 def _identifier(text: str) -> str:
-    """A name that SQL takes without quotes."""
+    """A name that is a valid SQL identifier without quotes."""
     return re.sub(r"\W", "_", text)

@@ -36,7 +36,7 @@ class Session(ABC):
 
     @abstractmethod
     async def compute(self, work: Callable[[], T]) -> T:
-        """Does processor-bound work without holding up an event loop."""
+        """Runs CPU-bound work without blocking an event loop."""
 
     async def client(self) -> _native.Client:
         if self._is_closed:

@@ -1,4 +1,4 @@
-"""Single values. The extension reads None, bool, int, float, str and bytes itself, and asks here about the rest."""
+"""Single values. The extension converts None, bool, int, float, str and bytes; this module converts the rest."""
 
 from datetime import date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
@@ -46,7 +46,7 @@ def normalize(value: Any, zone: Zone) -> tuple[str, Any]:
         vector = np.asarray(value)
         if vector.ndim == 1 and vector.dtype.kind in "biuf":
             return "vector", _singles(value, vector).tobytes()
-    raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a text")
+    raise InvalidError(f"no column can hold this {type(value).__name__}", "convert it to a number or a string")
 
 
 def _singles(given: Any, vector: Any) -> Any:
@@ -101,5 +101,5 @@ def duration(name: str, value: Seconds) -> timedelta:
     """Reads the argument `name`, which must be positive and finite."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else float(value)
     if not 0 < seconds < timedelta.max.total_seconds():
-        raise InvalidError(f"{name}={value!r} is no duration", "give seconds above 0, or a timedelta")
+        raise InvalidError(f"{name}={value!r} is not a duration", "give seconds above 0, or a timedelta")
     return timedelta(seconds=seconds)

@@ -14,7 +14,7 @@ use crate::{
 pub(crate) enum InputColumn {
     /// From `(kind, nulls, data, offsets)`.
     Typed(Buffers),
-    /// From `(objects, timezone)`: each is taken or refused by itself.
+    /// From `(objects, timezone)`: each is accepted or refused individually.
     Objects(Vec<Result<Value>>),
 }
 
@@ -73,7 +73,7 @@ impl Buffers {
 /// Packs the rows of a frame by a schema.
 pub(crate) struct Packer<'s> {
     schema: &'s Schema,
-    /// Each with its place in the schema.
+    /// Each with its index in the schema.
     columns: Vec<(usize, InputColumn)>,
     time_unit: Option<TimeUnit>,
 }

@@ -1,4 +1,4 @@
-//! The origin of scores: which model version has computed them, or why they are null.
+//! The lineage of scores: the model version that computed them, or the reason why they are null.
 
 use std::collections::BTreeMap;
 

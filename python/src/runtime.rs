@@ -62,7 +62,7 @@ impl Runtime {
 
 #[pymethods]
 impl Runtime {
-    /// For `wait`. Callers do their own I/O, which saves two thread switches a call. Between calls a thread keeps the
+    /// For `wait`. Callers do their own I/O, which saves two thread switches per call. Between calls a thread keeps the
     /// connections alive.
     #[staticmethod]
     fn blocking() -> PyResult<Self> {
@@ -115,7 +115,7 @@ pub(crate) struct Task {
 impl Task {
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let reply = self.reply.lock().take();
-        reply.unwrap_or_else(|| Err(Error::internal("a call ended without an answer"))).map_err(exception)?(
+        reply.unwrap_or_else(|| Err(Error::internal("a call completed without a result"))).map_err(exception)?(
             py,
         )
     }

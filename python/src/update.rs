@@ -8,7 +8,7 @@ use crate::{
     columns::{InputColumn, Packer},
 };
 
-/// Rows that are packed before the connections work again, and before updates are sent.
+/// The number of rows packed before yielding to the connections and sending the updates.
 const BATCH_ROWS: usize = 2048;
 
 /// The report of a frame of updates. Rows are named by their positions.

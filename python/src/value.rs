@@ -106,7 +106,7 @@ pub(crate) fn key(payload: Scalar<'_>, affinity: Scalar<'_>) -> Result<Key> {
     // From 2^53 on several integers share one float.
     const EXACT: f64 = (1_u64 << 53) as f64;
     let refuse = |what, value| {
-        Error::invalid(format!("the {what} is {value}")).hint("give an integer, a text or bytes")
+        Error::invalid(format!("the {what} is {value}")).hint("give an integer, a string or bytes")
     };
     let payload = match payload {
         Scalar::I64(number) => KeyRef::I64(number),

@@ -64,7 +64,7 @@ def test_a_frame_that_does_not_fit_stores_nothing(payments, frame):
         (frame.assign(colour=1), "no column `colour`"),
         (frame.assign(risk=1), "has the score `risk`"),
         (frame[["id", "amount", "amount"]], "more than one column `amount`"),
-        ("payments.csv", "a str is no frame"),
+        ("payments.csv", "a str is not a frame"),
     ]:
         with pytest.raises(embergrid.InvalidError, match=reason):
             payments.put_all(given)

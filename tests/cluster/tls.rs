@@ -105,7 +105,7 @@ async fn the_operators_files_are_read_anew_and_clients_show_certificates_of_thei
     let node = node::start_with_tls(options).await;
     node.payments().await;
     let refused = node.client().await.authorities().await.unwrap_err();
-    assert!(refused.message.contains("certificate of its operator's"), "{refused}");
+    assert!(refused.message.contains("the operator's own certificate"), "{refused}");
 
     let shown = first.sign("a client", ExtendedKeyUsagePurpose::ClientAuth);
     let trusting = |operator: &Operator| Tls::trusting(operator.0.pem()).unwrap();

@@ -29,6 +29,6 @@ def export(model: Any, rows: Any, converters: Mapping[type, tuple[Any, ...]], nu
     if hasattr(model, "predict") and hasattr(model, "get_params"):
         return pipeline.export(model, sample, converters)
     raise ExportError(
-        f"a {type(model).__name__} is no model that can be exported",
+        f"a {type(model).__name__} is not a model that can be exported",
         "give a predictor of scikit-learn, XGBoost, LightGBM, CatBoost or PyTorch; `embergrid init` takes files",
     )

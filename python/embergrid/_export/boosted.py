@@ -55,7 +55,7 @@ def _predicting_trees(estimator: Any) -> Any:
 
 
 def _xgboost_categories(booster: Any, sample: Sample) -> dict[str, list[Any]]:
-    # Before 3.1 a booster does not know them.
+    # Boosters before XGBoost 3.1 do not store them.
     if not (booster.feature_names and "c" in (booster.feature_types or ()) and hasattr(booster, "get_categories")):
         return {}
     known = booster.get_categories(export_to_arrow=True)
@@ -134,6 +134,6 @@ def _predict(model: Any, rows: Any) -> Any:
 
 def _labels(model: Any, golden: Golden) -> list[str]:
     classes, predictions = list(getattr(model, "classes_", ())), golden.predictions()
-    # With an objective of one's own, `predict_proba` gives margins.
+    # With a custom objective, `predict_proba` returns margins.
     is_sigmoid = predictions.shape[1] == 1 and ((predictions >= 0) & (predictions <= 1)).all()
     return [str(label) for label in classes] if len(classes) == (2 if is_sigmoid else predictions.shape[1]) else []

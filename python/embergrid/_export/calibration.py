@@ -29,7 +29,7 @@ def _curve(graph: Graph, response: str, calibrator: Any) -> str:
     if hasattr(calibrator, "a_"):
         return compute(graph, response, "f64", [("Mul", -calibrator.a_), ("Sub", calibrator.b_), ("Sigmoid",)])
     if not hasattr(calibrator, "X_thresholds_"):
-        raise Unsupported("of its methods only `sigmoid` and `isotonic` have a converter")
+        raise Unsupported("only the methods `sigmoid` and `isotonic` have a converter")
     x, y = calibrator.X_thresholds_.astype(float), calibrator.y_thresholds_.astype(float)
     runs, rises = np.diff(x, append=np.inf), np.diff(y, append=y[-1])[:, None]
     # A piecewise linear function is a sum of ramps.

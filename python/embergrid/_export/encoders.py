@@ -59,7 +59,7 @@ def _table(encoder: Any, step: Step, at: int) -> Any:
 
 
 def _position(graph: Graph, column: Column, categories: list[Any]) -> str:
-    """Shape (rows, 1): the place of each value among the categories, or their number if it is none of them."""
+    """Shape (rows, 1): the index of each value among the categories, or their count if it is unknown."""
     unknown = len(categories)
     known = {value: at for at, value in enumerate(categories) if not pd.isna(value)}
     nulls = {value is None: at for at, value in enumerate(categories) if pd.isna(value)}
@@ -73,10 +73,10 @@ def _position(graph: Graph, column: Column, categories: list[Any]) -> str:
             "LabelEncoder", texts, domain=ML, keys_strings=keys, values_int64s=places, default_int64=unknown
         )
     if any(isinstance(value, str) for value in known):
-        raise Unsupported("it was trained on texts, and the sample has none there")
+        raise Unsupported("it was trained on strings, but the sample has none there")
     if len({float(value) for value in known}) < len(known):
         raise Unsupported("its categories are integers that a 64-bit float cannot tell apart")
-    # Categories of 32 bits equal a written number only after it is rounded likewise.
+    # A written number matches a 32-bit category only after it is rounded to 32 bits too.
     kind = "f32" if isinstance(categories[0], np.float32) else "f64"
     numbers = graph.gather([column], kind)
     matches = graph.cast(graph.add("Equal", numbers, graph.constant([*known, np.nan], kind)), "f32")
@@ -86,7 +86,7 @@ def _position(graph: Graph, column: Column, categories: list[Any]) -> str:
 
 
 def _refuse_unknown(graph: Graph, column: Column, position: str, unknown: int) -> str:
-    """Passes positions on, and fails the row of an unknown value: of ONNX's operators `OneHotEncoder` can."""
+    """Passes indices through, and fails the row of an unknown value, using ONNX's `OneHotEncoder`."""
     is_unknown = graph.add("Div", position, graph.constant(unknown, "i64"))
     one = graph.add("OneHotEncoder", is_unknown, name=", ".join(column.sources), domain=ML, cats_int64s=[0], zeros=0)
     return graph.add("Mul", position, graph.cast(graph.add("Flatten", one), "i64"))

@@ -83,7 +83,7 @@ ALLOWED: dict[str, Conditions] = {name: {} for name in (CLASSES + MEMBERS).split
 
 
 def is_hooked(step: Any, converters: Container[type]) -> bool:
-    """Whether the user answers for the step's converter: given to `deploy`, or registered with skl2onnx."""
+    """Whether the user supplies the step's converter: passed to `deploy`, or registered with skl2onnx."""
     return type(step) in converters or (type(step) in sklearn_operator_name_map and not is_known(type(step)))
 
 

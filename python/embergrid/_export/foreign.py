@@ -1,4 +1,4 @@
-"""Single steps that others convert: skl2onnx, onnxmltools, CatBoost, or the user's hooks."""
+"""Steps that third parties convert: skl2onnx, onnxmltools, CatBoost, or the user's hooks."""
 
 import copy
 import json
@@ -48,7 +48,7 @@ def convert(graph: Graph, fitted: Any, columns: list[Column], given: Any, method
         _route_missing_values(fitted, model)
     argument = graph.gather(columns, kind)
     if is_instance(fitted, "xgboost", "XGBModel"):
-        # To XGBoost the zeros of a sparse matrix are missing.
+        # XGBoost treats the zeros of a sparse matrix as missing.
         for marker in [0] * sparse.issparse(given) + [fitted.missing] * (not pd.isna(fitted.missing)):
             is_missing = graph.add("Equal", argument, graph.constant(marker, kind))
             argument = graph.add("Where", is_missing, graph.constant(np.nan, kind), argument)
@@ -68,7 +68,7 @@ def _word_character() -> str:
 
 def _options(fitted: Any, method: str) -> dict[str, Any] | None:
     if isinstance(fitted, CountVectorizer) and fitted.analyzer == "word" and fitted.token_pattern in WORDS:
-        # In ONNX's patterns `\w` and `\b` know ASCII alone, in Python's all letters.
+        # `\w` and `\b` match only ASCII in ONNX's patterns, but all letters in Python's.
         return {"tokenexp": f"{_word_character()}{{{WORDS[fitted.token_pattern]},}}"}
     return {"raw_scores": True} if method == "decision_function" and _is_classifier(fitted) else None
 

@@ -33,7 +33,7 @@ def export(module: Any, sample: Sample) -> Package:
     golden = Golden(sample, lambda frame: rows(tensor(frame)).numpy(force=True))
     predictions = golden.predictions()
     name = "probabilities" if (predictions >= 0).all() and np.allclose(predictions.sum(axis=1), 1) else "prediction"
-    # From one row the exporter would conclude that there is always one.
+    # With a single example row, the exporter would fix the batch size at 1.
     content = _to_onnx(rows, tensor(sample.frame.iloc[[0, -1, 0]]), name)
     inputs = [Input("features", kind, features, golden.probe_nulls(features))]
     return Package("onnx", content, inputs, Output(name, kind, []), golden, f"torch=={torch.__version__}")

@@ -73,7 +73,7 @@ class Package:
     backend: str | None = None
 
     def with_classes(self, classes: Sequence[Any]) -> Package:
-        """Names numbered classes, or renames all. Labels that are partly the model's own contradict it."""
+        """Names numbered classes, or renames all. Labels that partly match the model's own are a conflict."""
         known, labels = self.output.labels, [str(label) for label in classes]
         is_numbered = known == [str(at) for at in range(len(known))]
         own, given = [*map(canonical_label, known)], [*map(canonical_label, labels)]

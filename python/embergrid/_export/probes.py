@@ -161,7 +161,7 @@ def _representable(values: Any, wanted: list[float]) -> list[Any]:
 
 
 def _categories(column: pd.Series) -> list[Any]:
-    """The categories of the column's type, which the sample need not have, and a number that is none of them."""
+    """The categories of the column's type, which the sample may lack, and a number outside them."""
     if not isinstance(column.dtype, pd.CategoricalDtype):
         return []
     known: list[Any] = column.cat.categories.tolist()

@@ -42,11 +42,11 @@ class Sample:
         if self.origin is NumpyFrame and len(features) == self.frame.shape[1]:
             return replace(self, frame=self.frame.set_axis(list(features), axis=1))
         if lacking := [name for name in features if name not in self.frame]:
-            raise InvalidError(f"the sample lacks {listed(lacking)}", "give it the columns of the training")
+            raise InvalidError(f"the sample lacks {listed(lacking)}", "include the columns of the training data")
         return replace(self, frame=self.frame[list(features)])
 
     def as_given(self, frame: pd.DataFrame) -> Any:
-        """Rows for the library, which treats a frame of polars otherwise than one of pandas."""
+        """Rows for the library, which treats polars and pandas frames differently."""
         return sys.modules["polars"].from_pandas(frame) if self.origin is PolarsFrame else frame
 
     def with_none(self) -> set[str]:

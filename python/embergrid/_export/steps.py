@@ -99,7 +99,7 @@ class Converter:
             return own or foreign.convert(self.graph, model, flow.columns, flow.data, method, self._converters)
 
     def _refuse_overrides(self, step: Any, method: str) -> None:
-        # The user's hooks answer for a class, unless it is one that is taken apart here.
+        # The user's hooks handle a class, unless it is decomposed here.
         if not is_hooked(step, self._converters) or isinstance(step, Pipeline | ColumnTransformer | FeatureUnion):
             refuse_overrides(step, method)
 
@@ -162,7 +162,7 @@ class Converter:
         return flow
 
     def _transform(self, step: Any, flow: Flow) -> Flow:
-        # Resamplers act in training alone.
+        # Resamplers apply only during training.
         if step is None or step == "passthrough" or (hasattr(step, "fit_resample") and not hasattr(step, "transform")):
             return flow
         with _naming(step, flow):

@@ -20,13 +20,13 @@ use embergrid_engine::Limits;
 
 /// Measure a model on one thread at several batch sizes.
 ///
-/// The rows are those of its golden samples, over and over; zeros where there are none.
+/// The rows are its golden samples, repeated; zeros if there are none.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model bench models/payments/1 --batch 1,64,1024")]
 pub(super) struct Bench {
     /// A model file or version directory.
     file: PathBuf,
-    /// Rows a call, several separated by commas.
+    /// Batch sizes in rows, separated by commas.
     #[arg(long, value_name = "ROWS,..", value_delimiter = ',', default_value = "1,8,64,1024",
         value_parser = clap::value_parser!(u32).range(1..))]
     batch: Vec<u32>,

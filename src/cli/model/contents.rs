@@ -153,11 +153,11 @@ impl Shown {
             lines.push(format!("executed as {}", steps.join(", ")));
             lines.push(format!("execution: {execution}"));
         } else {
-            lines.push("this model is refused, for it cannot be computed exactly:".to_owned());
+            lines.push("this model is refused, because it cannot be computed exactly:".to_owned());
             lines.extend(self.refused.iter().map(|reason| format!("  {reason}")));
         }
         let cost = |cost: &Cost| {
-            format!("{} us a row in batches of {}", significant(cost.us_per_row), count(cost.batch as u64))
+            format!("{} us per row in batches of {}", significant(cost.us_per_row), count(cost.batch as u64))
         };
         lines.extend(self.costs.iter().map(cost));
         lines.join("\n")

@@ -50,7 +50,7 @@ impl Deploy {
         context.output.answer(&object, text)?;
         if let Some(before) = deployed.inherited_from {
             context.output.note(format_args!(
-                "Features and nulls that the file does not name are those of version {before}."
+                "Features and nulls that the file does not name are inherited from version {before}."
             ));
         }
         deployed.changes.iter().for_each(|change| context.output.note(format_args!("changed: {change}")));

@@ -37,7 +37,7 @@ pub(super) struct ModelFile {
     pub(super) path: PathBuf,
     pub(super) format: Format,
     pub(super) bytes: Vec<u8>,
-    /// The manifest, if there is one and it is of this file.
+    /// The manifest, if there is one that describes this file.
     pub(super) manifest: Option<Manifest>,
     /// The directory that contains the file.
     folder: PathBuf,
@@ -65,7 +65,7 @@ impl ModelFile {
         Ok(ModelFile { path, format, bytes, manifest, folder: folder.to_owned() })
     }
 
-    /// The error, said of this file.
+    /// Adds this file's name to the error.
     pub(super) fn fault(&self, error: embergrid_engine::Error) -> Error {
         Error::from(error).within(self.path.display())
     }
@@ -74,7 +74,7 @@ impl ModelFile {
 /// A loaded model and its accompanying files.
 pub(super) struct Local {
     pub(super) model: Model,
-    /// Its manifest, if there is one and it is of this file.
+    /// Its manifest, if there is one that describes this file.
     pub(super) manifest: Option<Manifest>,
     /// The directory that contains the file.
     pub(super) folder: PathBuf,

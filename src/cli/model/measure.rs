@@ -12,7 +12,7 @@ const WARM_UP: Duration = Duration::from_millis(100);
 const PART: Duration = Duration::from_millis(50);
 const PARTS: usize = 11;
 
-/// Microseconds a call: the median of several parts.
+/// Microseconds per call: the median over several intervals.
 pub(super) fn measure(model: &Model, rows: &[Tensor]) -> Result<f64> {
     let views: Vec<TensorView<'_>> = rows.iter().map(Tensor::view).collect();
     time(model, &views, WARM_UP)?;
@@ -21,12 +21,12 @@ pub(super) fn measure(model: &Model, rows: &[Tensor]) -> Result<f64> {
     Ok((parts[PARTS / 2] * 1e3).round() / 1e3)
 }
 
-/// Calls for at least `length`; microseconds a call.
+/// Calls repeatedly for at least `length`, and returns microseconds per call.
 fn time(model: &Model, rows: &[TensorView<'_>], length: Duration) -> Result<f64> {
     let start = now();
     let mut calls = 0_u32;
     loop {
-        // The clock is read every few calls: it would weigh on the small ones.
+        // The clock is read only every few calls, because reading it would distort short ones.
         for _ in 0..4 {
             std::hint::black_box(model.run(std::hint::black_box(rows)).map_err(Error::from)?);
         }

@@ -34,7 +34,7 @@ impl Remove {
 
 fn number(version: &str) -> Result<u32> {
     version.parse().map_err(|_| {
-        let error = Error::invalid(format!("`{version}` is not the number of a version"));
+        let error = Error::invalid(format!("`{version}` is not a version number"));
         Failure::Usage(error.hint("`embergrid model list` shows the versions"))
     })
 }

@@ -1,4 +1,4 @@
-//! Rows to measure a model with: its golden samples', over and over.
+//! Rows for measuring a model: its golden samples, repeated.
 
 use super::local::Local;
 use embergrid_base::types::{Error, Result};
@@ -25,7 +25,7 @@ fn zeros(local: &Local, rows: usize, limits: &Limits) -> Result<Vec<Tensor>> {
     Ok(inputs.map(|(port, input)| scoring::zeros(port, input, rows)).collect())
 }
 
-/// Zeros in the shape that an input declares; none where it leaves more open than the number of rows.
+/// Zeros in the input's declared shape; none if any dimension but the number of rows is dynamic.
 fn declared_zeros(port: &Port, rows: usize, limits: &Limits) -> Option<Tensor> {
     let sizes = port.shape.get(1..)?.iter();
     let sizes = sizes.map(|dim| if let Dim::Fixed(size) = dim { Some(*size) } else { None });

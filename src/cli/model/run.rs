@@ -16,7 +16,7 @@ use embergrid_base::{
 };
 use embergrid_engine::{Data, Tensor, TensorView};
 
-/// Score a file's rows with a model file, here and now, without a cluster.
+/// Score a file's rows with a model file locally, without a cluster.
 ///
 /// Columns are matched with the manifest's features by name. Without a manifest, inputs that are named scalars are
 /// matched by name, and one matrix takes the columns in their order.

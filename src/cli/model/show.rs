@@ -32,7 +32,7 @@ pub(super) struct Show {
 }
 
 impl Show {
-    /// The file, if it names one: no model's name has such signs in it.
+    /// The file, if the argument is a path: a model's name cannot contain these characters.
     pub(super) fn file(&self) -> Option<&Path> {
         self.model.contains(['/', '\\', '.']).then(|| Path::new(&self.model))
     }

@@ -7,15 +7,15 @@ use crate::{context::Context, failure::Result};
 
 /// Add a user, and print its access token.
 ///
-/// The first user must be an administrator (`--can all` or `--can operate`). From then on every client needs a token, and those
-/// that are connected without one are cut off. `embergrid apply` changes the grants of a user that exists.
+/// The first user must be an administrator (`--can all` or `--can operate`). From then on every client needs a token, and clients
+/// without one are disconnected. `embergrid apply` changes the grants of an existing user.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid user add checkout --can write:payments --can read:customers")]
 pub(super) struct Add {
     /// The user's name.
     name: String,
-    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `operate`, `monitor` or `all`; `read:pay*` is for all maps
-    /// that begin so. Repeat it for more.
+    /// A grant: `read:MAP`, `write:MAP`, `admin:MAP`, `predict:MODEL`, `deploy:MODEL`, `operate`, `monitor` or `all`; `read:pay*`
+    /// covers all maps with that prefix. May be repeated.
     #[arg(long = "can", value_name = "GRANT", required = true)]
     grants: Vec<String>,
 }

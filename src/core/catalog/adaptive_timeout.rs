@@ -4,26 +4,26 @@
 const GAP_FACTOR: u64 = 2;
 /// The largest timeout, as a multiple of the configured one.
 const MAX_FACTOR: u64 = 4;
-/// With every heartbeat the timeout decays by this part of it, and so by half within ninety heartbeats.
+/// Every heartbeat decays the timeout by this fraction, which halves it within ninety heartbeats.
 const DECAY: u64 = 128;
 
 /// Adaptive failure timeout: twice the longest recent gap between heartbeats, at least the configured timeout
 /// and at most four times that.
 ///
-/// A node that has too little of a processor becomes slow before it misses a fixed timeout. To fail it would
-/// make it slower still, since its replicas would have to be filled again.
+/// A node that is starved of CPU time becomes slow before it misses a fixed timeout. Failing it would slow it further, since its
+/// replicas would have to be filled again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdaptiveTimeout {
     us: u64,
 }
 
 impl AdaptiveTimeout {
-    /// The longest timeout that there can be.
+    /// The upper bound of the timeout.
     pub(crate) fn max_us(configured_us: u64) -> u64 {
         configured_us.saturating_mul(MAX_FACTOR)
     }
 
-    /// A heartbeat has come after a gap.
+    /// Records a heartbeat and the gap before it.
     pub(crate) fn record(&mut self, gap_us: u64, configured_us: u64) {
         let decayed_us = self.us - self.us / DECAY;
         self.us = gap_us.saturating_mul(GAP_FACTOR).max(decayed_us).min(Self::max_us(configured_us));

@@ -30,7 +30,7 @@ pub enum NodeState {
     Draining,
     /// It can be stopped: neither a partition nor the control group needs it.
     Drained,
-    /// Its disk is full or hangs: others take over its partitions until the disk is well.
+    /// Its disk is full or hangs: other nodes take over its partitions until the disk recovers.
     DiskFault,
     /// It has stopped for a planned restart, and the cluster waits for it.
     Restarting,
@@ -90,7 +90,7 @@ impl ClusterHealth {
         }
     }
 
-    /// The state of a node. One that is no member is down.
+    /// The state of a node. A non-member is down.
     pub fn node(&self, node: NodeId) -> NodeState {
         self.nodes.get(&node).copied().unwrap_or(NodeState::Down)
     }

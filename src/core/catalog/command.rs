@@ -52,7 +52,7 @@ pub enum Command {
     },
     /// A node will be stopped and started again: it hands over its primaries, and the cluster waits for it.
     BeginRestart(Restart),
-    /// The cluster waits for the node no more.
+    /// The cluster stops waiting for the node.
     EndRestart(Restart),
     /// A node's disk stays full or hangs: it leaves all partitions that have another in-sync replica, and stays up.
     FailDisk {
@@ -61,7 +61,7 @@ pub enum Command {
         /// The incarnation that sends the command.
         incarnation: Incarnation,
     },
-    /// A node's disk is well again.
+    /// A node's disk has recovered.
     RestoreDisk {
         /// The node.
         node: NodeId,

@@ -75,7 +75,7 @@ impl Member {
         self.state == MemberState::Up
     }
 
-    /// Whether it may get replicas: it is up, it is not draining, and its disk is well.
+    /// Whether it may get replicas: it is up, it is not draining, and its disk is healthy.
     pub fn stays(&self) -> bool {
         self.is_up() && !self.draining && !self.has_disk_fault
     }

@@ -28,7 +28,7 @@ pub enum OutputRole {
     Probabilities,
     /// The predicted class.
     Label,
-    /// The numbers of a model that is no classifier.
+    /// The predictions of a regressor or another non-classifier.
     Prediction,
     /// Anything else, such as the margins of a classifier. It has no standard name.
     Other,

@@ -12,7 +12,7 @@ use super::{Catalog, Configuration};
 pub struct FormerHolder {
     /// The node.
     pub node: NodeId,
-    /// The partition is not known to have gone on without it, so its copy may be the newest. A recovery waits for it.
+    /// The partition is not known to have committed without it, so its copy may be the newest. A recovery waits for it.
     pub is_awaited: bool,
     /// Its offer for a recovery, made once no replica is in sync.
     pub offer: Option<Offer>,
@@ -20,7 +20,7 @@ pub struct FormerHolder {
     pub divergence: Option<Divergence>,
 }
 
-/// The state of a copy that an unverified primary has gone on without (protocol rule 46).
+/// The state of a copy that an unverified primary has waived (protocol rule 46).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Divergence {
@@ -105,7 +105,7 @@ impl Configuration {
         self.former.push(FormerHolder { node, is_awaited: true, offer: None, divergence: None });
     }
 
-    /// The node's copy is of no use any more.
+    /// Marks the node's copy as obsolete.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.former.retain(|former| former.node != node);
     }

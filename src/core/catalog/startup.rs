@@ -3,7 +3,7 @@
 use super::{Catalog, ClusterHealth, Configuration, NodeState};
 use embergrid_base::types::NodeId;
 
-/// The reason why a node that has started holds up a rollout.
+/// The reason why a started node blocks a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holdup {
     /// The number of its replicas that are incomplete.
@@ -13,8 +13,8 @@ pub enum Holdup {
 }
 
 impl ClusterHealth {
-    /// The holdup of a rollout at a node, if there is one. Partitions of which no node that is up has a current copy do not
-    /// count: no wait would give them one. Lack of memory is no excuse, because the next stop would lose rows.
+    /// The reason why a node blocks a rollout, if any. Partitions without a current copy on a live node do not count: waiting
+    /// would not help them. Lack of memory still blocks, because the next stop would lose rows.
     pub fn holdup(&self, catalog: &Catalog, node: NodeId) -> Option<Holdup> {
         let is_up = |node: NodeId| self.node(node).is_up();
         let has_copy = |held: &&Configuration| {

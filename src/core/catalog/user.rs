@@ -25,16 +25,16 @@ pub struct User {
 pub struct PreviousToken {
     /// Its digest.
     pub token: Digest,
-    /// When it ceases to be valid.
+    /// Its expiry time.
     pub expires_at: Timestamp,
 }
 
 /// An operation that requires a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action<'a> {
-    /// Opens a session, and learns where the nodes are. Every user may.
+    /// Opens a session and reads the topology. Allowed for every user.
     Connect,
-    /// Learns how a map is defined. Any grant on the map allows it.
+    /// Reads a map's definition. Any grant on the map allows it.
     Describe(&'a str),
     /// Reads rows of a map.
     Read(&'a str),

@@ -40,7 +40,7 @@ async fn receive_head(parts: &mut Streaming<v1::DeployRequest>) -> Result<v1::De
     }
 }
 
-/// Receives a model's files. They have `max_bytes` together at most, in memory too.
+/// Receives a model's files. Their total size, also in memory, is at most `max_bytes`.
 async fn receive_files(
     head: v1::DeployHead,
     mut parts: Streaming<v1::DeployRequest>,

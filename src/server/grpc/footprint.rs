@@ -63,7 +63,7 @@ impl Descriptors {
         self.requests.get(path).map(String::as_str)
     }
 
-    /// About the bytes that the repeated fields of a message take once it is decoded, beyond those of its encoding. No type
+    /// Estimates the bytes that the repeated fields of a message take once it is decoded, beyond those of its encoding. No type
     /// contains itself, which bounds the recursion.
     pub(super) fn footprint(
         &self,

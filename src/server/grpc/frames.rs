@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Retry interval for a reservation.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The body of a session's request, on its way past tonic.
+/// The body of a session's request, which bypasses tonic.
 #[derive(Clone)]
 struct DetachedBody(Arc<Mutex<Body>>);
 

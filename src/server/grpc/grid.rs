@@ -153,7 +153,7 @@ async fn execute(
     let map = open_map(service, caller, "Grid/Execute", Action::Update, &request.map)?;
     let key = rows::key(request.key)?;
     let outcome = service.execute(caller, &map, &key, request.update, request.deadline_ms).await?;
-    let record = outcome.record.ok_or_else(|| Error::internal("the update gave no row"))?;
+    let record = outcome.record.ok_or_else(|| Error::internal("the update returned no row"))?;
     Ok(v1::ExecuteReply { row: Some(rows::view(&map, &record)?) })
 }
 

@@ -22,7 +22,7 @@ use embergrid_service::reservation::FREE_BYTES;
 
 /// The prefix of a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
-/// A message of this length is small, whatever it holds.
+/// A message up to this length counts as small, regardless of its contents.
 const SMALL_BYTES: usize = 1 << 10;
 
 /// Admits the messages of calls that take one. The default knows no calls.
@@ -86,7 +86,7 @@ impl Messages {
 }
 
 impl Call {
-    /// Takes the memory for a message with its prefix, and returns it uncompressed.
+    /// Reserves the memory for a message with its prefix, and returns it decompressed.
     async fn admit(&self, mut framed: Bytes) -> Result<Bytes> {
         if let (1, Some(encoding)) = (framed[0], &self.encoding) {
             let (compressed, most) = (framed.slice(PREFIX_BYTES..), self.admission.max_bytes);

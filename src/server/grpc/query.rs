@@ -34,7 +34,7 @@ pub(super) fn open(
     }))
 }
 
-/// The client's `grpc-timeout`. tonic applies it to the beginning of a stream alone.
+/// The client's `grpc-timeout`. tonic applies it only to the start of a stream.
 pub(super) fn timeout(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -1,4 +1,4 @@
-//! Requests about many rows. A batch is no transaction: each row succeeds or fails by itself, and has its answer at its index.
+//! Batch requests. A batch is not a transaction: each row succeeds or fails independently, and its result is at its index.
 
 use std::{collections::VecDeque, mem, sync::Arc};
 
@@ -270,7 +270,8 @@ impl Batch {
         self.write(&format!(r#""late":{late},"existed":{existed},"#)).await
     }
 
-    /// Executes all writes before it answers, whether or not the client reads. `members` are more of the answer, each with a comma.
+    /// Executes all writes before responding, whether or not the client reads. `members` are further members of the response,
+    /// each with a comma.
     async fn write(mut self, members: &str) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
         let head = format!(r#"{{"failed":{},{members}"rows":["#, self.failed);

@@ -76,7 +76,10 @@ impl Call {
     pub(super) fn parse<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let refuse = |error| {
-            Error::invalid(format!("the parameter `{name}` cannot be `{}`: {error}", shown_name(text)))
+            Error::invalid(format!(
+                "invalid value `{}` for the parameter `{name}`: {error}",
+                shown_name(text)
+            ))
         };
         // Python writes `True`.
         text.to_ascii_lowercase().parse().map(Some).map_err(refuse)
@@ -107,7 +110,7 @@ impl Call {
         let body = self.body().await?;
         let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { &body });
         read.map(|Short(Object(object))| object).map_err(|error| {
-            Error::invalid(format!("the body cannot be read: {error}"))
+            Error::invalid(format!("failed to parse the body: {error}"))
                 .hint(format!("write for example {example}"))
         })
     }

@@ -84,7 +84,7 @@ fn key_of<'a>(map: &Map, text: &'a [u8], mut other: impl FnMut(&str, &'a RawValu
         if other(name, value) || members.offer(map, name, parse(value.get().as_bytes())?) {
             return Ok(());
         }
-        Err(Error::invalid(format!("`{}` is no part of a key", shown_name(name)))
+        Err(Error::invalid(format!("`{}` is not part of a key", shown_name(name)))
             .hint(format!("a key has `{KEY}` and `{AFFINITY}`")))
     };
     let read = for_each_member(text, |name, value| {
@@ -154,7 +154,7 @@ fn not_json(error: serde_json::Error) -> Error {
 /// Splits a JSON array, and passes the text of each element to `read`.
 pub(super) fn batch<T>(body: &[u8], mut read: impl FnMut(&[&[u8]]) -> Result<T>) -> Result<T> {
     let refuse = |reason: String| {
-        Error::invalid(format!("the batch cannot be read: {reason}"))
+        Error::invalid(format!("failed to parse the batch: {reason}"))
             .hint("a batch is a JSON array of rows or keys")
     };
     let split = with_bare_words(body, |text| {

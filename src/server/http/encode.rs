@@ -30,7 +30,7 @@ pub(super) fn response(json: Body) -> Response {
 
 pub(super) fn write(text: &mut Vec<u8>, value: &impl Serialize) -> Result<()> {
     serde_json::to_writer(text, value)
-        .map_err(|error| Error::internal(format!("the answer cannot be written: {error}")))
+        .map_err(|error| Error::internal(format!("failed to encode the response: {error}")))
 }
 
 /// Consecutive elements of a JSON array, each after a comma.
@@ -55,8 +55,8 @@ impl Page {
     }
 }
 
-/// Streams `{"rows": [..]}` from pages that are not empty. An error in the first is the response. A later one breaks the
-/// transfer off, so that a part does not pass for the whole.
+/// Streams `{"rows": [..]}` from non-empty pages. An error in the first page becomes the response. A later one aborts the
+/// transfer, so that a partial result is not mistaken for a complete one.
 pub(super) async fn stream_rows(
     pages: impl Stream<Item = Result<Page>> + Send + 'static,
     caller: Caller,

@@ -23,12 +23,12 @@ use embergrid_service::{
     rows::event_kinds,
 };
 
-/// Has nginx pass events on at once.
+/// Disables nginx's response buffering.
 const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
 pub(super) async fn subscribe(call: Call) -> Result<Response> {
     let map = call.map()?;
-    // A client reconnects to the same URL: its header is later than `from`.
+    // A client reconnects to the same URL, so its header takes precedence over `from`.
     let last_id = call.headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
     let from = last_id.as_deref().filter(|id| !id.is_empty()).or(call.text("from"));
     let snapshot = call.parse("snapshot")?.unwrap_or(true);
@@ -73,5 +73,5 @@ fn change(map: &MapView, partition: PartitionId, event: &Event) -> Result<sse::E
     let change = Change::new(partition, event.version, new, Old::of_record(map, event.old.as_ref())?);
     let encoded =
         sse::Event::default().event(name).json_data(keyed(&Key::from_packed(event.row.key())?, change));
-    encoded.map_err(|error| Error::internal(format!("an event cannot be written: {error}")))
+    encoded.map_err(|error| Error::internal(format!("failed to encode an event: {error}")))
 }

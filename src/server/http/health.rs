@@ -21,7 +21,7 @@ pub(crate) fn live() -> Response {
     Json(json!({ "live": true })).into_response()
 }
 
-/// Readiness: the node answers for some partition at least, by itself or through another node.
+/// Readiness: the node serves at least one partition, itself or through another node.
 pub(super) fn ready(service: &Service) -> Response {
     match why_not_ready(service.grid()) {
         None => Json(json!({ "ready": true })).into_response(),
@@ -43,7 +43,7 @@ pub(crate) fn why_not_ready(grid: &Grid) -> Option<String> {
     let [unavailable, lost] = [Health::Unavailable, Health::Lost].map(|of| health.count(of));
     Some(format!(
         "the node answers for no partition: {unavailable} are unavailable and {lost} are lost; `embergrid cluster \
-         status` tells more"
+         status` has the details"
     ))
 }
 
@@ -69,7 +69,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     }
     let catalog = grid.catalog();
     if grid.leader().is_none() || !catalog.is_up(grid.me()) {
-        return Some("the node is not in touch with a leader of the control group".to_owned());
+        return Some("the node has no connection to a leader of the control group".to_owned());
     }
     if grid.memory().get(&grid.me()).is_some_and(|memory| memory.disk.is_full) {
         return Some("the disk of this node is full or hangs".to_owned());
@@ -87,7 +87,7 @@ fn why_not_started(grid: &Grid) -> Option<String> {
     Some(holdup + &lack_of_memory(grid, &catalog).unwrap_or_default())
 }
 
-/// Names the nodes that have no memory for more replicas, with the ways out.
+/// Names the nodes that have no memory for more replicas, and the remedies.
 fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
     let memory = grid.memory();
     let is_crowded = |node| {
@@ -98,7 +98,7 @@ fn lack_of_memory(grid: &Grid, catalog: &Catalog) -> Option<String> {
     (!names.is_empty()).then(|| {
         format!(
             "; there is no memory for more replicas at {}: remove rows, add a node or raise `node.memory_limit`, or set \
-             `node.hold_rollout = false` to go on at the risk of losing rows",
+             `node.hold_rollout = false` to proceed at the risk of losing rows",
             names.join(", ")
         )
     })
@@ -143,7 +143,7 @@ fn vote_is_needed(
     if others.is_empty() {
         None
     } else if !has_leader {
-        Some("the control group has no leader: the others could not go on without this node's vote")
+        Some("the control group has no leader: the others would have no quorum without this node's vote")
     } else if !others.contains(&NodeState::Up) {
         Some("all other nodes are drained: none could take over; restart one of them first")
     } else {

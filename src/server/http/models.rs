@@ -20,7 +20,7 @@ const UPLOAD: &str = "send multipart/form-data, as `curl -F file=@manifest.toml 
 
 pub(super) async fn remove_version(call: Call) -> Result<Response> {
     let version = call.segment("number").parse();
-    let version = version.map_err(|error| Error::invalid(format!("the version is no number: {error}")))?;
+    let version = version.map_err(|error| Error::invalid(format!("the version is not a number: {error}")))?;
     call.service.remove_model_version(&call.caller, call.segment("model"), version).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -59,7 +59,7 @@ async fn package(call: &Call) -> Result<Package> {
 /// The files of a form. The file name of a part is its path within the version's directory.
 async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
     let refuse =
-        |error: multer::Error| Error::invalid(format!("the upload cannot be read: {error}")).hint(UPLOAD);
+        |error: multer::Error| Error::invalid(format!("failed to read the upload: {error}")).hint(UPLOAD);
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|header| header.to_str().ok());
     let boundary = multer::parse_boundary(content_type.unwrap_or_default()).map_err(refuse)?;
     let limits = call.service.limits();
@@ -70,8 +70,7 @@ async fn receive(call: &Call) -> Result<BTreeMap<String, Bytes>> {
     let (mut files, mut paths) = (IncomingFiles::new(limits.model_bytes), Vec::new());
     while let Some(mut part) = form.next_field().await.map_err(refuse)? {
         let path = part.file_name().map(str::to_owned).filter(|path| !paths.contains(path));
-        let path =
-            path.ok_or_else(|| Error::invalid("each part needs a file name of its own").hint(UPLOAD))?;
+        let path = path.ok_or_else(|| Error::invalid("each part needs a distinct file name").hint(UPLOAD))?;
         files.append(path.clone(), &[])?;
         while let Some(piece) = part.chunk().await.map_err(refuse)? {
             files.append(path.clone(), &piece)?;

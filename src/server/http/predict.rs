@@ -56,7 +56,7 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
 struct Packed {
     schema: Arc<Schema>,
     rows: Vec<Bytes>,
-    /// Pays for rows and answers, which may be far longer than the request.
+    /// Accounts for rows and responses, which may be far longer than the request.
     memory: ReceiveShare,
 }
 

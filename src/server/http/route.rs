@@ -27,9 +27,9 @@ pub(crate) struct Route {
 type Answer = Box<dyn Fn(Call) -> BoxFuture<'static, Result<Response>> + Send + Sync>;
 
 pub(super) enum Handler {
-    /// Answers everybody, without a token.
+    /// Open to all clients, without a token.
     Open(fn(&Service) -> Response),
-    /// Gets the request once its caller was found to have the grant.
+    /// Called after the caller's grant has been checked.
     Guarded(Need, Answer),
 }
 

@@ -120,7 +120,7 @@ pub(super) async fn set_ttl(call: Call) -> Result<Response> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Ttl {
-        /// Null has to be written: it does not go without saying.
+        /// Null must be explicit: it is not the default.
         #[serde(deserialize_with = "Option::deserialize")]
         ttl_ms: Option<NonZeroU64>,
     }
@@ -150,9 +150,7 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
         (PutMode::Always, true) => PutMode::Rescore,
         (conditional, false) => call.check(Need::Update).map(|()| conditional)?,
         (_, true) => {
-            return Err(
-                Error::invalid("a put with `rescore` takes no condition").hint("leave one of them out")
-            );
+            return Err(Error::invalid("a put with `rescore` takes no condition").hint("omit one of them"));
         }
     };
     let ttl_ms = call.parse("ttl_ms")?.map_or(0, NonZeroU64::get);
@@ -162,7 +160,7 @@ pub(super) fn put_options(call: &Call) -> Result<v1::PutOp> {
 const CONDITIONS: &str = "give one of `?if=absent`, `?if=present` and `?if_version=N`";
 
 fn expected_version(call: &Call) -> Result<Option<u64>> {
-    // To ignore them would turn a conditional write into a blind one.
+    // Ignoring them would turn a conditional write into an unconditional one.
     if call.headers.contains_key(IF_MATCH) || call.headers.contains_key(IF_NONE_MATCH) {
         return Err(
             Error::invalid("rows have no entity tags for `if-match` or `if-none-match`").hint(CONDITIONS)

@@ -42,14 +42,14 @@ fn one_row() -> Vec<Route> {
             .query(&["affinity"])
             .gives(200, "Stored"),
         put("POST row")
-            .says("Writes the row in the body. Answers with its version, the row before and the scores."),
+            .says("Writes the row in the body. Returns its version, the previous row and the scores."),
         put("PUT row").says("Writes the row, as POST does."),
         Route::new("DELETE row", ROW, Write, rows::remove)
-            .says("Removes the row. Answers with the row before.")
+            .says("Removes the row. Returns the previous row.")
             .query(&["affinity", "if_version", "deadline_ms"])
             .gives(200, "Removed"),
         Route::new("POST execute", "/v1/maps/{map}/rows/{key}/execute", Update, rows::execute)
-            .says("Runs a SQL update on the row, atomically. Answers with the new row.")
+            .says("Runs a SQL update on the row, atomically. Returns the new row.")
             .query(&["affinity", "deadline_ms"])
             .takes("Execute")
             .gives(200, "Stored"),
@@ -71,7 +71,7 @@ fn one_row() -> Vec<Route> {
             .says("Forgets an entity: drops what rolling features keep of it. Its rows stay.")
             .gives(200, "Forgotten"),
         Route::new("POST forget", "/v1/maps/{map}/forget", Update, rows::forget_idle)
-            .says("Forgets all entities whose newest event is at least so old.")
+            .says("Forgets all entities that have been idle for at least the given time.")
             .takes("Idle")
             .gives(200, "Forgotten"),
     ]
@@ -80,7 +80,7 @@ fn one_row() -> Vec<Route> {
 fn many_rows() -> Vec<Route> {
     vec![
         Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
-            .says("Writes a batch of rows. Answers with the version and the scores of each.")
+            .says("Writes a batch of rows. Returns the version and the scores of each.")
             .query(&["if", "ttl_ms", "rescore", "time_unit"])
             .takes("Records")
             .gives(200, "BatchPut")
@@ -208,8 +208,8 @@ fn deployed_models() -> Vec<Route> {
 
 fn node() -> Vec<Route> {
     const READY: &str = "200 when the node answers for any partition, itself or through another node; otherwise 503 with a `reason`.";
-    const STARTED: &str = "200 when a rollout may go on: this node's replicas are complete, and every partition has as many copies as the nodes that are up allow; otherwise 503 with a `reason`.";
-    const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others go on; otherwise 503 with a `reason`.";
+    const STARTED: &str = "200 when a rollout may proceed: this node's replicas are complete, and every partition has as many copies as the nodes that are up allow; otherwise 503 with a `reason`.";
+    const SAFE: &str = "200 when the node can be stopped by SIGTERM: no row is lost, and the others keep a quorum; otherwise 503 with a `reason`.";
     let live = |name, path| {
         Route::open(name, path, |_| health::live())
             .says("200 while the process answers.")
@@ -253,7 +253,7 @@ fn inference_server() -> Vec<Route> {
     ]
 }
 
-/// Each is there with a version and without.
+/// Each exists with and without a version.
 fn inference_models() -> Vec<Route> {
     let metadata = |name, path| {
         Route::new(name, path, DescribeModel, inference::model)

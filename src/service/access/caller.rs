@@ -59,7 +59,7 @@ impl Caller {
         self.user().map(|user| user.name.as_str())
     }
 
-    /// Whether the caller's token is valid still.
+    /// Whether the caller's token is still valid.
     pub(crate) fn is_valid(&self) -> bool {
         self.login.check().is_ok()
     }
@@ -79,7 +79,7 @@ impl Caller {
         self.check_indirect(call, action).map(|()| self.act(call, subject))
     }
 
-    /// Begins an act whose grants have been checked.
+    /// Begins an action whose grants have been checked.
     pub(crate) fn act(&self, call: &'static str, subject: &str) -> Act {
         Act { caller: self.clone(), call, on: Some(subject.to_owned()) }
     }
@@ -118,7 +118,7 @@ impl Drop for Act {
     /// The client has disconnected. The action may have taken effect.
     fn drop(&mut self) {
         if let Some(on) = self.on.take() {
-            let unknown = Error::unavailable("the client hung up before the outcome was known");
+            let unknown = Error::unavailable("the client disconnected before the outcome was known");
             self.caller.note_refusal(self.call, Some(on), &unknown);
         }
     }

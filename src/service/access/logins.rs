@@ -54,8 +54,8 @@ impl Login {
 
 /// The refusal of a token that is unknown, was replaced, or belonged to a user who was removed.
 pub(super) fn invalid_token() -> Error {
-    Error::new(Class::Unauthenticated, "the access token is not valid, or no longer so")
-        .hint("an administrator gives out tokens: `embergrid user add` or `embergrid user rotate`")
+    Error::new(Class::Unauthenticated, "the access token is not valid, or has been revoked")
+        .hint("an administrator issues tokens: `embergrid user add` or `embergrid user rotate`")
 }
 
 /// All valid access tokens of one catalog version.

@@ -23,7 +23,7 @@ use super::{Service, audit::Audit};
 use embergrid_base::types::{AccessToken, Error, Result, Timestamp};
 use embergrid_node::runtime::Grid;
 
-/// The longest wait for a token to expire, as clocks may be set meanwhile.
+/// The longest wait for a token to expire, since the clock may be adjusted meanwhile.
 const EXPIRY_CHECK: Duration = Duration::from_secs(60);
 
 /// Finds callers by their access tokens.

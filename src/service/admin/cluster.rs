@@ -87,7 +87,7 @@ fn member_named(catalog: &Catalog, name: &str, preferred: MemberState) -> Result
         [] => Err(Error::not_found(format!("no node of this cluster has the id or the name `{name}`"))
             .hint("`embergrid cluster status` lists them")),
         _ => Err(Error::conflict(format!("several nodes have the name `{name}`"))
-            .hint("say which by its id: `embergrid cluster status` lists them")),
+            .hint("specify the node by its id: `embergrid cluster status` lists them")),
     }
 }
 

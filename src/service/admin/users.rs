@@ -47,9 +47,9 @@ impl Service {
     fn ca_certificates(&self) -> Result<String> {
         if self.has_operators_certificate {
             return Err(Error::conflict(
-                "this node shows a certificate of its operator's, not one of the cluster's authority",
+                "this node uses the operator's own certificate, not one from the cluster's CA",
             )
-            .hint("trust the authority that has signed the file of `tls.certificate`"));
+            .hint("trust the CA that signed the file in `tls.certificate`"));
         }
         let catalog = self.grid.catalog();
         Ok(catalog.authorities().iter().map(|authority| authority.certificate.as_str()).collect())

@@ -1,4 +1,4 @@
-//! Values of a file become elements of tensors.
+//! Converts the values of a file to tensor elements.
 
 use serde_json::{Map, Value};
 
@@ -15,7 +15,7 @@ use embergrid_core::catalog::NullPolicy;
 use embergrid_engine::{Data, Tensor};
 use embergrid_node::scoring::find_feature;
 
-/// Rows on their way into tensors.
+/// Collects rows into tensors.
 #[derive(Debug)]
 pub(super) struct Gathering<'p> {
     plan: &'p Plan,
@@ -64,7 +64,7 @@ impl<'p> Gathering<'p> {
         let alike = |name: &str| object.values().nth(find_feature(name, object.keys().map(String::as_str))?);
         self.add(&|feature| match object.get(&feature.name).or_else(|| alike(&feature.name)) {
             None => Err(Error::invalid(format!("`{}` is missing", feature.name))
-                .hint("the model reads it; where there is no value, write null")),
+                .hint("the model reads it; write null for a missing value")),
             Some(Value::Null) => Ok(Given::Null),
             Some(Value::String(text)) if feature.is_text => Ok(Given::Text(text.clone())),
             Some(Value::Bool(flag)) if feature.is_text => {
@@ -82,7 +82,7 @@ impl<'p> Gathering<'p> {
         })
     }
 
-    /// `value` gives that of a feature.
+    /// `value` returns the value of a feature.
     fn add(&mut self, value: &dyn Fn(&Feature) -> Result<Given>) -> Result<()> {
         for (input, data) in self.plan.inputs.iter().zip(&mut self.data) {
             for feature in &input.features {
@@ -146,7 +146,7 @@ fn null(input: &Input, feature: &Feature) -> Result<Given> {
         (None, NullPolicy::Nan) => Ok(Given::Real(f64::NAN)),
         (None, NullPolicy::Reject) => {
             Err(Error::invalid(format!("`{}` is missing", feature.name)).hint(format!(
-                "the input `{}` takes no nulls (`null` or `missing` in a manifest would)",
+                "the input `{}` takes no nulls (set `null` or `missing` in a manifest to allow them)",
                 input.port.name
             )))
         }
@@ -162,7 +162,7 @@ fn parse(text: &str) -> Option<Given> {
 }
 
 fn refused(feature: &Feature, given: &str) -> Error {
-    Error::invalid(format!("column `{}`: {given} is no value for it", feature.name))
+    Error::invalid(format!("column `{}`: {given} is not a valid value", feature.name))
 }
 
 impl Given {

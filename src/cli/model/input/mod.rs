@@ -25,7 +25,7 @@ use plan::Plan;
 /// Rows that are run together.
 const ROWS: usize = 256;
 
-/// Some rows, one tensor an input.
+/// A batch of rows, one tensor per input.
 #[derive(Debug, PartialEq)]
 pub(super) struct Batch {
     pub(super) rows: usize,
@@ -47,9 +47,8 @@ pub(super) fn read(path: &Path, local: &Local, dialect: &Dialect, expect: &[Stri
         _ if path.extension().is_some_and(|extension| extension == "npy") => {
             npy::read(BufReader::new(file), &local.model, ROWS)
         }
-        _ => {
-            Err(Error::invalid("its name does not say its format").hint("files end in .csv, .jsonl or .npy"))
-        }
+        _ => Err(Error::invalid("cannot infer the format from the file's extension")
+            .hint("expected .csv, .jsonl or .npy")),
     };
     let batches = batches.map_err(|error| error.within(&place))?;
     Ok(Box::new(batches.map(move |batch| batch.map_err(|error| error.within(&place)))))

@@ -86,7 +86,7 @@ fn header(source: &mut impl Read) -> Result<Header> {
     let mut start = [0; 8];
     source.read_exact(&mut start).map_err(refuse)?;
     if &start[..6] != b"\x93NUMPY" {
-        return Err(Error::invalid("this is no .npy file").hint("write it with numpy.save"));
+        return Err(Error::invalid("this is not a .npy file").hint("write it with numpy.save"));
     }
     let len = if start[6] == 1 {
         let mut len = [0; 2];
@@ -108,7 +108,7 @@ fn header(source: &mut impl Read) -> Result<Header> {
 /// Reads `{'descr': '<f4', 'fortran_order': False, 'shape': (569, 30), }`.
 fn parse(text: &str) -> Result<Header> {
     let after = |name: &str| text.split_once(name).map(|(_, rest)| rest.trim_start_matches([':', ' ']));
-    let malformed = || Error::invalid("the header is not NumPy's");
+    let malformed = || Error::invalid("the header is not a valid NumPy header");
     if !after("'fortran_order'").ok_or_else(malformed)?.starts_with("False") {
         return Err(Error::invalid("the array is in Fortran order").hint("save numpy.ascontiguousarray(it)"));
     }
@@ -120,9 +120,8 @@ fn parse(text: &str) -> Result<Header> {
         sizes.map(str::parse).collect::<std::result::Result<_, _>>().map_err(|_| malformed())?;
     let elements = shape.iter().skip(1).try_fold(1_usize, |product, size| product.checked_mul(*size));
     match elements {
-        _ if shape.is_empty() => {
-            Err(Error::invalid("the array is a single number").hint("its first dimension is the rows"))
-        }
+        _ if shape.is_empty() => Err(Error::invalid("the array is a single number")
+            .hint("its first dimension must be the number of rows")),
         Some(elements) if elements <= 1 << 20 => Ok(Header { dtype: dtype(kind)?, shape }),
         _ => Err(Error::invalid(format!("a row of shape {shape:?} is too long"))),
     }
@@ -143,8 +142,9 @@ fn dtype(kind: &str) -> Result<DType> {
         "|u1" => DType::U8,
         "|b1" => DType::Bool,
         _ => {
-            return Err(Error::invalid(format!("arrays of {kind} are not read"))
-                .hint("little-endian floats of 16, 32 and 64 bits, integers of 8 to 64 and bool are"));
+            return Err(Error::invalid(format!("arrays of {kind} are not supported")).hint(
+                "expected little-endian floats of 16, 32 or 64 bits, integers of 8 to 64 bits, or bool",
+            ));
         }
     })
 }
@@ -167,14 +167,17 @@ mod tests {
         );
         for (text, refusal) in [
             ("{'descr': '<f4', 'fortran_order': True, 'shape': (4,), }", "the array is in Fortran order"),
-            ("{'descr': '>f4', 'fortran_order': False, 'shape': (4,), }", "arrays of >f4 are not read"),
+            ("{'descr': '>f4', 'fortran_order': False, 'shape': (4,), }", "arrays of >f4 are not supported"),
             ("{'descr': '<f4', 'fortran_order': False, 'shape': (), }", "the array is a single number"),
             (
                 "{'descr': '<f4', 'fortran_order': False, 'shape': (1, 9999999999), }",
                 "a row of shape [1, 9999999999] is too long",
             ),
-            ("{'descr': '<f4'}", "the header is not NumPy's"),
-            ("{'descr': '<f4', 'fortran_order': False, 'shape': (-1,), }", "the header is not NumPy's"),
+            ("{'descr': '<f4'}", "the header is not a valid NumPy header"),
+            (
+                "{'descr': '<f4', 'fortran_order': False, 'shape': (-1,), }",
+                "the header is not a valid NumPy header",
+            ),
         ] {
             assert_eq!(read(text), Err(refusal.to_owned()));
         }

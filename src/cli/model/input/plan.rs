@@ -92,7 +92,7 @@ fn features(local: &Local, port: &Port, names: &[String], header: Option<&[Strin
     names.iter().enumerate().map(feature).collect()
 }
 
-/// The place of a column in a header.
+/// The index of a column in a header.
 pub(super) fn cell(name: &str, header: &[String]) -> Result<usize> {
     let names = header.iter().map(String::as_str);
     find_feature(name, names.clone()).ok_or_else(|| {

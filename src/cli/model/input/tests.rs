@@ -74,8 +74,8 @@ fn what_does_not_fit_is_named() {
     assert!(refused("a.jsonl", b"{\"mean_radius\": 1}").ends_with("line 1: `mean_texture` is missing"));
     assert!(
         refused("a.jsonl", b"{\"mean_radius\": \"x\"}")
-            .ends_with("column `mean_radius`: \"x\" is no value for it")
+            .ends_with("column `mean_radius`: \"x\" is not a valid value")
     );
-    assert!(refused("a.npy", b"nonsense").ends_with("this is no .npy file"));
-    assert!(refused("a.txt", b"").ends_with("its name does not say its format"));
+    assert!(refused("a.npy", b"nonsense").ends_with("this is not a .npy file"));
+    assert!(refused("a.txt", b"").ends_with("cannot infer the format from the file's extension"));
 }

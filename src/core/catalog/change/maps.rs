@@ -68,8 +68,9 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
     if map.when_full != file.when_full {
-        return Err(Error::conflict(format!("{place} has another `when_full`"))
-            .hint("drop the map to redefine it"));
+        return Err(
+            Error::conflict(format!("{place} has another `when_full`")).hint("drop the map to redefine it")
+        );
     }
     let altered = Map { expiry: file.expiry, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use embergrid_base::types::{Error, Result};
 
-/// The most files of one model.
+/// The maximum number of files of one model.
 const MAX_FILES: usize = 1_024;
 /// The longest path of a file.
 const MAX_PATH_BYTES: usize = 1_024;
@@ -35,7 +35,7 @@ impl IncomingFiles {
     pub fn append(&mut self, path: String, content: &[u8]) -> Result<()> {
         if path.len() > MAX_PATH_BYTES {
             return Err(Error::invalid(format!("the path of a model's file has {} bytes", path.len()))
-                .hint(format!("it may have {MAX_PATH_BYTES}")));
+                .hint(format!("the limit is {MAX_PATH_BYTES} bytes")));
         }
         let is_new = !self.files.contains_key(&path);
         if is_new && self.files.len() == MAX_FILES {

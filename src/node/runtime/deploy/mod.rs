@@ -66,7 +66,7 @@ pub struct Deployed {
     pub changes: Vec<String>,
 }
 
-/// The deploys that this node has a part in.
+/// The deploys that this node takes part in.
 #[derive(Debug, Default)]
 pub(super) struct Deploys {
     /// One deploy through this node at a time.
@@ -77,7 +77,7 @@ pub(super) struct Deploys {
     uploads: Uploads,
 }
 
-/// Names one deploy: the node through which it goes, its start, and a number of that.
+/// Identifies a deploy: the coordinating node, its incarnation, and a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct DeployId {
     node: NodeId,
@@ -144,7 +144,7 @@ impl Grid {
         backend.map_or(Ok(()), |backend| backend.check_down_nodes(&down))
     }
 
-    /// Loads and tries a model here, and holds it ready.
+    /// Loads and tests a model on this node, and keeps it loaded.
     async fn try_model(&self, deploy: DeployId, package: Package) -> Result<ModelVersion> {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
@@ -154,7 +154,7 @@ impl Grid {
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
         let prepared = tokio::task::spawn_blocking(move || trial::prepare(&package, &known, &engine, clock))
             .await
-            .map_err(|error| Error::internal(format!("loading the model failed: {error}")))??;
+            .map_err(|error| Error::internal(format!("failed to load the model: {error}")))??;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
         deploys.uploads.hold(deploy, version.load_key());
@@ -162,7 +162,7 @@ impl Grid {
         Ok(version)
     }
 
-    /// Has every other node load and try the model.
+    /// Asks every other node to load and test the model.
     async fn try_elsewhere(
         &self,
         number: u64,
@@ -179,7 +179,7 @@ impl Grid {
             });
         }
         while let Some(tried) = trials.join_next().await {
-            tried.map_err(|error| Error::internal(format!("a trial ended: {error}")))??;
+            tried.map_err(|error| Error::internal(format!("failed to test the model: {error}")))??;
         }
         Ok(())
     }
@@ -203,12 +203,12 @@ impl Grid {
         }
     }
 
-    /// Drops the models that neither the catalog knows nor a deploy holds.
+    /// Drops the models that are neither in the catalog nor held by a deploy.
     fn release_models(&self) {
         self.inner.shared.models.retain(|key| self.wants_model(|wanted| wanted == *key));
     }
 
-    /// The deploys are asked first: one lets go of its model only after the catalog has it.
+    /// Deploys are checked first: a deploy releases its model only after the catalog has it.
     fn wants_model(&self, is_match: impl Fn(LoadKey) -> bool) -> bool {
         self.inner.deploys.uploads.holds(&is_match)
             || self.catalog().model_versions().any(|version| is_match(version.load_key()))
@@ -225,7 +225,7 @@ impl Grid {
             return;
         }
         if let Err(error) = self.inner.control.blobs().remove(removed.digest).await {
-            tracing::warn!(%error, "the file of a removed model stays until the node starts again");
+            tracing::warn!(%error, "failed to delete the file of a removed model; it stays until the node restarts");
         }
     }
 
@@ -238,7 +238,7 @@ impl Grid {
             let (net, node) = (net.clone(), *node);
             async move {
                 if let Err(error) = net.call(node, &Settle { number, version }, SETTLE_WITHIN).await {
-                    tracing::debug!(%node, %error, "a node does not know that a deploy is over");
+                    tracing::debug!(%node, %error, "failed to notify a node that a deploy has finished");
                 }
             }
         });

@@ -21,11 +21,11 @@ pub(super) struct Prepared {
     pub(super) bytes: Bytes,
 }
 
-/// Rows of the batches that a new model is warmed up and measured with.
+/// The batch size for warming up and measuring a new model.
 const TRIAL_ROWS: usize = 8;
 /// Runs before the measure.
 const WARM_UPS: usize = 3;
-/// Runs whose median is the measure.
+/// The number of timed runs, of which the median is used.
 const TRIALS: usize = 5;
 /// A run that takes longer than this, in microseconds, is not repeated for measurement.
 const SLOW_US: u64 = 1_000_000;
@@ -34,7 +34,7 @@ const SAMPLES_US: u64 = 60_000_000;
 /// The assumed cost of a row if none was measured, in nanoseconds. The first rows correct it.
 const UNKNOWN_NS: u64 = 20_000;
 
-/// Loads and tries the package's model, a new version of `known`. Takes long: not for a thread that serves.
+/// Loads and tests the package's model, a new version of `known`. Blocks for long: do not call it on a serving thread.
 pub(super) fn prepare(
     package: &Package,
     known: &catalog::Model,
@@ -98,16 +98,17 @@ fn agree(package: &Package, manifest: Option<&Manifest>, next_version: u32) -> R
     let Some(manifest) = manifest else { return Ok(package.version.unwrap_or(next_version)) };
     if manifest.name != package.name {
         return Err(Error::invalid(format!(
-            "manifest.toml is of the model `{}`, not of `{}`",
+            "manifest.toml describes the model `{}`, not `{}`",
             manifest.name, package.name
         ))
         .hint("deploy it under its own name, or change the manifest"));
     }
     match package.version {
-        Some(version) if version != manifest.version => {
-            Err(Error::invalid(format!("manifest.toml is of version {}, not {version}", manifest.version))
-                .hint("leave --version out, or change the manifest"))
-        }
+        Some(version) if version != manifest.version => Err(Error::invalid(format!(
+            "manifest.toml describes version {}, not {version}",
+            manifest.version
+        ))
+        .hint("omit --version, or change the manifest")),
         _ => Ok(manifest.version),
     }
 }
@@ -137,8 +138,9 @@ fn reproduce(
         let outputs = numbered(package, dir, "output_");
         let sample = Sample::decode(dir.clone(), &inputs, &outputs, model, &options.limits)?;
         if let (_, Some(difference)) = verify(model, &sample, tolerance)? {
-            return Err(Error::invalid(format!("the golden samples disagree: {difference}"))
-                .hint("nothing was deployed; check that model and samples are of the same training"));
+            return Err(Error::invalid(format!("the golden samples disagree: {difference}")).hint(
+                "nothing was deployed; check that the model and the samples come from the same training run",
+            ));
         }
     }
     Ok(())
@@ -160,7 +162,7 @@ fn try_out(model: &Model, inputs: &[InputSignature], clock: Clock) -> Result<u64
         model.inputs().iter().zip(inputs).map(|(port, input)| zeros(port, input, TRIAL_ROWS)).collect();
     let views: Vec<TensorView<'_>> = rows.iter().map(Tensor::view).collect();
     if may_refuse_zeros(model) && model.run(&views).is_err() {
-        // It takes only the categories that it was trained with, and 0 or an empty text is not among them.
+        // It accepts only the categories that it was trained with, which do not include 0 or the empty string.
         return Ok(UNKNOWN_NS);
     }
     let run_us = || -> Result<u64> {

@@ -1,4 +1,4 @@
-//! A model on its way to the other nodes: its files in parts, then the question whether it works there.
+//! Uploads a model to the other nodes in parts, and then asks them to test it.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
 use embergrid_base::types::{CatalogVersion, Error, NodeId, Result};
 use embergrid_core::catalog::ModelVersion;
 
-/// The most of a file that travels at once.
+/// The maximum size of one part of a file.
 pub(super) const PART_BYTES: usize = 8 << 20;
 /// The timeout for connecting to a live node.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const ADOPT_WITHIN: Duration = Duration::from_secs(5);
 /// The next part of a file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// The deploy, counted by the node that asks.
+    /// The coordinating node's number for the deploy.
     pub(super) number: u64,
     /// Path within the directory.
     pub(super) path: String,
@@ -44,7 +44,7 @@ impl Call for Part {
     type Answer = ();
 }
 
-/// Asks for the files that were uploaded to be loaded and tried.
+/// A request to load and test the uploaded files.
 #[derive(Debug, Serialize, Deserialize)]
 struct Prepare {
     number: u64,
@@ -75,7 +75,7 @@ impl Call for Settle {
     type Answer = ();
 }
 
-/// Has a node load and try the model.
+/// Asks a node to load and test the model.
 pub(super) async fn try_at(
     grid: &Grid,
     node: NodeId,
@@ -95,8 +95,8 @@ pub(super) async fn try_at(
     let prepare = Prepare { number, name, version, manifest, model_file, backend };
     let prepared = net.call(node, &prepare, TRIAL_WITHIN).await?;
     if prepared != *expected {
-        return Err(Error::internal("the model is another one there than here")
-            .hint("nodes of one cluster run the same release"));
+        return Err(Error::internal("the other node has loaded a different model")
+            .hint("run the same release on all nodes"));
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ async fn connected(net: &Net, node: NodeId) -> Result<()> {
     };
     tokio::time::timeout(CONNECT_WITHIN, connected).await.map_err(|_| {
         Error::unavailable("it is not connected")
-            .hint("nothing was deployed; deploy again when `embergrid cluster status` shows it down, or back")
+            .hint("nothing was deployed; deploy again when `embergrid cluster status` shows it as down, or up again")
     })
 }
 
@@ -123,7 +123,7 @@ fn parts(number: u64, path: &str, content: &Bytes) -> impl Iterator<Item = Part>
     })
 }
 
-/// Answers other nodes that deploy.
+/// Handles the deploy requests of other nodes.
 pub(super) fn answer(grid: &Grid, most_bytes: usize) {
     let Some(net) = grid.net() else { return };
     let node = grid.downgrade();

@@ -23,7 +23,7 @@ use embergrid_core::catalog::LoadKey;
 /// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
 
-/// One upload of each node at a time: its next one takes the place of whatever is left of the last.
+/// One upload per node at a time: its next upload replaces any remains of the previous one.
 #[derive(Debug, Default)]
 pub(super) struct Uploads(Mutex<HashMap<NodeId, Upload>>);
 
@@ -72,7 +72,7 @@ impl Upload {
 }
 
 impl Uploads {
-    /// Takes the next part of a file. After a refusal nothing is left of the upload.
+    /// Adds the next part of a file. An error discards the whole upload.
     pub(super) fn take(&self, deploy: DeployId, part: Part, bounds: &Bounds<'_>, now_us: u64) -> Result<()> {
         let mut uploads = self.0.lock();
         let taken = of(&mut uploads, deploy).take(part, bounds, now_us);
@@ -88,7 +88,7 @@ impl Uploads {
         let upload = uploads.get_mut(&deploy.node).filter(|upload| upload.deploy == deploy);
         let files = upload.and_then(|upload| upload.files.take());
         let files = files
-            .ok_or_else(|| Error::conflict("nothing of the model has been uploaded").hint("deploy again"))?;
+            .ok_or_else(|| Error::conflict("no part of the model has been uploaded").hint("deploy again"))?;
         Ok(files.finish())
     }
 
@@ -108,7 +108,7 @@ impl Uploads {
         upload.share = None;
     }
 
-    /// Whether a deploy that is not over holds a matching model.
+    /// Whether an unfinished deploy holds a matching model.
     pub(super) fn holds(&self, is_match: impl Fn(LoadKey) -> bool) -> bool {
         self.0.lock().values().any(|upload| upload.held.is_some_and(&is_match))
     }
@@ -122,7 +122,7 @@ impl Uploads {
     }
 }
 
-/// The upload of this deploy, which may begin with it.
+/// The upload of this deploy, created if it is new.
 fn of(uploads: &mut HashMap<NodeId, Upload>, deploy: DeployId) -> &mut Upload {
     let upload = uploads.entry(deploy.node).or_insert_with(|| Upload::new(deploy));
     if upload.deploy != deploy {

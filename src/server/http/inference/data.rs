@@ -39,7 +39,7 @@ fn double(text: &str) -> Option<f64> {
     }
 }
 
-/// By way of 64 bits, as numpy rounds.
+/// Rounds through 64 bits, as NumPy does.
 fn single(text: &str) -> Option<f32> {
     let wide = double(text)?;
     Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())

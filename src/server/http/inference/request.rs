@@ -40,7 +40,7 @@ struct Output {
     parameters: Option<Parameters>,
 }
 
-/// Those of a request, an input or an output that matter here. The protocol allows any others.
+/// The supported parameters of a request, an input or an output. The protocol allows any others.
 #[derive(Clone, Copy, Deserialize)]
 struct Parameters {
     binary_data_output: Option<bool>,
@@ -55,7 +55,7 @@ pub(super) fn json_length(headers: &HeaderMap, bytes: usize) -> Result<usize> {
     let Some(header) = headers.get(JSON_LENGTH) else { return Ok(bytes) };
     let length = header.to_str().ok().and_then(|text| text.parse().ok()).filter(|length| *length <= bytes);
     length.ok_or_else(|| {
-        Error::invalid(format!("`{JSON_LENGTH}` is no length within the {bytes} bytes of the body"))
+        Error::invalid(format!("`{JSON_LENGTH}` is not a length within the {bytes} bytes of the body"))
     })
 }
 
@@ -70,7 +70,7 @@ pub(super) fn decode(
         Ok((inputs(Inputs::new(model, memory), &request.inputs.0, binary)?, form(model, request)?))
     };
     with_bare_words(json, |json| serde_json::from_slice(json).map(decode))
-        .map_err(|error| Error::invalid(format!("the body is no inference request: {error}")))?
+        .map_err(|error| Error::invalid(format!("the body is not an inference request: {error}")))?
 }
 
 fn inputs(mut inputs: Inputs<'_>, given: &[Object<Input<'_>>], mut binary: &[u8]) -> Result<Vec<Tensor>> {
