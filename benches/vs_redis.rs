@@ -5,7 +5,7 @@
 
 mod harness;
 
-use harness::plain::{self, MOST_KEYS};
+use harness::plain::{self, MAX_KEYS};
 use harness::{Arguments, Cell, Load, Report, Server, Side, medians};
 
 const CALLERS: usize = 50;
@@ -14,7 +14,7 @@ const VALUE_BYTES: usize = 128;
 fn main() {
     let arguments = Arguments::read();
     let (node, redis) = (Server::node(), Server::redis());
-    redis.fill(0..MOST_KEYS, &[b'x'; VALUE_BYTES]);
+    redis.fill(0..MAX_KEYS, &[b'x'; VALUE_BYTES]);
     let mut report = Report::new("vs_redis");
     for (batch, requests) in [(1, 500_000), (16, 4_000_000)] {
         for operation in ["set", "get"] {
@@ -56,7 +56,7 @@ fn pipelining(redis: &Server, operation: &str, batch: usize, requests: u64) -> f
     use harness::key;
     use harness::pipelining::run;
 
-    let (set, keys) = (operation == "set", requests.min(MOST_KEYS));
+    let (set, keys) = (operation == "set", requests.min(MAX_KEYS));
     let value = [b'x'; VALUE_BYTES];
     let load = Load { callers: CALLERS, batch, requests };
     let outcome = run(redis.port, load, async move |connection, first| {

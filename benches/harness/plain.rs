@@ -7,7 +7,7 @@ use super::{Load, Server, run};
 /// The map of `embergrid bench`.
 pub(crate) const MAP: &str = "bench";
 /// The most keys of a run, as `embergrid bench` has it: a run of fewer operations has as many keys.
-pub(crate) const MOST_KEYS: u64 = 1_000_000;
+pub(crate) const MAX_KEYS: u64 = 1_000_000;
 
 /// Operations a second of `embergrid bench`, in an open loop if there is a rate. None may be refused.
 pub(crate) fn ours(node: &Server, operation: &str, value_bytes: usize, load: Load, rate: Option<u64>) -> f64 {
@@ -26,7 +26,7 @@ pub(crate) fn redis_benchmark(redis: &Server, operation: &str, value_bytes: usiz
     let text = run(Command::new("redis-benchmark").args(["-t", operation, "--csv"]).args(
         [("-p", redis.port.into()), ("-c", callers as u64), ("-d", value_bytes as u64), ("-n", requests)]
             .into_iter()
-            .chain([("-r", requests.min(MOST_KEYS)), ("-P", batch as u64)])
+            .chain([("-r", requests.min(MAX_KEYS)), ("-P", batch as u64)])
             .flat_map(|(name, value)| [name.to_owned(), value.to_string()]),
     ));
     let line = text.lines().last().expect("a line of figures");

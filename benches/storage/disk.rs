@@ -31,7 +31,7 @@ pub(crate) fn run(options: &Options, report: &mut Report) {
     });
     report.add(Cell::alone("disk: writes", "rows/s", reached));
     for (name, bytes) in [
-        ("live keys and values", load.requests.min(plain::MOST_KEYS) as f64 * ROW_BYTES as f64),
+        ("live keys and values", load.requests.min(plain::MAX_KEYS) as f64 * ROW_BYTES as f64),
         ("logged in all", node.metric(LOGGED_BYTES)),
         ("at the end", files::bytes(&node.data_dir()) as f64),
         ("at the end, by the node's gauge", node.metric("embergrid_storage_bytes")),

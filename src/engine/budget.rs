@@ -106,13 +106,13 @@ impl Drop for Budget {
 /// Checks that an output of `elements` elements fits into memory, and charges the work of writing it.
 #[inline]
 pub(super) fn ask(elements: usize) -> Result<(), Reason> {
-    room(elements.saturating_mul(STATE.get().element))?;
+    check_memory(elements.saturating_mul(STATE.get().element))?;
     work(elements)
 }
 
 /// Checks that `bytes` of temporary memory are available to the current operator, without reserving them.
 #[inline]
-pub(super) fn room(bytes: usize) -> Result<(), Reason> {
+pub(super) fn check_memory(bytes: usize) -> Result<(), Reason> {
     let State { granted, alive, .. } = STATE.get();
     if bytes <= granted.saturating_sub(alive) { Ok(()) } else { grow(bytes) }
 }
@@ -131,7 +131,7 @@ fn grow(bytes: usize) -> Result<(), Reason> {
 
 /// Reserves memory until the budget ends or the live bytes are [recounted](settle).
 pub(super) fn hold(bytes: usize) -> Result<(), Reason> {
-    room(bytes)?;
+    check_memory(bytes)?;
     add(bytes);
     Ok(())
 }

@@ -16,7 +16,7 @@ use embergrid_core::partition::{Op, Outcome, PutMode, Request};
 use embergrid_core::store::Record;
 
 /// Operations on one key that the search can hold.
-const MOST: usize = u128::BITS as usize;
+const MAX_OPERATIONS: usize = u128::BITS as usize;
 
 type Row = (MapId, Vec<u8>);
 
@@ -114,7 +114,7 @@ impl History {
         self.by_row.iter().filter(|((_, key), _)| counts(key)).try_for_each(|(row, operations)| {
             let operations: Vec<&Seen> =
                 operations.iter().filter(|seen| seen.answer != Answer::Refused).collect();
-            if operations.len() > MOST {
+            if operations.len() > MAX_OPERATIONS {
                 return Err(format!("{} operations on one key are too many to check", operations.len()));
             }
             match Search::new(&operations).run(0, State::Missing) {

@@ -161,7 +161,7 @@ fn hunt(seeds: u64, plan: fn(u64) -> Plan) -> Option<Caught> {
 
 /// The beginning of what is said.
 fn shortened(words: &str) -> String {
-    const MOST: usize = 140;
+    const MAX_CHARS: usize = 140;
     let line = words.lines().next().unwrap_or_default();
-    line.chars().take(MOST).collect()
+    line.chars().take(MAX_CHARS).collect()
 }

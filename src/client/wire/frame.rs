@@ -195,7 +195,7 @@ impl<const FIELD: u32> Packed<FIELD> {
         encoding::bytes::merge(wire_type, &mut message, buf, ctx)?;
         // The elements that follow are copied in one piece. The caller continues after them.
         let following = &buf.chunk()[..whole_elements(buf.chunk(), FIELD)];
-        self.0.reserve(MOST_HEAD_BYTES + message.len() + following.len());
+        self.0.reserve(MAX_HEAD_BYTES + message.len() + following.len());
         self.push_packed(&message, &[]);
         self.0.put_slice(following);
         buf.advance(following.len());
@@ -207,7 +207,7 @@ impl<const FIELD: u32> Packed<FIELD> {
 pub const TAG: u32 = 1;
 
 /// The maximum size of a field's key and an element's length prefix.
-const MOST_HEAD_BYTES: usize = 16;
+const MAX_HEAD_BYTES: usize = 16;
 
 /// The elements of a frame, of which some may have been read.
 #[derive(Clone, Debug, Default)]

@@ -47,7 +47,7 @@ fn large_runs_take_turns_and_small_ones_do_not_wait() {
     let is_running = AtomicBool::new(true);
     let run = |bytes| {
         let _budget = Budget::new(&limits);
-        room(bytes).map(|()| is_running.load(SeqCst))
+        check_memory(bytes).map(|()| is_running.load(SeqCst))
     };
     std::thread::scope(|threads| {
         let budget = Budget::new(&limits);

@@ -85,7 +85,7 @@ impl Program {
         let bytes = self.bytes_within_limits(rows, inputs)?;
         let large = (bytes > self.limits.small_memory).then(|| Budget::new(&self.limits));
         if large.is_some() {
-            budget::room(bytes).ok()?;
+            budget::check_memory(bytes).ok()?;
         }
         let mut results: Vec<Tensor> = self.outputs.iter().map(|output| output.allocate(rows)).collect();
         scratch::with(self.columns * self.lanes_for(rows), |memory| {

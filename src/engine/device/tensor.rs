@@ -60,7 +60,7 @@ impl DeviceTensor {
 
     /// Moves it to host memory, or copies it if it is shared.
     pub(crate) fn download(self) -> Result<Tensor, Reason> {
-        budget::room(self.bytes())?;
+        budget::check_memory(self.bytes())?;
         Ok(Tensor { data: self.device.download(self.handle)?, shape: self.shape })
     }
 
@@ -108,7 +108,7 @@ impl DeviceTensor {
         budget::work(CALL_WORK)?;
         budget::computed(count(shape))?;
         // The reshape below restores row-major layout, which may take a copy.
-        budget::room(bytes.saturating_add(scratch.max(bytes)))?;
+        budget::check_memory(bytes.saturating_add(scratch.max(bytes)))?;
         budget::add(bytes);
         let result = primitive(self.device).ok_or(NO_PRIMITIVE)?;
         let handle = self.device.rearrange(Movement::Reshape(&stored(shape)), &result).ok_or(NO_PRIMITIVE)?;

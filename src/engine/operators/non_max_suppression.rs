@@ -61,7 +61,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
                     chosen.extend([entry as i64, class as i64, index as i64]);
                 }
                 limited(&[chosen.len()], limit)?;
-                budget::room(size_of_val(&chosen[..]))?;
+                budget::check_memory(size_of_val(&chosen[..]))?;
             }
         }
         Ok(Tensor::i64([chosen.len() / 3, 3], chosen))

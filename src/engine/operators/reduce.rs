@@ -128,7 +128,7 @@ fn reduce(tensor: TensorView<'_>, op: Fold, folded: &[bool], keep: bool) -> Resu
     let layout = Layout::new(tensor.shape(), folded);
     let copied = if layout.is_contiguous() { 0 } else { tensor.len() };
     let elements = copied.saturating_add(shape.iter().product());
-    budget::room(elements.saturating_mul(tensor.dtype().size()))?;
+    budget::check_memory(elements.saturating_mul(tensor.dtype().size()))?;
     let data = match tensor {
         TensorView::F32 { data, .. } => Data::F32(layout.floats(data, op)),
         TensorView::F64 { data, .. } => Data::F64(layout.floats(data, op)),

@@ -221,7 +221,7 @@ impl<'r> Args<'r, '_> {
 
     /// Takes several arguments, which may be the same tensor many times.
     pub(crate) fn take_all(&mut self, indices: Range<usize>) -> Result<Vec<Tensor>, Reason> {
-        budget::room(indices.clone().map(|index| self.copied_bytes(index)).sum::<Result<_, _>>()?)?;
+        budget::check_memory(indices.clone().map(|index| self.copied_bytes(index)).sum::<Result<_, _>>()?)?;
         indices.map(|index| self.take(index)).collect()
     }
 

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_replaced_outside_of_strings_and_take_as_much_room() {
+    fn words_are_replaced_outside_of_strings_and_keep_their_length() {
         let text = r#"{"NaN":[NaN,-Infinity,Infinity,-1],"a\"Infinity":"\\"}"#;
         let expected = r#"{"NaN":["N","-Infini","+Infin",-1],"a\"Infinity":"\\"}"#;
         assert_eq!(plainly(text), expected);

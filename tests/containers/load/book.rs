@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::clock::now;
 
 /// Refusals and findings that are told in words; the others are counted.
-const MOST_TOLD: usize = 20;
+const MAX_REPORTED: usize = 20;
 
 /// What all clients write down.
 pub(crate) struct Book {
@@ -66,7 +66,7 @@ impl Book {
         }
         self.refused.fetch_add(1, Relaxed);
         let mut refusals = self.refusals.lock();
-        if refusals.len() < MOST_TOLD {
+        if refusals.len() < MAX_REPORTED {
             refusals.push(format!("{:.3} s: {what}: {error}", self.start.elapsed().as_secs_f64()));
         }
         self.count(kind, false)
@@ -170,7 +170,7 @@ impl Judgement {
     /// Something is not as promised.
     pub(super) fn find(&mut self, finding: String) {
         eprintln!("FOUND: {finding}");
-        if self.findings.len() < MOST_TOLD {
+        if self.findings.len() < MAX_REPORTED {
             self.findings.push(finding);
         }
     }

@@ -32,7 +32,7 @@ const FIRST_PORT: u16 = 7711;
 /// Where a node listens for peers.
 const PEER_PORT: u16 = 7701;
 /// More than any packet has.
-const MOST_BYTES: usize = 1 << 16;
+const BUFFER_BYTES: usize = 1 << 16;
 const BUFFERED_BYTES: usize = 4 << 20;
 
 /// The relay, at work until the process ends.
@@ -93,7 +93,7 @@ impl Relay {
 impl Shared {
     /// What comes in for that node.
     fn take_in(&self, to: usize) {
-        let mut buffer = vec![0; MOST_BYTES];
+        let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             // An earlier packet could not be delivered, and the system says so here.
             let Ok((len, from)) = self.ports[to].recv_from(&mut buffer) else { continue };

@@ -20,7 +20,7 @@ enum Value {
 }
 
 /// Deeper than any model nests.
-const MOST_DEPTH: usize = 24;
+const MAX_DEPTH: usize = 24;
 /// Numbers that mean something: types, versions, sizes, and the ends of ranges.
 const NUMBERS: [u64; 14] =
     [0, 1, 2, 3, 7, 8, 9, 10, 11, 16, 255, i32::MAX as u64, i64::MAX as u64, i64::MIN as u64];
@@ -155,7 +155,7 @@ fn fields(mut bytes: &[u8], depth: usize) -> Option<Vec<Field>> {
     while !bytes.is_empty() {
         let key = varint(&mut bytes)?;
         let number = key >> 3;
-        if number == 0 || depth > MOST_DEPTH {
+        if number == 0 || depth > MAX_DEPTH {
             return None;
         }
         let value = match key & 7 {

@@ -13,7 +13,7 @@ use super::stream::StreamId;
 /// How often deadlines and retries are looked at.
 pub(crate) const TICK_US: u64 = 10_000;
 /// After so many ticks without a stream, any node is looked for.
-pub(crate) const CUT_OFF_MOST: u32 = 10;
+pub(crate) const MAX_CUT_OFF_TICKS: u32 = 10;
 /// Delays between attempts to open a stream.
 pub(crate) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// After a stream that lasted longer the backoff begins anew.
@@ -21,7 +21,7 @@ pub(crate) const LASTING_US: u64 = 1_000_000;
 /// How long a node may take to answer a hello. Shorter than the SDK's default, as a run is shorter than a day.
 pub(crate) const CONNECT_US: u64 = 1_000_000;
 /// After so long a cut the stream is given up: shorter than with the SDK's pings, as cuts here are.
-pub(crate) const CUT_MOST_US: u64 = 800_000;
+pub(crate) const MAX_CUT_US: u64 = 800_000;
 /// Answers that a partition keeps for one session: numbers stay within.
 pub(crate) const WINDOW: u32 = 16;
 

@@ -7,7 +7,7 @@ use embergrid_base::types::{Error, Result};
 use embergrid_engine::{DType, Data, Model, Tensor};
 
 /// The longest header.
-const MOST_HEADER_BYTES: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;
 
 /// The parsed header.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,8 +97,8 @@ fn header(source: &mut impl Read) -> Result<Header> {
         source.read_exact(&mut len).map_err(refuse)?;
         u32::from_le_bytes(len) as usize
     };
-    if len > MOST_HEADER_BYTES {
-        return Err(Error::invalid(format!("the header has {len} bytes, more than {MOST_HEADER_BYTES}")));
+    if len > MAX_HEADER_BYTES {
+        return Err(Error::invalid(format!("the header has {len} bytes, more than {MAX_HEADER_BYTES}")));
     }
     let mut text = vec![0; len];
     source.read_exact(&mut text).map_err(refuse)?;

@@ -189,7 +189,7 @@ impl Scan {
 fn slices<'a>(
     of: impl Iterator<Item = (TensorView<'a>, usize, usize)> + Clone,
 ) -> Result<Vec<Tensor>, Reason> {
-    budget::room(of.clone().map(|(view, at, index)| slice_bytes(view, at, index)).sum())?;
+    budget::check_memory(of.clone().map(|(view, at, index)| slice_bytes(view, at, index)).sum())?;
     Ok(of.map(|(view, at, index)| slice(view, at, index)).collect())
 }
 

@@ -55,7 +55,7 @@ impl Stack {
         rank(&shape, &self.limits)?;
         let all = limited(&shape, self.limits.elements)?;
         if reversed || at > 0 {
-            budget::room(self.bytes)?;
+            budget::check_memory(self.bytes)?;
             budget::work(all)?;
         }
         let (count, size) = (self.count, each.iter().product());

@@ -120,7 +120,7 @@ impl Align {
         let (x, step_x, across) = along(region[0], region[2], self.columns);
         let (y, step_y, down) = along(region[1], region[3], self.rows);
         let samples = limited(&[self.rows, self.columns, down, across], self.limit)?;
-        budget::room(samples.saturating_mul(size_of::<Corners<T>>()))?;
+        budget::check_memory(samples.saturating_mul(size_of::<Corners<T>>()))?;
         budget::work(samples.saturating_mul(channels))?;
         let position = |start: T, step: T, part: usize, sample: usize, samples: usize| {
             let of = |value: usize| T::nearest(value as f64);

@@ -32,7 +32,7 @@ fn bytes(count: usize, lengths: impl Iterator<Item = usize>, limit: usize) -> Re
     if bytes > limit {
         return Err(format!("the output has {bytes} bytes, over the limit of {limit}"));
     }
-    budget::room(count.saturating_mul(size_of::<String>()).saturating_add(bytes))?;
+    budget::check_memory(count.saturating_mul(size_of::<String>()).saturating_add(bytes))?;
     budget::work(count + bytes / size_of::<usize>())
 }
 

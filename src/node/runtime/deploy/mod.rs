@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 pub use self::files::IncomingFiles;
 use self::{upload::Settle, uploads::Uploads};
-use super::{grid::Grid, memory::check_room_for_model};
+use super::{grid::Grid, memory::check_memory_for_model};
 use crate::scoring::options_for;
 use embergrid_base::types::{Digest, Error, Incarnation, NodeId, Result};
 use embergrid_core::catalog::{Command, LoadKey, ModelVersion};
@@ -149,7 +149,7 @@ impl Grid {
         let deploys = &self.inner.deploys;
         let _one_at_a_time = deploys.loading.lock().await;
         let memory = self.inner.shared.memory.load().get(&self.me()).copied().unwrap_or_default();
-        check_room_for_model(memory, package.files.values().map(|file| file.len() as u64).sum())?;
+        check_memory_for_model(memory, package.files.values().map(|file| file.len() as u64).sum())?;
         let known = self.catalog().models().get(&package.name).cloned().unwrap_or_default();
         let (engine, clock) = (self.inner.options.engine, self.inner.shared.clock);
         let prepared = tokio::task::spawn_blocking(move || trial::prepare(&package, &known, &engine, clock))

@@ -7,7 +7,7 @@ mod size;
 use std::sync::atomic::Ordering;
 
 pub use limit::MemoryLimit;
-pub(super) use models::{check_room_for_model, model_limits};
+pub(super) use models::{check_memory_for_model, model_limits};
 
 use super::shared::Shared;
 use crate::telemetry::resident_bytes;

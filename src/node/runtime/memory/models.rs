@@ -25,7 +25,7 @@ pub(in crate::runtime) fn model_limits(wanted: Limits, limit: Option<u64>, threa
 }
 
 /// Rejects a model that the node lacks the memory to load. Loaded models stay in memory.
-pub(in crate::runtime) fn check_room_for_model(memory: MemoryUse, file_bytes: u64) -> Result<()> {
+pub(in crate::runtime) fn check_memory_for_model(memory: MemoryUse, file_bytes: u64) -> Result<()> {
     let (MemoryUse { used, limit, .. }, needed) = (memory, FILE_COPIES * file_bytes);
     match limit {
         Some(limit) if used + needed > limit.saturating_add(limit / DEPLOY_PART) => Err(Error::overloaded(format!(
@@ -54,6 +54,6 @@ mod tests {
     #[test]
     fn a_full_node_takes_a_small_model_and_no_large_one() {
         let full = MemoryUse { used: 1_600, limit: Some(1_600), ..MemoryUse::default() };
-        assert!(check_room_for_model(full, 25).is_ok() && check_room_for_model(full, 26).is_err());
+        assert!(check_memory_for_model(full, 25).is_ok() && check_memory_for_model(full, 26).is_err());
     }
 }

@@ -6,7 +6,9 @@ use embergrid_base::types::{Error, NodeId};
 use embergrid_core::partition::Request;
 
 use super::super::clock;
-use super::super::connection::{CUT_MOST_US, CUT_OFF_MOST, LASTING_US, RECONNECT, TICK_US, Tending, WINDOW};
+use super::super::connection::{
+    LASTING_US, MAX_CUT_OFF_TICKS, MAX_CUT_US, RECONNECT, TICK_US, Tending, WINDOW,
+};
 use super::super::draft::{Done, Draft, Reply, Sent};
 use super::super::events::{ClientEvent, Event};
 use super::super::oracle::{Verdict, acknowledged, ensure, once::ALIAS};
@@ -14,7 +16,7 @@ use super::super::stream::{Down, Opener, StreamEvent, StreamId, Up};
 use super::World;
 
 /// The longest frame that nodes read, as they say.
-const FRAME_MOST_BYTES: usize = 2_048;
+const MAX_FRAME_BYTES: usize = 2_048;
 
 impl World {
     /// A client's connection begins.
@@ -35,7 +37,7 @@ impl World {
         fresh.retain(|node| !connection.tended.contains_key(node));
         connection.tended.extend(fresh.iter().map(|node| (*node, Tending::begin(now_us))));
         connection.cut_off = if connection.session.is_disconnected() { connection.cut_off + 1 } else { 0 };
-        let is_lost = connection.cut_off >= CUT_OFF_MOST && !connection.is_seeking;
+        let is_lost = connection.cut_off >= MAX_CUT_OFF_TICKS && !connection.is_seeking;
         if is_lost {
             connection.is_seeking = true;
             connection.seek_backoff = RECONNECT;
@@ -58,7 +60,7 @@ impl World {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             if !self.network.connects(super::Place::Client(client), stream.node.into()) {
                 let since_us = *stream.cut_since_us.get_or_insert(self.now_us);
-                if since_us + CUT_MOST_US <= self.now_us {
+                if since_us + MAX_CUT_US <= self.now_us {
                     self.lose_stream(id, Error::unavailable("the node does not answer pings"))?;
                 }
                 continue;
@@ -133,7 +135,7 @@ impl World {
         let (now_us, mut answers) = (self.now_us, Answers::new());
         let stream = &self.streams[&id];
         let (node, asked) = (stream.node, stream.hello.identity);
-        let (max_outstanding, max_frame_bytes) = (WINDOW, FRAME_MOST_BYTES);
+        let (max_outstanding, max_frame_bytes) = (WINDOW, MAX_FRAME_BYTES);
         let welcome = Welcome { node, asked, identity, max_outstanding, max_frame_bytes };
         let connection = &mut self.clients[client].connection;
         self.seen.renewed += u64::from(asked.is_some_and(|asked| asked != identity));

@@ -11,7 +11,7 @@ use super::super::owed::{Creditor, Owed};
 use super::World;
 
 /// How long the new primary's node may be behind, and how often it looks.
-const BEHIND_MOST_US: u64 = 1_000_000;
+const MAX_BEHIND_US: u64 = 1_000_000;
 const LOOK_EVERY_US: u64 = 2_000;
 /// How long another node may take to answer.
 const WITHIN_US: u64 = 10_000_000;
@@ -24,7 +24,7 @@ impl World {
         let Some(delay_us) = self.network.delay_us(&mut self.dice, node.into(), to.into()) else {
             return self.lose_forwarded(node, slot);
         };
-        let until_us = self.now_us + delay_us + BEHIND_MOST_US;
+        let until_us = self.now_us + delay_us + MAX_BEHIND_US;
         self.after(delay_us, Event::Arrives(to, Arrival::Forwarded { from: node, forwarded, until_us }));
     }
 

@@ -55,7 +55,7 @@ impl World {
 
     /// All is well: in a moment nothing is left that should have expired.
     fn let_expire(&mut self) -> Verdict {
-        let until_us = self.now_us + 1_000 * expiry::LATE_MOST_MS as u64 + 100_000;
+        let until_us = self.now_us + 1_000 * expiry::MAX_LATE_MS as u64 + 100_000;
         while self.now_us < until_us {
             self.step()?;
         }

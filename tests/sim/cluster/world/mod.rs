@@ -43,7 +43,7 @@ use embergrid_core::catalog::Durability;
 
 pub(super) const PARTITIONS: u16 = 4;
 /// Nodes that the cluster has at most.
-const NODES_MOST: u64 = 7;
+const MAX_NODES: u64 = 7;
 /// Dice are forked under numbers from here on for what is left to chance beside the troubles.
 const CHANCES: u64 = 1 << 40;
 
@@ -457,7 +457,7 @@ impl World {
 fn size(dice: &mut Dice) -> (u64, u64) {
     let founders = dice.one_of(&[3, 3, 3, 3, 3, 3, 3, 4, 5, 5]);
     let spares = dice.one_of(&[1, 2, 2, 2, 4]);
-    (founders, NODES_MOST.min(founders + spares))
+    (founders, MAX_NODES.min(founders + spares))
 }
 
 /// A node as the cluster knows it.

@@ -18,7 +18,7 @@ use super::super::stream::{Down, StreamId, Up};
 use super::World;
 
 /// How long a node may be behind the grant of a session that comes to it, and how often it looks.
-const BEHIND_MOST_US: u64 = 1_000_000;
+const MAX_BEHIND_US: u64 = 1_000_000;
 const LOOK_EVERY_US: u64 = 10_000;
 
 /// The session and the watermark under which operations are carried out.
@@ -38,7 +38,7 @@ impl World {
                 if let Some(of) = self.streams.get_mut(&stream) {
                     of.incarnation = incarnation;
                 }
-                let until_us = self.now_us + BEHIND_MOST_US;
+                let until_us = self.now_us + MAX_BEHIND_US;
                 self.greet(node, stream, until_us, &mut out);
             }
             Up::Frame { acknowledged_below, ops } => self.serve(node, stream, acknowledged_below, ops),
