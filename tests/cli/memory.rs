@@ -11,7 +11,7 @@ use crate::process::Node;
 const VALUE_BYTES: usize = 64 << 10;
 /// What a node may use beyond what it uses from the start.
 const SPARE_BYTES: u64 = 48 << 20;
-/// Far more than there is room for: reached, nothing limits the rows.
+/// Far more than fits: if it is reached, the memory limit has no effect.
 const TOO_MANY: i64 = 4 * SPARE_BYTES as i64 / VALUE_BYTES as i64;
 
 /// Rows of a cache: some in each partition.
@@ -34,7 +34,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     let client = Client::connect(&node.address).await.unwrap();
     client.create_map("blobs", None).await.unwrap();
     client.create_map("loaded", None).await.unwrap();
-    // One that waits for room for a few seconds only.
+    // A client that waits only a few seconds for free memory.
     let options = Options { timeout: Duration::from_secs(5), ..Options::new([&node.address]) };
     let hasty = Client::with_options(options).await.unwrap().map("blobs").await.unwrap();
     let map = client.map("blobs").await.unwrap();
@@ -60,7 +60,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     let bytes = maps.iter().find(|map| map["map"] == "blobs").unwrap()["bytes"].as_u64().unwrap();
     assert!(bytes >= rows as u64 * VALUE_BYTES as u64, "{bytes} of {rows} rows");
 
-    assert!(cache.size().await.unwrap() < CACHED as u64, "the cache has made room first");
+    assert!(cache.size().await.unwrap() < CACHED as u64, "the cache has evicted rows first");
 
     // A load gives up as a whole, and not row by row.
     let options = Options { timeout: Duration::from_secs(1), ..Options::new([&node.address]) };
@@ -78,7 +78,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     for key in 0..rows / 2 {
         assert!(map.remove(key).await.unwrap().is_some(), "row {key}");
     }
-    // The client repeats it until there is room.
+    // The client retries until memory is free.
     map.set_raw(0, value(0)).await.unwrap();
     assert_eq!(map.size().await.unwrap(), (rows - rows / 2 + 1) as u64);
 }

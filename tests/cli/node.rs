@@ -102,6 +102,6 @@ fn a_node_takes_more_clients_than_the_usual_limit_of_files_allows() {
         client
     };
     let mut clients: Vec<TcpStream> = (0..200).map(connect).collect();
-    // None had to make room for another.
+    // None was evicted for another.
     clients.iter_mut().for_each(ask);
 }

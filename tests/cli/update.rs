@@ -134,7 +134,7 @@ fn ids_find_their_rows_where_the_affinity_is_no_column() {
 #[test]
 fn a_refusal_after_the_scan_stops_the_updates_and_the_totals_add_up() {
     let notes = notes();
-    // A row has room for one such text, which only its node can know.
+    // Only one such text fits into a row, which only its node can know.
     let long = "x".repeat(600_000);
     notes.update("a.csv", &format!("id,x\n3,{long}\n4,{long}\n"), &[]).json();
     let rest: String = (5..3_000).map(|id| format!("{id},new\n")).collect();

@@ -1,4 +1,4 @@
-//! Rows written until there is no room for more: what was acknowledged is never lost, and what is removed makes room.
+//! Writes rows up to the memory limit: acknowledged rows are never lost, and removed rows free memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl Brim {
         self.rows.lock().len() as u64
     }
 
-    /// Everybody writes until a whole batch of theirs is refused for want of room.
+    /// Everybody writes until a whole batch of theirs is refused for lack of memory.
     pub(crate) async fn fill(self: &Arc<Self>) -> Result<()> {
         self.all(|brim| async move {
             while brim.write().await? > 0 {}
@@ -45,7 +45,7 @@ impl Brim {
         .await
     }
 
-    /// Writes one batch of new rows; how many were acknowledged. A refusal for any other reason than room is a fault.
+    /// Writes one batch of new rows; how many were acknowledged. A refusal for any reason but memory is a fault.
     pub(crate) async fn write(&self) -> Result<usize> {
         let first = self.next.fetch_add(BATCH, Relaxed);
         let keys = first..first + BATCH;

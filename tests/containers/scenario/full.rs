@@ -1,5 +1,5 @@
 //! Three nodes with little memory are filled to the brim: they refuse what adds bytes and go on with everything else, none ends,
-//! none falls out of sync, and rows that are removed make room for others.
+//! none falls out of sync, and removed rows free memory for others.
 
 use embergrid_client::wire::v1::{NodeStatus, StatusReply};
 use tokio::runtime::Runtime;
@@ -12,10 +12,10 @@ use crate::cluster::{Cluster, HANGS, connect, is_whole};
 use crate::load::Brim;
 use crate::report::Report;
 
-/// Every so manieth row is removed to make room.
+/// One in this many rows is removed to free memory.
 const REMOVED: u64 = 4;
 
-/// Full, and with room again.
+/// Fills the cluster, and frees memory again.
 pub(super) fn run(arguments: &Arguments, report: &mut Report) -> Told<()> {
     let runtime = stage::runtime()?;
     let (cluster, load) = stage::begin(&runtime, arguments)?;
@@ -44,15 +44,15 @@ fn fill(runtime: &Runtime, cluster: &Cluster<'_>, report: &mut Report) -> Told<(
     runtime.block_on(brim.thin_out(REMOVED)).map_err(told)?;
     report.add("removed_s", start.elapsed().as_secs());
     let start = now();
-    wait_until("there is room again", HANGS, || match runtime.block_on(brim.write()).map_err(told)? {
+    wait_until("memory is free again", HANGS, || match runtime.block_on(brim.write()).map_err(told)? {
         0 => Err("every row is refused".into()),
         _ => Ok(()),
     })?;
-    report.add("room_after_s", start.elapsed().as_secs());
+    report.add("writable_after_s", start.elapsed().as_secs());
     runtime.block_on(brim.fill()).map_err(told)?;
     report.add("rows_again", brim.rows());
     check(runtime, cluster, &brim, &begun, "after it was filled again")?;
-    // The clients of the other promises go on, and are judged when there is room for what they do.
+    // The clients of the other promises go on, and are judged once there is memory for their writes.
     runtime.block_on(brim.thin_out(2)).map_err(told)
 }
 

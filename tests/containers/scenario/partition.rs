@@ -20,7 +20,7 @@ use crate::load::Load;
 use crate::nodes::Node;
 use crate::report::Report;
 
-/// From the cut on: the longest lease (well below a second), and room for a busy machine.
+/// From the cut on: the longest lease (well below a second), and a margin for a busy machine.
 const SETTLE: f64 = 2.0;
 /// Then the cut stays for so long.
 const STAYS: f64 = 6.0;

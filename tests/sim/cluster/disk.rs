@@ -69,7 +69,7 @@ impl State {
         }
     }
 
-    /// It has room, and answers.
+    /// It has free space, and responds.
     pub(crate) fn mend(&mut self) {
         (self.is_full, self.hangs) = (false, false);
     }

@@ -63,7 +63,7 @@ pub(crate) enum Event {
         b: NodeId,
         for_us: u64,
     },
-    /// A full disk has room again.
+    /// A full disk has free space again.
     FreeDisk(NodeId),
     /// Cuts end.
     Mend,

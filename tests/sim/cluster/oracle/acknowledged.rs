@@ -8,8 +8,8 @@ use embergrid_base::types::{Class, Error, Key, RequestId};
 use super::{History, Verdict, ensure};
 use crate::cluster::draft::{Done, What};
 
-/// An answer to a write has reached its client. Nothing is recorded of what was refused for the moment. Whose session has made
-/// room is told that nobody knows.
+/// An answer to a write has reached its client. Nothing is recorded of what was refused for the moment. A client whose session
+/// was evicted is told that the outcome is unknown.
 pub(crate) fn told(history: &History, id: RequestId, answer: &Result<Done, Error>) -> Verdict {
     let told = match answer {
         Ok(Done { what: What::Written(outcome), .. }) => Ok(outcome),

@@ -1,4 +1,4 @@
-//! "Partitions move to where there is room": at rest, no node that stays has two replicas, or two primaries, more than
+//! Partitions are balanced: at rest, no node that stays has two replicas, or two primaries, more than
 //! another, and one that is to be stopped is nobody's primary.
 
 use embergrid_base::types::NodeId;

@@ -38,7 +38,7 @@ pub(crate) struct Timeline {
     pub(crate) rows: Rows,
     pub(super) view: Arc<View>,
     pub(super) answers: BTreeMap<RequestId, Answer>,
-    /// Sessions that have made room, and the highest number below which requests of theirs are refused.
+    /// Sessions that were evicted, and the highest number below which requests of theirs are refused.
     evicted: BTreeMap<SessionId, u64>,
     pub(super) model: u32,
     pub(crate) scored_late: u64,
@@ -116,7 +116,7 @@ impl History {
         self.timelines.values().rev().find_map(|timeline| timeline.answers.get(&id))
     }
 
-    /// Whether the answer to a request has made room for others, or would have.
+    /// Whether the answer to a request was evicted, or would have been.
     pub(super) fn is_evicted(&self, id: RequestId) -> bool {
         let below = |timeline: &Timeline| timeline.evicted.get(&id.session).copied();
         self.timelines.values().filter_map(below).any(|below| id.number < below)

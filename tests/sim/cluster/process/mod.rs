@@ -1,4 +1,4 @@
-//! One start of a node: the machines of the room `worker`, driven as a node drives them, with the scheduler in place of threads,
+//! One start of a node: the machines of the module `worker`, driven as a node drives them, with the scheduler in place of threads,
 //! sockets and timers.
 
 mod overruns;

@@ -117,7 +117,7 @@ impl World {
         self.within_after(node, pause_us, Inner::Disk);
     }
 
-    /// A disk has room and answers again, unless the storm has ended: then it stays as it is for [`World::outlast_disk`].
+    /// A disk has free space and responds again, unless the storm has ended: then it stays as it is for [`World::outlast_disk`].
     pub(super) fn free_disk(&mut self, node: NodeId) {
         if !self.is_calm {
             self.machine(node).disk.0.lock().mend();
@@ -133,12 +133,12 @@ impl World {
             machine.disk.0.lock().mend();
         }
         let Some(node) = faulty else { return Ok(()) };
-        let has_room = self.members().count() > self.control.latest().replicas_wanted();
+        let has_spare_node = self.members().count() > self.control.latest().replicas_wanted();
         let holds_up = |held: &Configuration| {
             held.in_sync.len() > 1 && held.in_sync.iter().any(|replica| replica.node == node)
         };
         let until_us = self.now_us + patience_us;
-        while has_room && self.control.latest().configurations().iter().any(holds_up) {
+        while has_spare_node && self.control.latest().configurations().iter().any(holds_up) {
             ensure(self.now_us < until_us, || format!("node {node} stays in sync with a faulty disk"))?;
             self.step()?;
         }
