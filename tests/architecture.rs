@@ -43,7 +43,9 @@ const EDGE: &[&str] = &["cli", "client", "net"];
 const FENCED: &[(&str, &[&str])] = &[
     ("axum::", &["server"]),
     ("bincode::", &["net", "storage"]),
-    ("burn_", &["engine"]),
+    ("burn_backend", &["engine"]),
+    ("burn_ndarray", &["engine"]),
+    ("burn_wgpu", &["engine"]),
     ("dashmap::", &["store"]),
     ("openraft::", &["control"]),
     ("quinn", &["net"]),

@@ -25,7 +25,7 @@ fn a_row_that_does_not_fit_is_refused() {
         ("1", r#"{"amount": "much"}"#, "amount"),
         ("1", r#"{"amount": -1}"#, "amount"),
         ("1", r#"{"amount": 1, "risk": 0.5}"#, "risk"),
-        ("1", "[1]", "[1]"),
+        ("1", "[1]", "not a JSON object"),
         ("one", r#"{"amount": 1}"#, "one"),
     ] {
         let refusal = node.run(&["map", "put", "m", key, row]).refusal(1);

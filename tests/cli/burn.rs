@@ -28,7 +28,7 @@ fn a_burn_model_is_deployed_and_survives_a_restart() {
 
     let again = Node::start(&["--data-dir", data]);
     let shown = again.run(&["model", "show", "digits-burn"]).json();
-    assert!(shown["versions"][0]["execution"].as_str().unwrap().contains("ndarray"), "{shown}");
+    assert!(shown["status"]["versions"][0]["execution"].as_str().unwrap().contains("ndarray"), "{shown}");
     let loaded = again.run(&["map", "load", "digits", DATA, "--key", "id"]).json();
     assert_eq!((&loaded["acknowledged"], &loaded["scored"]), (&json!(1797), &json!(1797)));
     let zero = again.run(&["map", "get", "digits", "1"]).json();

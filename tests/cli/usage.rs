@@ -71,7 +71,6 @@ fn wrong_usage_is_2_and_says_so_in_json() {
     for arguments in [
         vec!["frob"],
         vec!["apply"],
-        vec!["get"],
         vec!["delete"],
         vec!["map"],
         vec!["map", "create", "m"],

@@ -306,9 +306,10 @@ fn bundled_models_bind_without_an_edit() {
         ("models/digits-burn/1/model.safetensors", "models/digits/data.csv", 10),
     ] {
         let format = embergrid_engine::Format::of(model.as_ref());
-        let model = std::fs::read(model).unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let model = std::fs::read(root.join(model)).unwrap();
         let loaded = Model::load(&model, format, &Options::default()).unwrap();
-        let rows = Path::new(rows);
+        let rows = &root.join(rows);
         let table = Table::read(rows, "things", None, &Dialect::default()).unwrap();
         assert_eq!(table.key, Key::Column { name: "id".into(), kind: KeyKind::I64 });
         let features = Features::find(&table, loaded.inputs(), Trained::of(&loaded)).unwrap();
