@@ -68,8 +68,9 @@ fn strips(rows: &[usize], length: usize) -> Vec<Strip> {
     let mut strips: Vec<Strip> = Vec::new();
     for (number, &start) in rows.iter().enumerate() {
         match strips.last_mut() {
-            Some(strip) if start + length - strip.start <= STRIP => {
-                strip.length = start + length - strip.start;
+            // With padding wider than the kernel, a plane starts before the last rows of the previous one.
+            Some(strip) if start >= strip.start && start + length - strip.start <= STRIP => {
+                strip.length = strip.length.max(start + length - strip.start);
                 strip.rows.end = number + 1;
             }
             _ => strips.push(Strip { rows: number..number + 1, start, length }),
