@@ -1,4 +1,4 @@
-//! Constant Conv weights, packed for SIMD when the model is loaded.
+//! Conv weights, packed for SIMD. Constant ones are packed when the model is loaded.
 
 use std::sync::OnceLock;
 
@@ -16,7 +16,7 @@ use super::{
 };
 
 /// The minimum number of filters per group worth packing: fewer leave too many lanes unused.
-const LEAST: usize = 4;
+pub(super) const LEAST: usize = 4;
 
 /// The width of a block of filters, in vectors.
 pub(super) const WIDE: usize = 2;

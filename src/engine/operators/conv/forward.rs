@@ -1,45 +1,87 @@
-//! Conv: chooses among the packed kernels, burn and the direct loop.
+//! Conv: chooses among the native kernels, and builds the burn kernel.
 
 use std::sync::Arc;
 
 use super::{
     super::{
         super::{
-            Data, Tensor, budget,
-            device::{Fault, Layer},
-            plan::{Kernel, Operands, Output, Reason},
+            DType, Data, Tensor, budget,
+            device::{DeviceTensor, Fault, Layer},
+            plan::{Args, Kernel, Operands, Reason},
             tensor::Element,
         },
         Refusal, Spec,
         float::each_float,
-        on_burn,
+        on_burn::{self, Built},
+        panel::MAX_LANES,
         sliding::{Sliding, counts},
     },
     Shapes, convolve,
-    filters::{Filters, packed_bytes, packs},
+    filters::{Filters, LEAST, packed_bytes, packs},
+    frame::{Frame, RANK},
+    planar,
     shapes::groups,
     tiled::{Tiled, tiles},
 };
 
+/// Conv with weights that are not packed at load.
 pub(in crate::operators) fn conv(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let (sliding, groups) = (Sliding::new(spec)?, groups(spec)?);
-    let limit = spec.limits().elements;
-    on_burn::always(spec, move |operands| {
+    let (sliding, groups, limit) = (Sliding::new(spec)?, groups(spec)?, spec.limits().elements);
+    Ok(Kernel::host(move |args| {
+        let shapes = Shapes::new(&args.shape(0)?, &args.shape(1)?, groups, &sliding)?;
+        let shape = output(args, &shapes, limit)?;
+        Ok(Tensor { data: on_host(args, &shapes, &shape)?, shape })
+    }))
+}
+
+pub(in crate::operators) fn burn_kernel(spec: &Spec<'_>) -> Built {
+    let (sliding, groups, limit) = (Sliding::new(spec)?, groups(spec)?, spec.limits().elements);
+    on_burn::kernel(move |operands| {
         let args = &*operands.args;
         let shapes = Shapes::new(&args.shape(0)?, &args.shape(1)?, groups, &sliding)?;
-        let shape = shapes.output(limit)?;
-        if args.has(2) && args.shape(2)?[..] != shape[1..2] {
-            let bias = args.shape(2)?;
-            return Err(format!("expected `B` of shape [{}], got {bias:?}", shape[1]).into());
+        if shapes.axes.len() > 3 {
+            return Err(Fault::Unsupported("more than three spatial dimensions"));
         }
-        if shapes.axes.len() <= 3 && !shape.contains(&0) && shapes.channels > 0 {
-            return on_device(operands, &shapes, &shape);
+        let shape = output(args, &shapes, limit)?;
+        on_device(operands, &shapes, &shape)
+    })
+}
+
+/// Returns the output shape, and checks the bias against it.
+fn output(args: &Args<'_, '_>, shapes: &Shapes, limit: usize) -> Result<Vec<usize>, Reason> {
+    let shape = shapes.output(limit)?;
+    if args.has(2) && args.shape(2)?[..] != shape[1..2] {
+        return Err(format!("expected `B` of shape [{}], got {:?}", shape[1], args.shape(2)?));
+    }
+    Ok(shape)
+}
+
+/// Runs the fastest kernel that supports the shapes and whose temporaries fit into memory.
+pub(super) fn on_host(args: &Args<'_, '_>, shapes: &Shapes, output: &[usize]) -> Result<Data, Reason> {
+    let (dtype, count) = (args.dtype(0)?, output.iter().product::<usize>());
+    let fits = |scratch: usize| {
+        budget::check_memory(scratch.saturating_add(count).saturating_mul(dtype.size())).is_ok()
+    };
+    if shapes.axes.len() <= RANK && count > 0 && shapes.channels > 0 {
+        let frame = Frame::new(&shapes.axes);
+        let framed = frame.extent(shapes.channels, 0);
+        let packed =
+            shapes.groups * shapes.filters.next_multiple_of(MAX_LANES) * shapes.channels * frame.taps.len();
+        if dtype == DType::F32 && shapes.filters >= LEAST && fits(framed + packed) {
+            let zeros = vec![0.0; output[1]];
+            let bias = args.optional::<f32>(2)?.unwrap_or(&zeros);
+            let filters = Filters::new(args.elements(1)?, bias, shapes.groups);
+            return Ok(Data::F32(filters.convolve(shapes, args.elements(0)?)));
         }
-        let args = operands.on_host(..)?;
-        let data = each_float!(args.dtype(0)?, F => {
-            Ok(F::data(convolve(&shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?)))
-        })?;
-        Ok(Tensor { shape, data }.into())
+        if fits(framed) {
+            return each_float!(dtype, F => {
+                let (input, filters) = (args.elements::<F>(0)?, args.elements(1)?);
+                Ok(F::data(planar::convolve(shapes, &frame, input, filters, args.optional(2)?)))
+            });
+        }
+    }
+    each_float!(dtype, F => {
+        Ok(F::data(convolve(shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?)))
     })
 }
 
@@ -105,10 +147,10 @@ pub(super) fn on_device(
     operands: &mut Operands<'_, '_, '_>,
     shapes: &Shapes,
     output: &[usize],
-) -> Result<Output, Fault> {
+) -> Result<DeviceTensor, Fault> {
     let (input, others) = (operands.get(0)?, [Some(operands.get(1)?), operands.optional(2)?]);
     let layer = Layer::Conv { windows: &shapes.windows(), groups: shapes.groups };
     input.charge_on_cpu(shapes.direct_work())?;
     // burn pads a copy of the input, twice if the padding is asymmetric.
-    Ok(input.layer(layer, &others, output, shapes.padded_len().saturating_mul(2))?.into())
+    input.layer(layer, &others, output, shapes.padded_len().saturating_mul(2))
 }

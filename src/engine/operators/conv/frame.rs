@@ -85,7 +85,7 @@ impl Frame {
     }
 
     /// Copies one channel into a frame whose padding is already zero.
-    pub(super) fn fill(&self, channel: &[f32], frame: &mut [f32]) {
+    pub(super) fn fill<T: Copy>(&self, channel: &[T], frame: &mut [T]) {
         let columns = &self.tracks[RANK - 1];
         let before = columns.axis.before;
         for (row, &start) in channel.chunks_exact(columns.axis.size).zip(&self.rows) {
@@ -93,8 +93,12 @@ impl Frame {
                 frame[start + before..][..row.len()].copy_from_slice(row);
                 continue;
             }
-            for (element, &value) in row.iter().enumerate() {
-                frame[start + columns.at(before + element)] = value;
+            for first in 0..columns.stride.min(row.len()) {
+                let track = &mut frame[start + columns.at(before + first)..];
+                track
+                    .iter_mut()
+                    .zip(row[first..].chunks(columns.stride))
+                    .for_each(|(to, from)| *to = from[0]);
             }
         }
     }

@@ -1,11 +1,12 @@
 //! Conv, ConvTranspose, DeformConv, CausalConvWithState and Col2Im.
 //!
-//! Constant Conv weights are packed and run on native SIMD kernels, with a dedicated path for 3x3 filters;
-//! `benches/engine.rs` compares them with burn's. Other float convolutions with one to three spatial axes run on burn,
-//! and the rest use a plain loop.
+//! Constant Conv weights are packed at load for the SIMD kernels, with a dedicated path for 3x3 filters;
+//! `benches/engine.rs` compares them with burn's. [`forward`] chooses a kernel for the other cases.
 
 #[cfg(feature = "media")]
 pub(super) mod causal;
+#[cfg(feature = "media")]
+mod col2im;
 #[cfg(feature = "media")]
 pub(super) mod deform;
 mod direct;
@@ -14,6 +15,7 @@ mod filters;
 pub(super) mod fold;
 pub(super) mod forward;
 mod frame;
+mod planar;
 mod positions;
 mod shapes;
 mod sweep;

@@ -8,8 +8,8 @@ use super::{
     super::{
         super::{
             Tensor,
-            device::{self, Fault},
-            plan::{Kernel, Operands, Output, evaluate},
+            device::{self, DeviceTensor, Fault},
+            plan::{Kernel, Operands, evaluate},
         },
         sliding::{Axes, Axis},
     },
@@ -31,7 +31,7 @@ fn axis() -> impl Strategy<Value = Axis> {
 }
 
 fn shapes() -> impl Strategy<Value = Shapes> {
-    (1..3_usize, 1..3_usize, 1..3_usize, 1..4_usize, vec(axis(), 1..=3)).prop_map(
+    (1..3_usize, 1..3_usize, 1..3_usize, 1..6_usize, vec(axis(), 1..=3)).prop_map(
         |(batch, groups, channels, filters, axes)| {
             let axes = Axes::from_vec(axes);
             Shapes { batch, groups, channels, filters, axes }
@@ -65,33 +65,44 @@ pub(super) fn numbers(tensor: &Tensor) -> &[f32] {
     }
 }
 
-fn run(
-    call: impl Fn(&mut Operands<'_, '_, '_>) -> Result<Output, Fault> + Send + Sync + 'static,
-    inputs: &[Tensor],
-) -> Tensor {
+fn run(kernel: &Kernel, inputs: &[Tensor]) -> Tensor {
     let inputs: Vec<_> = inputs.iter().cloned().map(Arc::new).map(Some).collect();
-    let kernel = Kernel::burn(device::ndarray(), super::super::on_burn::boxed(call), None);
-    evaluate(&kernel, &inputs).unwrap().remove(0)
+    evaluate(kernel, &inputs).unwrap().remove(0)
 }
 
-fn convolved(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
-    let shapes = shapes.clone();
-    run(move |operands| forward::on_device(operands, &shapes, &shapes.output(1 << 20)?), inputs)
+fn on_ndarray(
+    call: impl Fn(&mut Operands<'_, '_, '_>) -> Result<DeviceTensor, Fault> + Send + Sync + 'static,
+) -> Kernel {
+    Kernel::burn(device::ndarray(), super::super::on_burn::boxed(call), None)
 }
 
-/// The transposed convolution, which maps the output shape back to the input shape.
+/// The results of the native kernel and of burn.
+fn convolved(shapes: &Shapes, inputs: &[Tensor]) -> [Tensor; 2] {
+    let (one, other) = (shapes.clone(), shapes.clone());
+    let native = Kernel::host(move |args| {
+        let shape = one.output(1 << 20)?;
+        Ok(Tensor { data: forward::on_host(args, &one, &shape)?, shape })
+    });
+    let burn = on_ndarray(move |operands| forward::on_device(operands, &other, &other.output(1 << 20)?));
+    [run(&native, inputs), run(&burn, inputs)]
+}
+
+/// The transposed convolution, which maps the output shape back to the input shape: native, and on burn.
 #[cfg(feature = "media")]
-fn transposed(shapes: &Shapes, inputs: &[Tensor]) -> Tensor {
+fn transposed(shapes: &Shapes, inputs: &[Tensor]) -> [Tensor; 2] {
     let rest = |axis: &Axis| {
         (axis.size + axis.before + axis.after - Axis::span(axis.kernel, axis.dilation).unwrap()) % axis.stride
     };
-    let transposed = super::transpose::Transposed {
+    let attributes = || super::transpose::Transposed {
         sliding: super::super::sliding::Sliding::of(&shapes.axes),
         groups: shapes.groups,
         extra: Some(shapes.axes.iter().map(rest).collect()),
         asked: None,
     };
-    run(move |operands| transposed.call(operands, 1 << 20), inputs)
+    let (one, other) = (attributes(), attributes());
+    let native = Kernel::host(move |args| one.on_host(args, 1 << 20));
+    let burn = on_ndarray(move |operands| other.on_device(operands, 1 << 20));
+    [run(&native, inputs), run(&burn, inputs)]
 }
 
 #[cfg(feature = "media")]
@@ -146,6 +157,42 @@ fn packed_filters_of_more_than_a_block_and_a_pass() {
 }
 
 #[test]
+fn depthwise_filters_over_several_strips() {
+    let axis = |size: usize, stride: usize| Axis {
+        size,
+        kernel: 3,
+        stride,
+        dilation: 1,
+        before: 1,
+        after: 1,
+        out: size.div_ceil(stride),
+    };
+    // The planes overlap in the frame if the padding is wider than the kernel.
+    let wide =
+        |size: usize| Axis { size, kernel: 1, stride: 1, dilation: 1, before: 3, after: 3, out: size + 6 };
+    for axes in
+        [vec![axis(9, 1), axis(35, 1)], vec![axis(5, 2), axis(301, 2)], vec![wide(1), wide(1), wide(30)]]
+    {
+        let shapes = Shapes { batch: 2, groups: 3, channels: 1, filters: 1, axes: Axes::from_vec(axes) };
+        let [native, burn] = convolved(&shapes, &given(&shapes, 7));
+        assert_eq!(native, burn);
+    }
+}
+
+#[cfg(feature = "media")]
+#[test]
+fn a_transposed_convolution_of_more_than_a_block_and_a_panel() {
+    let axis =
+        |out: usize| Axis { size: 2 * out, kernel: 4, stride: 2, dilation: 1, before: 1, after: 1, out };
+    let axes = Axes::from_slice(&[axis(5), axis(7)]);
+    let shapes = Shapes { batch: 2, groups: 2, channels: 2, filters: 25, axes };
+    let inputs =
+        [tensor(shapes.output(1 << 20).unwrap(), 1), tensor(shapes.weights(), 2), tensor(vec![4], 3)];
+    let [native, burn] = transposed(&shapes, &inputs);
+    assert_eq!(native, burn);
+}
+
+#[test]
 fn nan_passes_packed_filters_relu_and_the_pool() {
     let axis = |size| Axis { size, kernel: 1, stride: 1, dilation: 1, before: 0, after: 0, out: size };
     let shapes = Shapes { batch: 1, groups: 1, channels: 1, filters: 1, axes: Axes::from_slice(&[axis(6)]) };
@@ -159,11 +206,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn burn_and_the_loop_agree(shapes in shapes(), seed in 0..1000_usize) {
+    fn the_native_kernels_burn_and_the_loop_agree(shapes in shapes(), seed in 0..1000_usize) {
         let inputs = given(&shapes, seed);
         let [x, w, b] = &inputs;
         let expected = Tensor::f32(shapes.output(1 << 20).unwrap(), convolve(&shapes, numbers(x), numbers(w), Some(numbers(b))));
-        prop_assert_eq!(&convolved(&shapes, &inputs), &expected);
+        prop_assert_eq!(convolved(&shapes, &inputs), [expected.clone(), expected]);
     }
 
     #[test]
@@ -180,7 +227,8 @@ proptest! {
         let y = tensor(shapes.output(1 << 20).unwrap(), seed + 2);
         let forward = Tensor::f32(y.shape.clone(), convolve(&shapes, numbers(&x), numbers(&w), None));
         let inputs = [y.clone(), w];
-        let back = transposed(&shapes, &inputs);
+        let [back, of_burn] = transposed(&shapes, &inputs);
+        prop_assert_eq!(&back, &of_burn);
         prop_assert_eq!(&back.shape, &x.shape);
         prop_assert_eq!(dot(&forward, &y), dot(&x, &back));
     }

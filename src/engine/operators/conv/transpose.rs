@@ -1,36 +1,22 @@
 //! ConvTranspose: each input element adds a scaled copy of the kernel to the output.
 
-use smallvec::SmallVec;
-
 use super::{
     super::{
         super::{
             Tensor, budget,
-            device::{Fault, Layer, Window},
-            plan::{Kernel, Operands, Output, Reason},
+            device::{DeviceTensor, Fault, Layer, Window},
+            plan::{Args, Kernel, Operands, Reason},
+            tensor::Element,
         },
         Refusal, Spec,
         broadcast::elements,
-        float::zeros,
-        on_burn,
-        sliding::{Axis, Sliding, counts},
+        float::{each_float, zeros},
+        on_burn::{self, Built},
+        sliding::{Axes, Axis, Sliding, counts},
     },
+    Shapes, col2im,
     shapes::groups,
 };
-
-/// One spatial axis of the output.
-#[derive(Clone, Copy)]
-struct Spread {
-    stride: usize,
-    dilation: usize,
-    /// The number of output elements that the kernel covers.
-    natural: usize,
-    /// The number of elements after those, which no input contributes to.
-    extra: usize,
-    /// The range that remains after cropping.
-    from: usize,
-    to: usize,
-}
 
 /// The attributes of a ConvTranspose node.
 pub(super) struct Transposed {
@@ -41,20 +27,13 @@ pub(super) struct Transposed {
 }
 
 pub(in crate::operators) fn conv_transpose(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
-    let transposed = Transposed {
-        sliding: Sliding::new(spec)?,
-        groups: groups(spec)?,
-        extra: counts(spec, "output_padding", 0)?,
-        asked: counts(spec, "output_shape", 1)?,
-    };
-    let rank = transposed.sliding.kernel.as_ref().map(Vec::len);
-    let rank = rank.or_else(|| Some(spec.constant(1)?.shape.len().saturating_sub(2)));
-    if rank.is_some_and(|rank| rank > 3) {
-        return Err(Refusal::unsupported("more than three spatial dimensions"));
-    }
-    transposed.check_same(spec)?;
-    let limit = spec.limits().elements;
-    on_burn::always(spec, move |operands| transposed.call(operands, limit))
+    let (transposed, limit) = (Transposed::new(spec)?, spec.limits().elements);
+    Ok(Kernel::host(move |args| transposed.on_host(args, limit)))
+}
+
+pub(in crate::operators) fn burn_kernel(spec: &Spec<'_>) -> Built {
+    let (transposed, limit) = (Transposed::new(spec)?, spec.limits().elements);
+    on_burn::kernel(move |operands| transposed.on_device(operands, limit))
 }
 
 /// The error for SAME padding that would have to be negative.
@@ -66,6 +45,22 @@ fn narrow(span: usize, stride: usize) -> Reason {
 }
 
 impl Transposed {
+    fn new(spec: &Spec<'_>) -> Result<Transposed, Refusal> {
+        let transposed = Transposed {
+            sliding: Sliding::new(spec)?,
+            groups: groups(spec)?,
+            extra: counts(spec, "output_padding", 0)?,
+            asked: counts(spec, "output_shape", 1)?,
+        };
+        let rank = transposed.sliding.kernel.as_ref().map(Vec::len);
+        let rank = rank.or_else(|| Some(spec.constant(1)?.shape.len().saturating_sub(2)));
+        if rank.is_some_and(|rank| rank > 3) {
+            return Err(Refusal::unsupported("more than three spatial dimensions"));
+        }
+        transposed.check_same(spec)?;
+        Ok(transposed)
+    }
+
     /// Rejects negative SAME padding at load instead of at the first run, if the kernel shape is known.
     fn check_same(&self, spec: &Spec<'_>) -> Result<(), Refusal> {
         let constant = spec.constant(1);
@@ -82,8 +77,46 @@ impl Transposed {
         Ok(())
     }
 
-    pub(super) fn call(&self, operands: &mut Operands<'_, '_, '_>, limit: usize) -> Result<Output, Fault> {
-        let args = &*operands.args;
+    pub(super) fn on_host(&self, args: &Args<'_, '_>, limit: usize) -> Result<Tensor, Reason> {
+        let (shapes, dtype) = (self.shapes(args, limit)?, args.dtype(0)?);
+        let shape = output(&shapes, |axis| axis.size);
+        if shape.contains(&0) {
+            return Ok(Tensor { shape, data: zeros(0, dtype) });
+        }
+        let data = each_float!(dtype, F => {
+            col2im::convolve::<F>(&shapes, args.elements(0)?, args.elements(1)?, args.optional(2)?).map(F::data)
+        })?;
+        Ok(Tensor { shape, data })
+    }
+
+    /// burn pads both sides alike, so it computes the uncropped result.
+    pub(super) fn on_device(
+        &self,
+        operands: &mut Operands<'_, '_, '_>,
+        limit: usize,
+    ) -> Result<DeviceTensor, Fault> {
+        let shapes = self.shapes(operands.args, limit)?;
+        let window = |axis: &Axis| {
+            let covered = (axis.out - 1) * axis.stride + (axis.kernel - 1) * axis.dilation + 1;
+            Window { stride: axis.stride, dilation: axis.dilation, padding: (0, uncropped(axis) - covered) }
+        };
+        let windows: Vec<Window> = shapes.axes.iter().map(window).collect();
+        let (input, filters) = (operands.get(0)?, operands.get(1)?);
+        // burn-ndarray indexes three arrays for each product.
+        let products = input.len().saturating_mul(filters.len() / filters.shape()[0]);
+        input.charge_on_cpu(products.saturating_mul(budget::COMPUTED))?;
+        let others = [Some(filters), operands.optional(2)?];
+        let layer = Layer::ConvTranspose { windows: &windows, groups: self.groups };
+        let mut result = input.layer(layer, &others, &output(&shapes, uncropped), 0)?;
+        for (at, axis) in shapes.axes.iter().enumerate() {
+            result = result.narrow(2 + at, axis.before..axis.before + axis.size)?;
+        }
+        Ok(result)
+    }
+
+    /// Checks the arguments and charges the budget. Returns the convolution whose adjoint this is: its input is this
+    /// operator's output, and its padding is what this operator crops.
+    fn shapes(&self, args: &Args<'_, '_>, limit: usize) -> Result<Shapes, Reason> {
         let (input, filters) = (args.shape(0)?, args.shape(1)?);
         let misfit = || {
             let groups = self.groups;
@@ -94,37 +127,30 @@ impl Transposed {
         let (&[batch, channels, ref sizes @ ..], &[depth, count, ref kernel @ ..]) =
             (&input[..], &filters[..])
         else {
-            return Err(misfit().into());
+            return Err(misfit());
         };
         if channels == 0
             || channels != depth
             || !channels.is_multiple_of(self.groups)
             || kernel.len() != sizes.len()
+            || sizes.is_empty()
         {
-            return Err(misfit().into());
+            return Err(misfit());
         }
-        let count = count.checked_mul(self.groups).ok_or_else(misfit)?;
-        if args.has(2) && args.shape(2)?[..] != [count] {
-            return Err(format!("expected `B` of shape [{count}], got {:?}", args.shape(2)?).into());
+        let width = count.checked_mul(self.groups).ok_or_else(misfit)?;
+        if args.has(2) && args.shape(2)?[..] != [width] {
+            return Err(format!("expected `B` of shape [{width}], got {:?}", args.shape(2)?));
         }
-        let spreads = (0..sizes.len()).map(|at| self.spread(at, sizes, kernel));
-        let spreads = spreads.collect::<Result<SmallVec<[Spread; 3]>, _>>()?;
-        let shaped = |of: fn(&Spread) -> usize| {
-            let mut shape = vec![batch, count];
-            shape.extend(spreads.iter().map(of));
-            elements(&shape, limit).map(|count| (shape, count))
-        };
-        let (whole, _) = shaped(|spread| spread.natural + spread.extra)?;
+        let axes = (0..sizes.len()).map(|at| self.axis(at, sizes, kernel)).collect::<Result<Axes, _>>()?;
+        let shapes =
+            Shapes { batch, groups: self.groups, channels: count, filters: channels / self.groups, axes };
+        elements(&output(&shapes, uncropped), limit)?;
         // Each input element is multiplied by all filters of its group.
         budget::products(input.iter().product(), filters[1..].iter().product())?;
-        let (shape, count) = shaped(|spread| spread.to - spread.from)?;
-        if count == 0 {
-            return Ok(Tensor { shape, data: zeros(count, args.dtype(0)?) }.into());
-        }
-        on_device(operands, &spreads, self.groups, &whole)
+        Ok(shapes)
     }
 
-    fn spread(&self, at: usize, sizes: &[usize], kernel: &[usize]) -> Result<Spread, Reason> {
+    fn axis(&self, at: usize, sizes: &[usize], kernel: &[usize]) -> Result<Axis, Reason> {
         let rank = sizes.len();
         let of = |values: &Option<Vec<usize>>, name: &str| match values {
             None => Ok(None),
@@ -157,29 +183,17 @@ impl Transposed {
         if to <= before {
             return Err(format!("`pads` {before} and {after} crop all {whole} elements of an output axis"));
         }
-        let extra = to.saturating_sub(natural);
-        Ok(Spread { stride, dilation, natural, extra, from: before, to })
+        let after = natural.saturating_sub(to);
+        Ok(Axis { size: to - before, kernel, stride, dilation, before, after, out: size })
     }
 }
 
-/// burn pads both sides alike, so it computes the `whole` result, which is then cropped.
-fn on_device(
-    operands: &mut Operands<'_, '_, '_>,
-    spreads: &[Spread],
-    groups: usize,
-    whole: &[usize],
-) -> Result<Output, Fault> {
-    let window =
-        |&Spread { stride, dilation, extra, .. }: &Spread| Window { stride, dilation, padding: (0, extra) };
-    let windows: Vec<Window> = spreads.iter().map(window).collect();
-    let (input, filters) = (operands.get(0)?, operands.get(1)?);
-    // burn-ndarray indexes three arrays for each product.
-    let products = input.len().saturating_mul(filters.len() / filters.shape()[0]);
-    input.charge_on_cpu(products.saturating_mul(budget::COMPUTED))?;
-    let others = [Some(filters), operands.optional(2)?];
-    let mut output = input.layer(Layer::ConvTranspose { windows: &windows, groups }, &others, whole, 0)?;
-    for (at, spread) in spreads.iter().enumerate() {
-        output = output.narrow(2 + at, spread.from..spread.to)?;
-    }
-    Ok(output.into())
+/// The size of an output axis before it is cropped.
+fn uncropped(axis: &Axis) -> usize {
+    axis.before + axis.size + axis.after
+}
+
+/// The output shape, with the given size along each spatial axis.
+fn output(shapes: &Shapes, size: fn(&Axis) -> usize) -> Vec<usize> {
+    [shapes.batch, shapes.groups * shapes.channels].into_iter().chain(shapes.axes.iter().map(size)).collect()
 }

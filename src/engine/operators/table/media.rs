@@ -38,7 +38,8 @@ pub(super) const OPERATORS: &[Operator] = &[
     media(&["CausalConvWithState"], gated!(conv::causal::types), gated!(conv::causal::causal)),
     media(&["Col2Im"], gated!(conv::fold::types), gated!(conv::fold::fold))
 .note("burn's fold multiplies by a one-hot filter, which turns infinities into NaN"),
-    media(&["ConvTranspose"], gated!(float::shared_types), gated!(conv::transpose::conv_transpose)).always_burn(),
+    media(&["ConvTranspose"], gated!(float::shared_types), gated!(conv::transpose::conv_transpose))
+.burn(FLOATS, gated!(conv::transpose::burn_kernel)),
     media(&["DeformConv"], gated!(float::shared_types), gated!(conv::deform::deform)).always_burn(),
     media(&["DFT"], gated!(fourier::types), gated!(fourier::dft)),
     media(&["STFT"], gated!(fourier::types), gated!(fourier::stft)),

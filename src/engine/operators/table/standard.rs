@@ -83,9 +83,9 @@ pub(super) const OPERATORS: &[Operator] = &[
         .burn(&[I64], on_burn::movement::constant_of_shape),
     row(&["Range"], constants::range_types, constants::range)
         .note("burn too would build the result or its indices on the host"),
-    row(&["Conv"], float::shared_types, conv::forward::conv).always_burn().note(
-        "more than three spatial dimensions. (`native` has its own kernels for most constant filters.)",
-    ),
+    row(&["Conv"], float::shared_types, conv::forward::conv)
+        .burn(FLOATS, conv::forward::burn_kernel)
+        .note("more than three spatial dimensions"),
     row(&["CumProd"], cumulative::types, cumulative::kernel).burn(NUMBERS, on_burn::reduce::cumulative),
     row(&["CumSum"], cumulative::types, cumulative::kernel)
         .columnar(lower::reduce::cumulative_sum)
