@@ -56,7 +56,8 @@ impl Backend {
     /// The device that its burn operators run on.
     pub(crate) fn device(self) -> Result<&'static dyn Device, Error> {
         match self {
-            Backend::Native | Backend::Ndarray => Ok(device::ndarray()),
+            Backend::Native => Ok(device::native()),
+            Backend::Ndarray => Ok(device::ndarray()),
             #[cfg(feature = "gpu")]
             Backend::Wgpu => device::gpu::device(),
             #[cfg(not(feature = "gpu"))]

@@ -27,12 +27,20 @@ use crate::{DType, Data, plan::Reason};
 /// The maximum rank that burn-ndarray supports.
 pub(crate) const MAX_RANK: usize = 6;
 
-/// burn-ndarray's device.
+/// Two devices of burn-ndarray, which differ only in the work that [`DeviceTensor`] charges for them.
 #[allow(deprecated, reason = "its successor, burn-flex, takes several times as long to compile")]
+static NDARRAY: LazyLock<[generic::Burn<burn_ndarray::NdArray>; 2]> =
+    LazyLock::new(|| std::array::from_fn(|_| generic::Burn::new(Default::default(), &[])));
+
+/// burn-ndarray's device.
 pub(crate) fn ndarray() -> &'static dyn Device {
-    static DEVICE: LazyLock<generic::Burn<burn_ndarray::NdArray>> =
-        LazyLock::new(|| generic::Burn::new(Default::default(), &[]));
-    &*DEVICE
+    &NDARRAY[0]
+}
+
+/// burn-ndarray as the backend `native` uses it, mainly for matrix products. The operator charges the work, as it does for a
+/// native kernel, and its primitives add none.
+pub(crate) fn native() -> &'static dyn Device {
+    &NDARRAY[1]
 }
 
 /// The reason why burn did not compute a result.

@@ -91,7 +91,7 @@ impl DeviceTensor {
         self.len().saturating_mul(self.dtype.size())
     }
 
-    /// Charges work that a primitive takes on burn-ndarray only, whose loops are often scalar or build an array view in each step.
+    /// Charges work that a primitive takes on the backend `ndarray` only, whose loops are often scalar or build an array view in each step.
     pub(crate) fn charge_on_cpu(&self, units: usize) -> Result<(), Reason> {
         if std::ptr::addr_eq(self.device, super::ndarray()) { budget::work(units) } else { Ok(()) }
     }
@@ -105,8 +105,10 @@ impl DeviceTensor {
     ) -> Result<Self, Fault> {
         DeviceTensor::check(self.device, shape, dtype)?;
         let bytes = count(shape).saturating_mul(dtype.size());
-        budget::work(CALL_WORK)?;
-        budget::computed(count(shape))?;
+        if !std::ptr::addr_eq(self.device, super::native()) {
+            budget::work(CALL_WORK)?;
+            budget::computed(count(shape))?;
+        }
         // The reshape below restores row-major layout, which may take a copy.
         budget::check_memory(bytes.saturating_add(scratch.max(bytes)))?;
         budget::add(bytes);

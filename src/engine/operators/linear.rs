@@ -17,7 +17,7 @@ use crate::{
     plan::{Kernel, Operands, Output, Reason},
 };
 
-/// Fixed cost of each matrix in a batch, in units of work.
+/// The minimum cost of each matrix in a batch, in units of work.
 const MATRIX_WORK: usize = 256;
 
 pub(super) fn float_types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
@@ -101,7 +101,8 @@ pub(super) fn multiply(left: &DeviceTensor, right: &DeviceTensor) -> Result<Devi
         (left.reshape(&[left.len() / inner, inner])?, right.reshape(&[inner, columns])?)
     } else {
         let count: usize = factors.batch.iter().product();
-        budget::work(count.saturating_mul(MATRIX_WORK))?;
+        let charged = (rows * columns).saturating_mul(budget::COMPUTED + inner / budget::PRODUCTS);
+        budget::work(count.saturating_mul(MATRIX_WORK.saturating_sub(charged)))?;
         left.charge_on_cpu(count.saturating_mul((rows + columns).saturating_mul(inner)))?;
         (matrices(left, [rows, inner])?, matrices(right, [inner, columns])?)
     };

@@ -116,6 +116,11 @@ fn cases(name: &str) -> Vec<Case> {
             each(&[CUBE], &[&[ints("kernel_shape", &[3]), ints("strides", &[2])]]),
         ]
         .concat(),
+        "Conv" | "ConvTranspose" => {
+            let grouped = [int("group", 4), ints("dilations", &[1, 2]), window[1].clone(), window[2].clone()];
+            let depthwise = each(&[IMAGE, X(&[4, 1, 3, 2]), of_channel], &[&grouped]);
+            [depthwise, plain(&[IMAGE, X(&[4, 4, 2, 3])])].concat()
+        }
         "Resize" => {
             let none = Input::Fixed(Tensor::f32([0], Vec::new()));
             let modes: &[&[_]] = &[&[], &[text("mode", "linear")], &[text("mode", "cubic")]];
@@ -133,7 +138,8 @@ fn cases(name: &str) -> Vec<Case> {
 
 /// Whether ONNX defines the result for infinities and NaN, so that both kernels must agree on them.
 fn defines_non_finite(name: &str) -> bool {
-    !name.ends_with("Normalization") && !matches!(name, "ArgMax" | "ArgMin" | "Resize" | "GridSample")
+    !name.ends_with("Normalization")
+        && !matches!(name, "ArgMax" | "ArgMin" | "Resize" | "GridSample" | "Conv" | "ConvTranspose")
 }
 
 /// With `is_extreme`, the values include the bounds of the type, and NaN.
@@ -287,9 +293,8 @@ fn results_and_temporaries_on_burn_are_charged() {
 }
 
 #[test]
-fn the_slow_loops_of_burn_ndarray_are_charged() {
-    let options = Options { limits: Limits { work: 200_000, ..Limits::default() }, ..on(Backend::Ndarray) };
-    // Vectorised kernels would compute each of these within the limit.
+fn the_slow_loops_of_burn_ndarray_are_charged_on_ndarray_only() {
+    let options = |backend| Options { limits: Limits { work: 200_000, ..Limits::default() }, ..on(backend) };
     for (name, inputs) in [
         ("Conv", [floats(&[1, 1, 600, 1]), floats(&[1, 1, 300, 1])]),
         #[cfg(feature = "media")]
@@ -297,7 +302,9 @@ fn the_slow_loops_of_burn_ndarray_are_charged() {
         ("CumSum", [floats(&[5000]), Tensor::i64([1], vec![0])]),
         ("MatMul", [floats(&[1, 500]), floats(&[500, 500])]),
     ] {
-        let error = run(&model(name, &inputs, &[], &options).unwrap(), &inputs).unwrap_err();
+        let run_on = |backend| run(&model(name, &inputs, &[], &options(backend)).unwrap(), &inputs);
+        assert_eq!(run_on(Backend::Native).err(), None, "{name}");
+        let error = run_on(Backend::Ndarray).unwrap_err();
         assert!(error.contains("elementary operations"), "{name}: {error}");
     }
 }
