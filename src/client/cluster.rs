@@ -1,6 +1,6 @@
 //! The client, and its connections to a cluster.
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -10,6 +10,10 @@ use super::{
     unary::UnaryChannel,
 };
 use embergrid_base::{session::Operation, types::Result};
+
+/// The body of an `async fn` is compiled in each crate that polls it. A function that returns this type is compiled once, in the
+/// SDK, with the tasks that it spawns.
+pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A client of a cluster. Cheap to clone: clones share their connections.
 ///
@@ -58,13 +62,19 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn with_options(options: Options) -> Result<Self> {
-        let options = Arc::new(options);
-        let unary = UnaryChannel::connect(&options).await?;
-        let mut connections = Vec::with_capacity(options.connections.max(1));
-        for _ in 0..options.connections.max(1) {
-            connections.push(Connection::open(options.clone()).await?);
-        }
-        Ok(Client { inner: Arc::new(Inner { unary, connections, options }) })
+        Client::open(options).await
+    }
+
+    fn open(options: Options) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let options = Arc::new(options);
+            let unary = UnaryChannel::connect(&options).await?;
+            let mut connections = Vec::with_capacity(options.connections.max(1));
+            for _ in 0..options.connections.max(1) {
+                connections.push(Connection::open(options.clone()).await?);
+            }
+            Ok(Client { inner: Arc::new(Inner { unary, connections, options }) })
+        })
     }
 
     /// Opens a map.

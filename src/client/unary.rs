@@ -9,6 +9,7 @@ use tonic::{ConnectError, Response, Status};
 use super::{
     Client, Options,
     channel::Channel,
+    cluster::BoxFuture,
     discovery::{Found, connect_any},
 };
 use crate::wire::{NOT_EXECUTED, from_status};
@@ -95,21 +96,23 @@ impl Client {
 
     /// Replaces the channel of this generation by one to the next node that answers, unless another call has done so. If no
     /// node answers, the channel stays: it reconnects by itself.
-    pub(super) async fn fail_over(&self, generation: u64) {
-        let failed = {
-            let current = self.unary().0.lock();
-            if current.generation != generation {
-                return;
+    pub(super) fn fail_over(&self, generation: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let failed = {
+                let current = self.unary().0.lock();
+                if current.generation != generation {
+                    return;
+                }
+                current.address.clone()
+            };
+            let others = others(self.known_addresses(), &failed);
+            if let Ok(Found { address, channel }) = connect_any(&others, self.options()).await {
+                let mut current = self.unary().0.lock();
+                if current.generation == generation {
+                    *current = Current { generation: generation + 1, address, channel };
+                }
             }
-            current.address.clone()
-        };
-        let others = others(self.known_addresses(), &failed);
-        if let Ok(Found { address, channel }) = connect_any(&others, self.options()).await {
-            let mut current = self.unary().0.lock();
-            if current.generation == generation {
-                *current = Current { generation: generation + 1, address, channel };
-            }
-        }
+        })
     }
 }
 

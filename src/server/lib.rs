@@ -26,7 +26,7 @@ mod tls;
 use std::{future::Future, io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{Router, middleware::map_request_with_state};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Server as Transport;
@@ -115,7 +115,21 @@ impl Server {
 
     /// Serves a node until `stop` completes. Then it stops accepting connections, ends streams, and gives
     /// requests in flight three seconds to finish.
-    pub async fn serve(self, grid: Grid, limits: Limits, stop: impl Future<Output = ()>) -> Result<()> {
+    pub async fn serve(
+        self,
+        grid: Grid,
+        limits: Limits,
+        stop: impl Future<Output = ()> + Send,
+    ) -> Result<()> {
+        self.serve_boxed(grid, limits, stop.boxed()).await
+    }
+
+    /// Not generic, and boxed, so that the server is compiled in this crate and not in every caller's.
+    fn serve_boxed(self, grid: Grid, limits: Limits, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, Result<()>> {
+        self.run(grid, limits, stop).boxed()
+    }
+
+    async fn run(self, grid: Grid, limits: Limits, stop: BoxFuture<'_, ()>) -> Result<()> {
         let has_operators_certificate = self.tls.certificate.is_some();
         let options = Options { limits, audit_file: self.audit_file.clone(), has_operators_certificate };
         let (service, mut background) = Service::start(grid.clone(), options)?;

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use axum::{Router, http::HeaderMap, response::Response, routing::get};
+use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -28,23 +29,29 @@ impl Server {
     /// Answers health checks, and refuses everything else, until the node has started.
     pub async fn until_started<T>(&self, started: impl Future<Output = T>) -> T {
         let shutdown = CancellationToken::new();
-        let connections = Connections::new(Limits::default().connections);
-        let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
-        let accepted = streams(accepted, Tls::none());
-        let transport = transport(Limits::default());
-        let stopped = shutdown.clone().cancelled_owned();
-        let serving = tokio::spawn(transport.serve_with_incoming_shutdown(entry(), accepted, stopped));
-        let mut started = std::pin::pin!(started);
-        let node = tokio::select! {
-            node = &mut started => node,
-            () = accept(&self.listener, &connections, vec![sender]) => started.await,
+        let started = async {
+            let node = started.await;
+            shutdown.cancel();
+            node
         };
-        shutdown.cancel();
-        // Clients reconnect, and then reach the started node.
-        if tokio::time::timeout(SHUTDOWN_GRACE, serving).await.is_err() {
-            tracing::debug!("timed out waiting for requests that arrived before the node started");
-        }
-        node
+        tokio::join!(self.serve_health_checks(&shutdown), started).1
+    }
+
+    /// Boxed, so that it shares this crate's copy of the transport with [`Server::serve`].
+    fn serve_health_checks<'a>(&'a self, shutdown: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let connections = Connections::new(Limits::default().connections);
+            let (sender, accepted) = mpsc::channel(ACCEPT_BACKLOG);
+            let accepted = streams(accepted, Tls::none());
+            let transport = transport(Limits::default());
+            let stopped = shutdown.clone().cancelled_owned();
+            let serving = tokio::spawn(transport.serve_with_incoming_shutdown(entry(), accepted, stopped));
+            shutdown.run_until_cancelled(accept(&self.listener, &connections, vec![sender])).await;
+            // Clients reconnect, and then reach the started node.
+            if tokio::time::timeout(SHUTDOWN_GRACE, serving).await.is_err() {
+                tracing::debug!("timed out waiting for requests that arrived before the node started");
+            }
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures_util::future::BoxFuture;
 use tokio::time::{interval, sleep, timeout};
 
 use super::grid::Grid;
@@ -59,17 +60,28 @@ impl Grid {
 
     /// Leaves the cluster: hands over the replicas and the vote that the others need, for at most `within`,
     /// then announces the shutdown. `progress` is called periodically with the replicas that remain.
-    pub async fn leave(&self, within: Duration, mut progress: impl FnMut(ReplicaCounts)) {
-        if timeout(within, self.hand_over(&mut progress)).await.is_err() {
-            tracing::warn!("failed to hand over all replicas within {} s", within.as_secs());
-            self.resign().await;
-        }
-        self.finish_forwarded().await;
-        if self.has_successors()
-            && !matches!(timeout(ANNOUNCE_TIMEOUT, self.announce_shutdown()).await, Ok(Ok(())))
-        {
-            tracing::warn!("failed to announce shutdown: the other nodes will detect it by timeout");
-        }
+    pub async fn leave(&self, within: Duration, mut progress: impl FnMut(ReplicaCounts) + Send) {
+        self.leave_boxed(within, &mut progress).await;
+    }
+
+    /// Boxed for the reason given at `impl Node`.
+    fn leave_boxed<'a>(
+        &'a self,
+        within: Duration,
+        mut progress: &'a mut (dyn FnMut(ReplicaCounts) + Send),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if timeout(within, self.hand_over(&mut progress)).await.is_err() {
+                tracing::warn!("failed to hand over all replicas within {} s", within.as_secs());
+                self.resign().await;
+            }
+            self.finish_forwarded().await;
+            if self.has_successors()
+                && !matches!(timeout(ANNOUNCE_TIMEOUT, self.announce_shutdown()).await, Ok(Ok(())))
+            {
+                tracing::warn!("failed to announce shutdown: the other nodes will detect it by timeout");
+            }
+        })
     }
 
     /// Waits until this node is no longer needed, or until no node can take over and exiting would lose no

@@ -8,6 +8,7 @@ use std::{
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use futures_util::future::BoxFuture;
 use tokio::{
     runtime::Handle,
     sync::{Notify, mpsc, watch},
@@ -81,20 +82,25 @@ pub struct Node {
     grid: Grid,
 }
 
+// The body of an `async fn`, with everything that it awaits or spawns, is compiled in each crate that polls it, at that crate's
+// optimisation level. The entry points of the node, the server and the SDK box their futures in non-generic functions, so that
+// they are compiled once, in their own crates.
 impl Node {
     /// Starts a node. Returns once it is a member of a cluster and serves its partitions.
-    pub async fn start(options: Options) -> Result<Node> {
-        let metrics = Arc::new(Metrics::new());
-        let opened = Control::open(options.data_dir.clone()).await?;
-        let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
-        let limits = options.limits(opened.partition_count());
-        let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
-        let net = start_net(&options, &opened, &metrics).await?;
-        let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
-        if let (Err(_), Some(net)) = (&started, net) {
-            net.shutdown().await;
-        }
-        started
+    pub fn start(options: Options) -> BoxFuture<'static, Result<Node>> {
+        Box::pin(async move {
+            let metrics = Arc::new(Metrics::new());
+            let opened = Control::open(options.data_dir.clone()).await?;
+            let (settings, node, cluster) = (options.clone(), opened.node(), opened.cluster());
+            let limits = options.limits(opened.partition_count());
+            let recovered = blocking(move || storage::recover(&settings, limits, node, cluster)).await?;
+            let net = start_net(&options, &opened, &metrics).await?;
+            let started = Node::join(options, opened, recovered, net.clone(), metrics).await;
+            if let (Err(_), Some(net)) = (&started, net) {
+                net.shutdown().await;
+            }
+            started
+        })
     }
 
     pub(super) async fn join(
@@ -120,30 +126,34 @@ impl Node {
     }
 
     /// Waits for a fatal error, and returns it. The caller must then shut the node down.
-    pub async fn failed(&mut self) -> Error {
-        let inner = &self.grid.inner;
-        let mut is_broken = inner.shared.is_broken.subscribe();
-        tokio::select! {
-            error = inner.control.failed() => error,
-            error = task_failed(&mut self.tasks) => error,
-            error = disk_failed(&self.grid) => error,
-            Ok(_) = is_broken.wait_for(|is_broken| *is_broken) => {
-                Error::internal("an internal error has made this node's rows unreliable")
-                    .hint("see the node's log for details, and please report this bug")
+    pub fn failed(&mut self) -> BoxFuture<'_, Error> {
+        Box::pin(async move {
+            let inner = &self.grid.inner;
+            let mut is_broken = inner.shared.is_broken.subscribe();
+            tokio::select! {
+                error = inner.control.failed() => error,
+                error = task_failed(&mut self.tasks) => error,
+                error = disk_failed(&self.grid) => error,
+                Ok(_) = is_broken.wait_for(|is_broken| *is_broken) => {
+                    Error::internal("an internal error has made this node's rows unreliable")
+                        .hint("see the node's log for details, and please report this bug")
+                }
             }
-        }
+        })
     }
 
     /// Stops the node's tasks and threads, and syncs its log.
-    pub async fn shutdown(mut self) {
-        self.tasks.shutdown().await;
-        let shared = &self.grid.inner.shared;
-        shared.pool.stop();
-        drop(self.disk_threads);
-        self.grid.inner.control.shutdown().await;
-        if let Some(net) = &shared.net {
-            net.shutdown().await;
-        }
+    pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.tasks.shutdown().await;
+            let shared = &self.grid.inner.shared;
+            shared.pool.stop();
+            drop(self.disk_threads);
+            self.grid.inner.control.shutdown().await;
+            if let Some(net) = &shared.net {
+                net.shutdown().await;
+            }
+        })
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures_util::future::BoxFuture;
+
 use super::{Grid, cutover};
 use crate::control::{FirstAdministrator, random_token};
 use embergrid_base::types::{AccessToken, Result};
@@ -29,19 +31,21 @@ impl Grid {
 
     /// Adds the administrator with the configured token if the cluster has no users, as when it was
     /// bootstrapped without authentication.
-    pub async fn add_given_administrator(&self) -> Result<()> {
-        let FirstAdministrator::Given(token) = &self.inner.options.administrator else { return Ok(()) };
-        if self.catalog().has_users() {
-            return Ok(());
-        }
-        match self
-            .change_access(Command::add_user(FIRST_ADMINISTRATOR, [Grant::All].into(), token.digest()))
-            .await
-        {
-            // Another node was faster.
-            Err(_) if self.catalog().has_users() => Ok(()),
-            added => added.map(drop),
-        }
+    pub fn add_given_administrator(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let FirstAdministrator::Given(token) = &self.inner.options.administrator else { return Ok(()) };
+            if self.catalog().has_users() {
+                return Ok(());
+            }
+            match self
+                .change_access(Command::add_user(FIRST_ADMINISTRATOR, [Grant::All].into(), token.digest()))
+                .await
+            {
+                // Another node was faster.
+                Err(_) if self.catalog().has_users() => Ok(()),
+                added => added.map(drop),
+            }
+        })
     }
 
     /// Applies or deletes resources. Like [`propose`](Self::propose), but a change of users alone does not wait for the partitions.
