@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Client, Description, channel, resources::targeting};
+use super::{Client, Description, channel, resources::targeting, unary::Effect};
 use crate::wire::v1::{self, deploy_request::Part};
 use embergrid_base::{
     resource::{Applied, Spec, Typed, binding::BindingSpec, map::MapSpec, model::ModelSpec},
@@ -54,11 +54,8 @@ impl Client {
     /// The ids and the schema that encode the rows of a map.
     pub async fn describe(&self, name: &str) -> Result<Description> {
         let request = v1::DescribeMapRequest { name: name.to_string() };
-        let described = self.call_idempotent(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).describe_map(request).await }
-        });
-        Description::new(described.await?)
+        let described: v1::MapDescription = self.admin("DescribeMap", Effect::Idempotent, request).await?;
+        Description::new(described)
     }
 
     /// Uploads a model. It is deployed once every check has passed on every node.
@@ -101,11 +98,8 @@ impl Client {
     pub async fn remove_model(&self, name: &str, version: Option<u32>) -> Result<()> {
         let Some(version) = version else { return self.delete(ModelSpec::KIND, name).await };
         let request = v1::RemoveModelRequest { name: name.to_string(), version };
-        let removed = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).remove_model(request).await }
-        });
-        removed.await.map(drop)
+        let v1::RemoveModelReply {} = self.admin("RemoveModel", Effect::Once, request).await?;
+        Ok(())
     }
 
     /// Applies the text of a binding file. Returns the binding and the number of stored rows without its score, which is 0 for a
@@ -135,47 +129,38 @@ impl Client {
 
     /// The status of the cluster, and if requested of each partition.
     pub async fn status(&self, partitions: bool) -> Result<v1::StatusReply> {
-        let told = self.call_idempotent(|channel| async move {
-            channel::admin(channel).status(v1::StatusRequest { partitions }).await
-        });
-        told.await
+        self.admin("Status", Effect::Idempotent, v1::StatusRequest { partitions }).await
     }
 
     /// Resets lost partitions and, if requested, unavailable ones: they become empty. Returns how many were reset.
     pub async fn reset_lost(&self, unavailable: bool) -> Result<u32> {
-        let reset = self.call_once(|channel| async move {
-            channel::admin(channel).reset_lost(v1::ResetLostRequest { unavailable }).await
-        });
-        Ok(reset.await?.partitions)
+        let reset: v1::ResetLostReply =
+            self.admin("ResetLost", Effect::Once, v1::ResetLostRequest { unavailable }).await?;
+        Ok(reset.partitions)
     }
 
     /// Ends the divergence of partitions from copies that have returned with writes which they lack. With `keep_returned` they go
     /// on from those copies and lose what was written since; without, the copies are discarded. Returns how many had diverged.
     pub async fn resolve(&self, keep_returned: bool) -> Result<u32> {
-        let resolved = self.call_once(|channel| async move {
-            channel::admin(channel).resolve(v1::ResolveRequest { keep_returned }).await
-        });
-        Ok(resolved.await?.partitions)
+        let resolved: v1::ResolveReply =
+            self.admin("Resolve", Effect::Once, v1::ResolveRequest { keep_returned }).await?;
+        Ok(resolved.partitions)
     }
 
     /// Sets partition time back to cluster time after clocks were ahead, and returns that time. Where no majority of clocks
     /// decides, that of the node that is asked counts.
     pub async fn reset_time(&self) -> Result<Timestamp> {
-        let reset = self.call_once(|channel| async move {
-            channel::admin(channel).reset_time(v1::ResetTimeRequest {}).await
-        });
-        Ok(Timestamp(reset.await?.time_ms))
+        let reset: v1::ResetTimeReply =
+            self.admin("ResetTime", Effect::Once, v1::ResetTimeRequest {}).await?;
+        Ok(Timestamp(reset.time_ms))
     }
 
     /// Drains a node, given by its id or name: other nodes take over its partitions until it restarts. The status shows when it
     /// is drained. Returns the node's id.
     pub async fn drain_node(&self, node: &str) -> Result<String> {
         let request = v1::DrainNodeRequest { node: node.to_owned() };
-        let drained = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).drain_node(request).await }
-        });
-        Ok(drained.await?.id)
+        let drained: v1::DrainNodeReply = self.admin("DrainNode", Effect::Once, request).await?;
+        Ok(drained.id)
     }
 
     /// Removes a member that is down, given by its id or name. Refused while it may have the last copy of a partition and,
@@ -183,36 +168,30 @@ impl Client {
     /// the node's id.
     pub async fn forget_node(&self, node: &str, force: bool) -> Result<String> {
         let request = v1::ForgetNodeRequest { node: node.to_owned(), force };
-        let forgotten = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).forget_node(request).await }
-        });
-        Ok(forgotten.await?.id)
+        let forgotten: v1::ForgetNodeReply = self.admin("ForgetNode", Effect::Once, request).await?;
+        Ok(forgotten.id)
     }
 
     /// The authorities by which clients know the nodes of this cluster: their certificates, in PEM. Only what comes over a
     /// connection that nobody else can have answered is to be trusted.
     pub async fn authorities(&self) -> Result<String> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_authorities(v1::ListAuthoritiesRequest {}).await
-        });
-        Ok(listed.await?.certificates)
+        let listed: v1::Authorities =
+            self.admin("ListAuthorities", Effect::Idempotent, v1::ListAuthoritiesRequest {}).await?;
+        Ok(listed.certificates)
     }
 
     /// Announces a new authority, for clients to trust beside the one in force. Returns the certificates of both.
     pub async fn renew_authority(&self) -> Result<String> {
-        let renewed = self.call_once(|channel| async move {
-            channel::admin(channel).renew_authority(v1::RenewAuthorityRequest {}).await
-        });
-        Ok(renewed.await?.certificates)
+        let renewed: v1::Authorities =
+            self.admin("RenewAuthority", Effect::Once, v1::RenewAuthorityRequest {}).await?;
+        Ok(renewed.certificates)
     }
 
     /// Puts the announced authority in force: clients that do not trust it cannot connect any more. Returns its certificate.
     pub async fn switch_authority(&self) -> Result<String> {
-        let switched = self.call_once(|channel| async move {
-            channel::admin(channel).switch_authority(v1::SwitchAuthorityRequest {}).await
-        });
-        Ok(switched.await?.certificates)
+        let switched: v1::Authorities =
+            self.admin("SwitchAuthority", Effect::Once, v1::SwitchAuthorityRequest {}).await?;
+        Ok(switched.certificates)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Client, channel};
+use super::{Client, channel, unary::Effect};
 use crate::wire::{from_status, v1};
 
 /// Lists the other files with their XXH3 checksums. It is written last: without it, a backup is incomplete.
@@ -123,10 +123,9 @@ impl Client {
 
     /// Aborts an unfinished restore. Its maps, rows, models and bindings are dropped, which leaves the cluster empty.
     pub async fn abort_restore(&self) -> Result<()> {
-        let aborted = self.call_once(|channel| async move {
-            channel::admin(channel).abort_restore(v1::AbortRestoreRequest {}).await
-        });
-        aborted.await.map(drop)
+        let v1::AbortRestoreReply {} =
+            self.admin("AbortRestore", Effect::Once, v1::AbortRestoreRequest {}).await?;
+        Ok(())
     }
 }
 

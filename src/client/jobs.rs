@@ -1,6 +1,6 @@
 //! Jobs: long computations that run in the background of the cluster.
 
-use super::{Client, channel};
+use super::{Client, unary::Effect};
 use crate::wire::v1;
 use embergrid_base::types::Result;
 
@@ -40,50 +40,33 @@ impl Client {
     }
 
     async fn request_job(&self, request: v1::StartJobRequest) -> Result<v1::JobDescription> {
-        self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).start_job(request).await }
-        })
-        .await
+        self.admin("StartJob", Effect::Once, request).await
     }
 
     /// The latest jobs, oldest first.
     pub async fn jobs(&self) -> Result<Vec<v1::JobDescription>> {
-        let listed = self.call_idempotent(|channel| async move {
-            channel::admin(channel).list_jobs(v1::ListJobsRequest {}).await
-        });
-        Ok(listed.await?.jobs)
+        let listed: v1::ListJobsReply =
+            self.admin("ListJobs", Effect::Idempotent, v1::ListJobsRequest {}).await?;
+        Ok(listed.jobs)
     }
 
     /// The progress of a job.
     pub async fn job(&self, job: u32) -> Result<v1::JobDescription> {
-        self.call_idempotent(|channel| async move {
-            channel::admin(channel).describe_job(v1::DescribeJobRequest { job }).await
-        })
-        .await
+        self.admin("DescribeJob", Effect::Idempotent, v1::DescribeJobRequest { job }).await
     }
 
     /// Pauses a job.
     pub async fn pause_job(&self, job: u32) -> Result<v1::JobDescription> {
-        self.call_once(|channel| async move {
-            channel::admin(channel).pause_job(v1::PauseJobRequest { job }).await
-        })
-        .await
+        self.admin("PauseJob", Effect::Once, v1::PauseJobRequest { job }).await
     }
 
     /// Resumes a paused job.
     pub async fn resume_job(&self, job: u32) -> Result<v1::JobDescription> {
-        self.call_once(|channel| async move {
-            channel::admin(channel).resume_job(v1::ResumeJobRequest { job }).await
-        })
-        .await
+        self.admin("ResumeJob", Effect::Once, v1::ResumeJobRequest { job }).await
     }
 
     /// Cancels a job. The scores that it stored are kept.
     pub async fn cancel_job(&self, job: u32) -> Result<v1::JobDescription> {
-        self.call_once(|channel| async move {
-            channel::admin(channel).cancel_job(v1::CancelJobRequest { job }).await
-        })
-        .await
+        self.admin("CancelJob", Effect::Once, v1::CancelJobRequest { job }).await
     }
 }

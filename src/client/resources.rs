@@ -1,6 +1,6 @@
 //! Resources of all kinds: apply, get, list and delete.
 
-use super::{Client, channel};
+use super::{Client, unary::Effect};
 use crate::wire::v1;
 use embergrid_base::{
     resource::{Applied, ApplyOptions, Json, Resource, Source, Spec, Target, Typed},
@@ -38,22 +38,16 @@ impl Client {
     /// One resource, with spec and status as JSON. `NotFound` if the kind or the resource does not exist.
     pub async fn resource(&self, kind: &str, name: &str) -> Result<Resource> {
         let request = v1::ResourceName { kind: kind.to_owned(), name: name.to_owned() };
-        let found = self.call_idempotent(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).get(request).await }
-        });
-        Json::parse_str(&found.await?.resource)
+        let found: v1::GetResourceReply = self.admin("Get", Effect::Idempotent, request).await?;
+        Json::parse_str(&found.resource)
     }
 
     /// The resources that the caller may see, of one kind or of all. [`toml_file`](crate::resource::toml_file) prints them as a
     /// document for [`apply`](Self::apply).
     pub async fn resources(&self, kind: Option<&str>) -> Result<Vec<Resource>> {
         let request = v1::ListResourcesRequest { kind: kind.map(str::to_owned) };
-        let listed = self.call_idempotent(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).list(request).await }
-        });
-        listed.await?.resources.iter().map(|json| Json::parse_str(json)).collect()
+        let listed: v1::ListResourcesReply = self.admin("List", Effect::Idempotent, request).await?;
+        listed.resources.iter().map(|json| Json::parse_str(json)).collect()
     }
 
     /// One resource of the kind `S`.
@@ -69,11 +63,8 @@ impl Client {
     /// Deletes a resource with the data that it owns, such as the rows of a map. `Conflict` while another resource refers to it.
     pub async fn delete(&self, kind: &str, name: &str) -> Result<()> {
         let request = v1::ResourceName { kind: kind.to_owned(), name: name.to_owned() };
-        let deleted = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).delete(request).await }
-        });
-        deleted.await.map(drop)
+        let v1::DeleteResourceReply {} = self.admin("Delete", Effect::Once, request).await?;
+        Ok(())
     }
 
     /// Applies a document that defines the target of the options.
@@ -96,11 +87,9 @@ impl Client {
         is_idempotent: bool,
     ) -> Result<Vec<Applied>> {
         let request = v1::ApplyRequest::new(sources, options);
-        let send = |channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).apply(request).await }
-        };
-        self.call(send, is_idempotent).await?.applied.iter().map(|json| Json::parse_str(json)).collect()
+        let effect = if is_idempotent { Effect::Idempotent } else { Effect::Once };
+        let reply: v1::ApplyReply = self.admin("Apply", effect, request).await?;
+        reply.applied.iter().map(|json| Json::parse_str(json)).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, channel, resources::targeting};
+use super::{Client, resources::targeting, unary::Effect};
 use crate::wire::v1;
 use embergrid_base::{
     resource::{ApplyOptions, Json, Spec, Typed, user::UserSpec},
@@ -33,11 +33,8 @@ impl Client {
     pub async fn rotate_token(&self, name: &str, overlap: Duration) -> Result<AccessToken> {
         let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
         let request = v1::RotateTokenRequest { name: name.to_string(), overlap_ms };
-        let rotated = self.call_once(|channel| {
-            let request = request.clone();
-            async move { channel::admin(channel).rotate_token(request).await }
-        });
-        let token = rotated.await?.token.parse();
+        let rotated: v1::AccessToken = self.admin("RotateToken", Effect::Once, request).await?;
+        let token = rotated.token.parse();
         token.map_err(|_| Error::internal("the node sent an access token that this client cannot read"))
     }
 

@@ -6,6 +6,7 @@ mod event;
 mod frame;
 mod limits;
 mod op;
+mod raw;
 mod schema;
 
 /// The messages and services of `proto/embergrid/v1`, generated.
@@ -35,5 +36,6 @@ pub use event::event_kind;
 pub use frame::{ClientFrame, Element, Elements, Packed, ServerFrame, TAG};
 pub use limits::{MAX_FRAME_BYTES, MAX_OUTSTANDING};
 pub use op::OpRef;
+pub use raw::RawCodec;
 pub use schema::present_schema;
 pub(crate) use schema::{key_kind, schema_chain};
