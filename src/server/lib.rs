@@ -139,7 +139,7 @@ impl Server {
         let (tls, renewing) = Tls::start(self.tls.clone(), grid.clone(), self.names()?).boxed().await;
         let mut renewal = JoinSet::from_iter([renewing]);
         let hosts = Hosts::of(grid.clone(), self.address()?, self.hosts);
-        let grpc = grpc::routes(service.clone())?.into_axum_router();
+        let grpc = grpc::routes(service.clone())?;
         let mut serving = JoinSet::new();
         let mut threads = Vec::new();
         for runtime in lanes.runtimes() {

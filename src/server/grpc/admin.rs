@@ -7,15 +7,50 @@ use tonic::{Request, Streaming, codegen::BoxStream};
 
 use super::{
     deploy,
+    methods::Methods,
     response::{Adapter, Reply, accept},
     streaming,
 };
 use embergrid_base::{resource::Json, types::JobId};
 use embergrid_client::wire::{
     from_status,
-    v1::{self, admin_server::Admin},
+    v1::{
+        self,
+        admin_server::{Admin, SERVICE_NAME},
+    },
 };
 use embergrid_core::catalog::Keep;
+
+pub(super) fn methods() -> Methods {
+    Methods::new(SERVICE_NAME, &[])
+        .unary("Apply", |adapter, request| adapter.apply(request))
+        .unary("Get", |adapter, request| adapter.get(request))
+        .unary("List", |adapter, request| adapter.list(request))
+        .unary("Delete", |adapter, request| adapter.delete(request))
+        .unary("DropMap", |adapter, request| adapter.drop_map(request))
+        .unary("DescribeMap", |adapter, request| adapter.describe_map(request))
+        .client_streaming("Deploy", |adapter, request| adapter.deploy(request))
+        .unary("RemoveModel", |adapter, request| adapter.remove_model(request))
+        .unary("StartJob", |adapter, request| adapter.start_job(request))
+        .unary("ListJobs", |adapter, request| adapter.list_jobs(request))
+        .unary("DescribeJob", |adapter, request| adapter.describe_job(request))
+        .unary("PauseJob", |adapter, request| adapter.pause_job(request))
+        .unary("ResumeJob", |adapter, request| adapter.resume_job(request))
+        .unary("CancelJob", |adapter, request| adapter.cancel_job(request))
+        .unary("Status", |adapter, request| adapter.status(request))
+        .server_streaming("Backup", |adapter, request| adapter.backup(request))
+        .client_streaming("Restore", |adapter, request| adapter.restore(request))
+        .unary("AbortRestore", |adapter, request| adapter.abort_restore(request))
+        .unary("ResetLost", |adapter, request| adapter.reset_lost(request))
+        .unary("Resolve", |adapter, request| adapter.resolve(request))
+        .unary("ResetTime", |adapter, request| adapter.reset_time(request))
+        .unary("DrainNode", |adapter, request| adapter.drain_node(request))
+        .unary("ForgetNode", |adapter, request| adapter.forget_node(request))
+        .unary("RotateToken", |adapter, request| adapter.rotate_token(request))
+        .unary("ListAuthorities", |adapter, request| adapter.list_authorities(request))
+        .unary("RenewAuthority", |adapter, request| adapter.renew_authority(request))
+        .unary("SwitchAuthority", |adapter, request| adapter.switch_authority(request))
+}
 
 #[tonic::async_trait]
 impl Admin for Adapter {

@@ -1,14 +1,17 @@
 //! The Open Inference Protocol over gRPC.
 
 use bytes::Bytes;
-use tonic::Request;
+use tonic::{Request, codec::CompressionEncoding};
 
-use super::response::{Adapter, Reply, accept};
+use super::{
+    methods::Methods,
+    response::{Adapter, Reply, accept},
+};
 use crate::http;
 use embergrid_base::types::{Class, Error, Result};
 use embergrid_client::wire::inference::{
     self as v2,
-    grpc_inference_service_server::GrpcInferenceService,
+    grpc_inference_service_server::{GrpcInferenceService, SERVICE_NAME},
     model_infer_request::{InferInputTensor, InferRequestedOutputTensor},
     model_infer_response::InferOutputTensor,
 };
@@ -19,6 +22,21 @@ use embergrid_service::{
     inference::{Inputs, requested_outputs, server_metadata, tensor, unsupported_output},
     reservation::FREE_BYTES,
 };
+
+pub(super) fn methods() -> Methods {
+    Methods::new(SERVICE_NAME, &[CompressionEncoding::Gzip, CompressionEncoding::Deflate])
+        .unary("ServerLive", |adapter, request| adapter.server_live(request))
+        .unary("ServerReady", |adapter, request| adapter.server_ready(request))
+        .unary("ServerMetadata", |adapter, request| adapter.server_metadata(request))
+        .unary("ModelReady", |adapter, request| adapter.model_ready(request))
+        .unary("ModelMetadata", |adapter, request| adapter.model_metadata(request))
+        .unary("ModelConfig", |adapter, request| adapter.model_config(request))
+        .unary("ModelStatistics", |adapter, request| adapter.model_statistics(request))
+        .hot_unary("ModelInfer", |adapter, request| adapter.model_infer(request))
+        .unary("RepositoryIndex", |adapter, request| adapter.repository_index(request))
+        .unary("RepositoryModelLoad", |adapter, request| adapter.repository_model_load(request))
+        .unary("RepositoryModelUnload", |adapter, request| adapter.repository_model_unload(request))
+}
 
 #[tonic::async_trait]
 impl GrpcInferenceService for Adapter {

@@ -7,25 +7,22 @@ mod frames;
 mod grid;
 mod inference;
 mod messages;
+mod methods;
 mod predict;
 mod query;
 mod response;
 mod subscription;
 
+use axum::Router;
 use futures_util::{TryStreamExt, stream};
-use tonic::{codec::CompressionEncoding, codegen::BoxStream, service::Routes};
+use tonic::{codegen::BoxStream, service::Routes};
 use tonic_reflection::server::Builder as Reflection;
 
 pub(super) use self::{frames::detach_body, messages::MessageAdmission};
 
 use self::response::Adapter;
 use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::{
-    DESCRIPTORS,
-    inference::grpc_inference_service_server::GrpcInferenceServiceServer,
-    to_status,
-    v1::{admin_server::AdminServer, grid_server::GridServer},
-};
+use embergrid_client::wire::{DESCRIPTORS, to_status, v1::grid_server::GridServer};
 use embergrid_service::Service;
 
 /// A streaming response whose error is the status of the call.
@@ -34,17 +31,15 @@ fn streaming<T: 'static>(messages: stream::BoxStream<'static, Result<T>>) -> Box
 }
 
 /// The services, and the reflection that describes them.
-pub(super) fn routes(service: Service) -> Result<Routes> {
+pub(super) fn routes(service: Service) -> Result<Router> {
     let max_bytes = service.limits().frame_bytes;
     let adapter = Adapter { service };
     let fault = |error| Error::internal(format!("reflection: {error}"));
     let reflection = || Reflection::configure().register_encoded_file_descriptor_set(DESCRIPTORS);
-    let inference = GrpcInferenceServiceServer::new(adapter.clone())
-        .accept_compressed(CompressionEncoding::Gzip)
-        .accept_compressed(CompressionEncoding::Deflate);
     Ok(Routes::new(GridServer::new(adapter.clone()).max_decoding_message_size(max_bytes))
-        .add_service(AdminServer::new(adapter).max_decoding_message_size(max_bytes))
-        .add_service(inference.max_decoding_message_size(max_bytes))
         .add_service(reflection().build_v1().map_err(fault)?)
-        .add_service(reflection().build_v1alpha().map_err(fault)?))
+        .add_service(reflection().build_v1alpha().map_err(fault)?)
+        .into_axum_router()
+        .merge(admin::methods().into_router(adapter.clone()))
+        .merge(inference::methods().into_router(adapter)))
 }
