@@ -237,6 +237,9 @@ pub enum Response {
     },
     /// The outcome for each resource of the set, in its order.
     Applied(Vec<Outcome>),
+    /// The set was not applied, because one of its resources has changed since its preview. This is not an error, so that it
+    /// passes through the log: the node that proposed the set has caught up when it gets the response.
+    Outdated,
     /// The model version exists.
     Model {
         /// Its number.

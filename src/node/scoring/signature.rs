@@ -270,6 +270,9 @@ mod tests {
         };
         assert_eq!(of(1).expect("one feature").inputs[0].width, 1);
         let error = of(1 << 40).expect_err("it is refused");
-        assert_eq!(error.message, "input `x` takes 1099511627776 elements per row, over the limit of 1048576");
+        assert_eq!(
+            error.message,
+            "input `x` takes 1099511627776 elements per row, over the limit of 1048576"
+        );
     }
 }

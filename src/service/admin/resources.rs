@@ -17,6 +17,8 @@ use embergrid_node::control::random_token;
 
 /// The name of an apply in the audit log.
 pub(crate) const APPLY: &str = "Admin/Apply";
+/// The most previews of one apply. Each one after the first means that another change of the same resources has succeeded.
+const MAX_ATTEMPTS: usize = 16;
 
 impl Service {
     /// Creates or changes the resources that the documents declare: all of them, or none. Returns the result for each, in
@@ -34,18 +36,39 @@ impl Service {
         let ApplyOptions { dry_run, create_only, target } = options;
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await?;
-        let (mut set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
+        let (set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
         set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
 
         let mut acts = if dry_run { Vec::new() } else { begin_acts(caller, &set)? };
-        let outcome = self.check_and_commit(caller, set, catalog, bytes, dry_run).await;
+        let outcome = self.apply_with_retries(caller, &set, catalog, bytes, dry_run).await;
         for act in &mut acts {
             act.end(outcome.as_ref().err()).await;
         }
         outcome.map_err(|error| self.disclose(caller, error))
     }
 
+    /// Applies a set that is authorized against `catalog`, and starts over when another request changes one of its resources first.
+    async fn apply_with_retries(
+        &self,
+        caller: &Caller,
+        set: &ChangeSet,
+        mut catalog: Arc<Catalog>,
+        bytes: usize,
+        dry_run: bool,
+    ) -> Result<Vec<Applied>> {
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(report) = self.check_and_commit(caller, set.clone(), catalog, bytes, dry_run).await? {
+                return Ok(report);
+            }
+            catalog = self.grid.catalog();
+            set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
+        }
+        Err(Error::conflict("other requests keep changing the same resources")
+            .hint("nothing was applied: try again"))
+    }
+
     /// Applies an authorized set to a copy of the catalog, and then to the cluster. `bytes` is the size of its documents.
+    /// Returns `None`, without a change, if the preview is outdated by then.
     async fn check_and_commit(
         &self,
         caller: &Caller,
@@ -53,31 +76,31 @@ impl Service {
         before: Arc<Catalog>,
         bytes: usize,
         dry_run: bool,
-    ) -> Result<Vec<Applied>> {
+    ) -> Result<Option<Vec<Applied>>> {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
         let (copy, catalog, now) = (set.clone(), before.clone(), self.grid.time_of_day());
         let preview = offload(bytes, move || {
             let after = admit(&catalog, &Command::Apply(copy.clone()))?;
-            Ok((copy.report(&catalog, &after, now)?, after))
+            Ok((copy.report(&catalog, &after, now)?, copy.digest_of_specs(&catalog)?, after))
         });
-        let (mut report, after) = preview.await?;
+        let (mut report, expected, after) = preview.await?;
+        set.expected = Some(expected);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;
-        if dry_run || report.is_empty() {
-            return Ok(report);
+        if dry_run {
+            return Ok(Some(report));
         }
-        let Response::Applied(outcomes) = self.grid.change_resources(Command::Apply(set)).await? else {
-            return Err(Error::internal("unexpected kind of reply to an apply"));
+        let outcomes = match self.grid.change_resources(Command::Apply(set)).await? {
+            Response::Applied(outcomes) => outcomes,
+            Response::Outdated => return Ok(None),
+            _ => return Err(Error::internal("unexpected kind of reply to an apply")),
         };
-        // The leader's outcomes count: another change may have come first.
+        // An outcome also depends on resources outside the set, such as the alias that a binding follows.
         for ((applied, outcome), token) in report.iter_mut().zip(outcomes).zip(tokens) {
             applied.outcome = outcome;
             applied.token = token.filter(|_| outcome == Outcome::Created);
-            if outcome == Outcome::Unchanged {
-                (applied.diff, applied.changes) = (Vec::new(), Vec::new());
-            }
         }
-        Ok(report)
+        Ok(Some(report))
     }
 
     /// One resource.

@@ -59,6 +59,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             catalog.time_reset = CatalogVersion(catalog.version.0 + 1);
             Ok((Response::Done, true))
         }
+        Command::Apply(set) if set.is_outdated(catalog)? => Ok((Response::Outdated, false)),
         Command::Apply(set) => set.apply(catalog).map(|outcomes| {
             let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
             (Response::Applied(outcomes), changed)

@@ -1,14 +1,11 @@
 //! A set of resources that is applied atomically, as one command.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
-use crate::catalog::{Action, Catalog, Command};
+use crate::catalog::{Catalog, Command};
 use embergrid_base::{
     resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
     types::{Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
@@ -31,8 +28,9 @@ pub struct ChangeSet {
     pub backfills: BTreeMap<String, u64>,
     /// The start time of those jobs.
     pub at: Timestamp,
-    /// The maps on which [`authorize`](Self::authorize) has found the grant `admin`. `None` for a set that needs no grants.
-    pub authorized_maps: Option<BTreeSet<String>>,
+    /// Compare-and-set: the [`digest_of_specs`](Self::digest_of_specs) in the catalog against which the set was authorized and
+    /// previewed. `None`: unconditional.
+    pub expected: Option<Digest>,
 }
 
 /// One resource of a [`ChangeSet`].
@@ -72,7 +70,7 @@ impl ChangeSet {
             create_only: false,
             backfills: BTreeMap::new(),
             at: Timestamp(0),
-            authorized_maps: None,
+            expected: None,
         }
     }
 
@@ -117,33 +115,28 @@ impl ChangeSet {
     }
 
     /// Passes `check` each action that the set needs a grant for, and stops at its first error.
-    pub fn authorize(&mut self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
-        let maps = RefCell::new(BTreeSet::new());
-        let record = |need: Need<'_>| -> Result<()> {
-            check(need)?;
-            if let Action::Define(map) = need.action() {
-                maps.borrow_mut().insert(map.to_owned());
-            }
-            Ok(())
-        };
+    pub fn authorize(&self, catalog: &Catalog, check: &dyn Fn(Need<'_>) -> Result<()>) -> Result<()> {
         for (kind, definition) in self.entries()? {
-            kind.check_references(definition, &record)?;
-            record(kind.to_change(catalog, &definition.name))?;
+            kind.check_references(definition, check)?;
+            check(kind.to_change(catalog, &definition.name))?;
         }
-        self.authorized_maps = Some(maps.into_inner());
         Ok(())
     }
 
-    /// Refuses to replace a resource that belongs to a map whose grant was not checked. The set may have been authorized against
-    /// an older catalog, in which the resource did not exist or belonged to another map.
-    fn check_authorized(&self, catalog: &Catalog, kind: &dyn ResourceKind, name: &str) -> Result<()> {
-        match (&self.authorized_maps, kind.to_change(catalog, name)) {
-            (Some(maps), Need::Indirect(Action::Define(map))) if !maps.contains(map) => {
-                Err(Error::conflict(format!("the {} `{name}` was changed by another request", kind.name()))
-                    .hint("look at it, and apply again"))
-            }
-            _ => Ok(()),
-        }
+    /// A digest of the specs that the set would replace in `catalog`. They determine its diff and the grants that it needs.
+    ///
+    /// Every node computes it when it applies the log, so the JSON of an existing spec must not change between releases.
+    pub fn digest_of_specs(&self, catalog: &Catalog) -> Result<Digest> {
+        let digest = |(kind, definition): (&dyn ResourceKind, &Definition)| {
+            kind.spec(catalog, &definition.name).map(|spec| Digest::of(spec.to_string().as_bytes()))
+        };
+        let digests: Vec<Option<Digest>> = self.entries()?.into_iter().map(digest).collect();
+        Ok(Digest::of(Json::of(&digests).to_string().as_bytes()))
+    }
+
+    /// Whether another command has changed one of the resources since the set was previewed.
+    pub(in crate::catalog) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
+        self.expected.map_or(Ok(false), |expected| Ok(expected != self.digest_of_specs(catalog)?))
     }
 
     /// Applies the set to a copy of the catalog, which replaces it on success.
@@ -151,7 +144,6 @@ impl ChangeSet {
         let (entries, mut next) = (self.entries()?, catalog.clone());
         for (kind, definition @ Definition { name, .. }) in &entries {
             check_name(kind.name(), name)?;
-            self.check_authorized(catalog, *kind, name)?;
             if self.create_only && kind.exists(catalog, name) {
                 return Err(Error::conflict(format!("there is a {} `{name}` already", kind.name()))
                     .hint("`embergrid apply` changes it"));

@@ -1,5 +1,5 @@
 use super::{ChangeSet, MAX_APPLIED_RESOURCES, kinds, resource_events};
-use crate::catalog::{Catalog, Command, Founding, JobTask, Node, change::tests::metadata::version};
+use crate::catalog::{Catalog, Command, Founding, JobTask, Node, Response, change::tests::metadata::version};
 use embergrid_base::{
     resource::{Json, Outcome, Resource, Source, Target, toml_file},
     types::{BindingId, Class, Digest, JobId, NodeId, Result, Timestamp},
@@ -158,28 +158,43 @@ fn a_score_column_and_the_administration_change_hands_in_one_set() {
     apply(&mut catalog, &format!("{demoted}[user.root]\ngrants = ['operate']")).unwrap();
 }
 
+/// A binding that takes the name `screen` for a new map.
+const MOVED: &str = "
+[binding.screen]
+map = 'mine'
+model = 'cancer@1'
+outputs = { malignant = 'p.malignant' }
+[map.mine]
+key = { name = 'id', type = 'i64' }
+columns = [{ name = 'radius', type = 'f64' }]
+scores = [{ name = 'malignant', type = 'f32' }]
+";
+
+fn previewed(text: &str, against: &Catalog) -> Command {
+    let set = parse(&[text], None).unwrap();
+    Command::Apply(ChangeSet { expected: Some(set.digest_of_specs(against).unwrap()), ..set })
+}
+
 #[test]
 fn a_binding_that_appears_after_the_check_of_grants_is_not_taken_from_its_map() {
-    let authorized = |text: &str, against: &Catalog| {
-        let mut set = parse(&[text], None).unwrap();
-        set.authorize(against, &|_| Ok(())).unwrap();
-        Command::Apply(set)
-    };
-    let binding =
-        "[binding.screen]\nmap = 'mine'\nmodel = 'cancer@1'\noutputs = { malignant = 'p.malignant' }\n";
-    let taker = format!(
-        "{binding}[map.mine]\nkey = {{ name = 'id', type = 'i64' }}\ncolumns = [{{ name = 'radius', type = 'f64' }}]\n\
-         scores = [{{ name = 'malignant', type = 'f32' }}]"
-    );
-    let (stale, mut catalog) = (deployed(), defined());
-    let error = catalog.apply(&authorized(&taker, &stale)).unwrap_err();
-    assert_eq!(error.message, "the binding `screen` was changed by another request");
+    let mut catalog = defined();
+    assert_eq!(catalog.apply(&previewed(MOVED, &deployed())), Ok(Response::Outdated));
     assert_eq!(catalog, defined());
 
-    catalog.apply(&authorized(&binding.replace("mine", "screening"), &stale)).unwrap();
-    let current = authorized(&taker, &catalog);
-    catalog.apply(&current).unwrap();
+    catalog.apply(&previewed(MOVED, &defined())).unwrap();
     assert_eq!(catalog.binding("screen").unwrap().spec.map, "mine");
+}
+
+#[test]
+fn only_a_change_of_its_own_resources_outdates_a_preview() {
+    let (before, mut catalog) = (defined(), defined());
+    let cache =
+        |key: &str| previewed(&format!("[map.cache]\nkind = 'plain'\nwhen_full = 'evict'\n{key}"), &before);
+    apply(&mut catalog, "[map.other]\nkind = 'plain'").unwrap();
+    assert_eq!(catalog.apply(&cache("ttl = '1d'")), Ok(Response::Applied(vec![Outcome::Changed])));
+    let first = catalog.clone();
+    assert_eq!(catalog.apply(&cache("max_idle = '1h'")), Ok(Response::Outdated));
+    assert_eq!(catalog, first);
 }
 
 #[test]
