@@ -9,7 +9,7 @@ use std::{
 
 use clap::Args;
 
-use crate::{context::Context, failure::Result, rows::unreadable};
+use crate::{context::Context, failure::Result, output::Output, rows::unreadable};
 use embergrid_base::{
     resource::{Applied, ApplyOptions, Outcome, Source},
     types::{self, Error, MAX_DOCUMENT_BYTES},
@@ -23,7 +23,8 @@ use embergrid_base::{
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid apply -f grid.toml --dry-run")]
 pub(super) struct Apply {
-    /// A TOML or JSON file, a directory whose `*.toml` files are read, or `-` for stdin. Repeat it for more.
+    /// A TOML or JSON file, a directory, or `-` for stdin. Repeat it for more. Of a directory, `*.toml` and `*.json` are read,
+    /// without hidden files and subdirectories.
     #[arg(short, long = "file", value_name = "FILE_OR_DIRECTORY", required = true)]
     files: Vec<PathBuf>,
     /// Check everything and print the differences, but change nothing.
@@ -35,16 +36,14 @@ impl Apply {
     pub(super) async fn run(self, context: &Context) -> Result {
         let mut sources = Vec::new();
         for path in &self.files {
-            for file in files_at(path)? {
+            for file in files_at(path, context.output)? {
                 sources.push(read(&file).map_err(|error| unreadable(&file, &error))?);
             }
         }
         let options = ApplyOptions { dry_run: self.dry_run, ..ApplyOptions::default() };
         let applied = context.connect().await?.apply(&sources, &options).await?;
         let mut lines: Vec<String> = applied.iter().flat_map(|applied| self.lines(applied)).collect();
-        if applied.is_empty() {
-            lines.push("the files declare no resource".to_owned());
-        } else if self.dry_run {
+        if self.dry_run {
             lines.push("dry run: nothing was changed".to_owned());
         }
         Ok(context.output.answer(&BTreeMap::from([("applied", &applied)]), lines.join("\n"))?)
@@ -55,25 +54,45 @@ impl Apply {
         let diff = diff.iter().filter(|_| self.dry_run || *outcome != Outcome::Created);
         let token = token.as_ref().map(|token| format!("access token, shown only now: {}", token.reveal()));
         let details = diff.chain(changes).chain(&token).map(|line| format!("  {line}"));
-        std::iter::once(format!("{} {}: {}", resource.kind, resource.name, outcome.name()))
+        let mood = if self.dry_run && *outcome != Outcome::Unchanged { "would be " } else { "" };
+        std::iter::once(format!("{} {}: {mood}{}", resource.kind, resource.name, outcome.name()))
             .chain(details)
             .collect()
     }
 }
 
-/// The TOML files in a directory, sorted and without those of subdirectories; else the path itself.
-fn files_at(path: &Path) -> types::Result<Vec<PathBuf>> {
+/// The TOML and JSON files in a directory, sorted; else the path itself. Subdirectories are skipped with a note.
+fn files_at(path: &Path, output: Output) -> types::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
-    let mut files = list().map_err(|error| unreadable(path, &error))?;
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "toml") && !file.is_dir());
-    files.sort();
-    if files.is_empty() {
-        return Err(Error::invalid(format!("the directory `{}` has no file `*.toml`", path.display())));
+    let mut entries = list().map_err(|error| unreadable(path, &error))?;
+    entries.retain(|entry| !is_hidden(entry));
+    entries.sort();
+    for directory in entries.iter().filter(|entry| entry.is_dir()) {
+        output
+            .note(format_args!("skipped the subdirectory `{}`: it needs its own `-f`", directory.display()));
     }
-    Ok(files)
+    entries.retain(|entry| is_document(entry) && !entry.is_dir());
+    if entries.is_empty() {
+        return Err(Error::invalid(format!(
+            "the directory `{}` has no file `*.toml` or `*.json`",
+            path.display()
+        )));
+    }
+    Ok(entries)
+}
+
+/// Editors and file managers leave such files beside the real ones.
+fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+fn is_document(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| {
+        extension.eq_ignore_ascii_case("toml") || extension.eq_ignore_ascii_case("json")
+    })
 }
 
 fn read(path: &Path) -> io::Result<Source> {
@@ -86,4 +105,25 @@ fn read(path: &Path) -> io::Result<Source> {
         return Err(io::Error::other(format!("it has more than the limit of {MAX_DOCUMENT_BYTES} bytes")));
     }
     Ok(Source { place, text: String::from_utf8(bytes).map_err(io::Error::other)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_yields_its_visible_documents() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        fs::create_dir(path("nested.toml")).unwrap();
+        for name in [".old.toml", ".#a.toml", "._a.toml", "notes.txt", "nested.toml/c.toml"] {
+            fs::write(path(name), "").unwrap();
+        }
+        assert!(files_at(directory.path(), Output::new(false)).is_err());
+        let documents = ["a.toml", "b.json", "c.TOML"].map(path);
+        for document in &documents {
+            fs::write(document, "").unwrap();
+        }
+        assert_eq!(files_at(directory.path(), Output::new(false)).unwrap(), documents);
+    }
 }

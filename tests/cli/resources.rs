@@ -41,7 +41,7 @@ fn a_directory_is_applied_printed_and_applied_again() {
     fs::write(directory.path().join("more.toml"), MORE.replace("1h", "2h")).unwrap();
     let diff = text(&apply);
     assert!(
-        diff.starts_with("map cache: changed\n  - ttl = \"1h\"\n  + ttl = \"2h\"\n  `ttl` is 2h"),
+        diff.starts_with("map cache: would be changed\n  - ttl = \"1h\"\n  + ttl = \"2h\"\n  `ttl` is 2h"),
         "{diff}"
     );
     assert_eq!(node.run(&["get", "map", "cache"]).json()["spec"]["ttl"], "1h");

@@ -176,6 +176,10 @@ pub fn declarations<'a>(
     if let Some(format) = root.remove("format") {
         parser.check_format(format)?;
     }
+    if root.contains_key("file") && root.contains_key("version") {
+        let error = Error::invalid("expected resources, got the manifest of a model");
+        return Err(parser.at(0, error.hint("deploy its directory with `embergrid model deploy`")));
+    }
     let mut declared = if root.contains_key("resources") {
         parser.resource_list(root)?
     } else if root.contains_key("spec") {

@@ -249,7 +249,20 @@ fn check_next_column(column: &Column, key: &str, earlier: &[Column]) -> Result<(
     if earlier.iter().any(|other| other.name == column.name) {
         return Err(Error::invalid(format!("there are two columns `{}`", column.name)));
     }
-    check_column(column)
+    check_column(column)?;
+    check_exact_bounds(column)
+}
+
+/// Bounds are held as `f64`, so a larger integer may have been rounded when it was read.
+fn check_exact_bounds(column: &Column) -> Result<()> {
+    const MAX_EXACT: f64 = 9_007_199_254_740_991.0;
+    if column.kind != Kind::I64
+        || [column.min, column.max].iter().flatten().all(|bound| bound.abs() <= MAX_EXACT)
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("the column `{}` has a bound that cannot be held exactly", column.name))
+        .hint(format!("use one from -{MAX_EXACT} to {MAX_EXACT}, or leave it out")))
 }
 
 fn mark_affinity(schema: Option<Schema>, column: &str) -> Result<Schema> {
@@ -324,6 +337,11 @@ scores = [{ name = "malignant", type = "f32" }]
                 "min = 0.0",
                 "min = 1.0, max = 0.0",
                 "s.toml:6: the column `mean_radius` has a min of 1 above its max of 0",
+            ),
+            (
+                "\"f64\", min = 0.0",
+                "\"i64\", min = -9007199254740993",
+                "s.toml:6: the column `mean_radius` has a bound that cannot be held exactly",
             ),
             ("\"str\"", "\"string\"", "s.toml:7: "),
             ("\"malignant\"", "\"diagnosis\"", "s.toml:10: there are two columns `diagnosis`"),

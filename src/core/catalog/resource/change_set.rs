@@ -78,7 +78,7 @@ impl ChangeSet {
     ///
     /// # Errors
     ///
-    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, or too much input.
+    /// `Invalid`, with file and line, for an error in a document, a resource that is declared twice, no resource, or too much input.
     pub fn parse(sources: &[Source], target: Option<&Target>) -> Result<Self> {
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         check_bound("bytes", bytes, MAX_DOCUMENT_BYTES)?;
@@ -105,6 +105,11 @@ impl ChangeSet {
                     ));
                 }
             }
+        }
+        if found.is_empty() {
+            return Err(Error::invalid("expected at least one resource, got none").hint(
+                "begin each resource with a line `[KIND.NAME]`; with curl, use `--data-binary @FILE`, because `-d` joins the lines",
+            ));
         }
         Ok(ChangeSet::new(found.into_values().map(|(definition, ..)| definition).collect()))
     }

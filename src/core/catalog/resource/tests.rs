@@ -219,6 +219,7 @@ fn all_forms_of_a_document_give_the_same_definition() {
         (format!("format = 1\nname = 'b'\n{keys}"), None),
         (format!("[binding.b]\n{keys}"), Some(&target)),
         (spec.to_owned(), Some(&target)),
+        (format!("\u{feff}{spec}"), Some(&target)),
         (format!(r#"{{"kind": "binding", "name": "b", "spec": {spec}, "status": {{}}}}"#), Some(&target)),
     ] {
         assert_eq!(parse(&[&text], target).unwrap(), expected, "{text}");
@@ -253,6 +254,16 @@ fn errors_name_file_and_line() {
     assert!(twice.starts_with("a.toml:5: ") && twice.ends_with("(the first is at a.toml:2)"), "{twice}");
     let many: String = (0..=MAX_APPLIED_RESOURCES).map(|number| format!("[model.m{number}]\n")).collect();
     assert!(refusal(&[&many]).contains("limit of 1024 resources"));
+}
+
+#[test]
+fn documents_without_resources_are_refused() {
+    let refusal = |texts: &[&str]| parse(texts, None).unwrap_err().to_string();
+    for text in ["", "# joined by curl[map.m]kind = 'plain'", "{}", "[map]"] {
+        assert!(refusal(&[text]).contains("--data-binary"), "{text}");
+    }
+    let manifest = "format = 1\nname = 'cancer'\nversion = 1\nfile = 'model.onnx'\nkind = 'onnx'";
+    assert!(refusal(&[manifest]).contains("model deploy"));
 }
 
 #[test]
