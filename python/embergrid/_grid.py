@@ -234,7 +234,9 @@ class Grid:
         complete(self._grid.drop_map(name))
 
     def apply(self, resources: Declared, *, dry_run: bool = False) -> list[Applied]:
-        """Creates or changes resources: all of them, or none. Those that are left out stay, and no data is dropped.
+        """Creates or changes resources: all of them, or none. Those that are left out stay.
+
+        No row or column is dropped, but a new or shorter ``max_idle`` lets stored rows expire.
 
         Args:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or

@@ -18,8 +18,10 @@ use embergrid_base::{
 /// Create or change the resources that files declare: all of them, or none.
 ///
 /// A file holds any number of resources as `[KIND.NAME]`; schema files and binding files are accepted too. All are checked first, and
-/// applied in the order of their dependencies. Resources that the files leave out stay as they are, and no data is dropped. The
-/// access token of a new user is printed once.
+/// applied in the order of their dependencies. Resources that the files leave out stay as they are. No row or column is dropped, but
+/// a new or shorter `max_idle` lets stored rows expire. The access token of a new user is printed once.
+///
+/// Files are applied as written: an old output of `get` moves aliases back and creates deleted users again. Check with `--dry-run`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid apply -f grid.toml --dry-run")]
 pub(super) struct Apply {

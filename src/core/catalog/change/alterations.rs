@@ -36,6 +36,9 @@ fn ttl(old: Expiry, new: Expiry) -> Option<String> {
 
 fn max_idle(old: Expiry, new: Expiry) -> Option<String> {
     let effect = match new.max_idle_ms {
+        Some(ms) if old.max_idle_ms.is_none_or(|before| ms < before) => {
+            "stored rows expire too, and are deleted, unless they are read or written within that time from now"
+        }
         Some(_) => "it holds for stored rows too, whose idle time begins now",
         None => "stored rows no longer expire for being idle",
     };

@@ -3,13 +3,18 @@
 
 use std::sync::Arc;
 
-use super::{jobs, listing, take};
-use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map};
+use super::{jobs, listing, models::check_deployed, take};
+use crate::catalog::{Binding, BindingFile, BindingSpec, Catalog, MAX_BINDINGS_OF_A_MAP, Map, Target};
 use embergrid_base::types::{BindingId, Error, Result};
 
 /// Adds or replaces a binding. [`claim_columns`] completes it.
 pub(in crate::catalog) fn apply(catalog: &mut Catalog, file: BindingFile) -> Result<()> {
     let map = catalog.map(&file.spec.map)?;
+    let number = match file.spec.model.target {
+        Target::Version(number) => Some(number),
+        Target::Alias(_) => None,
+    };
+    check_deployed(catalog, &file.spec.model.name, number)?;
     let version = catalog.resolve(&file.spec.model)?.clone();
     let before = catalog.stored.bindings.get(&file.name).filter(|before| before.map == map.id);
     if before.is_some_and(|before| before.spec == file.spec) {

@@ -25,7 +25,7 @@ pub(super) fn evolve(
             "[rolling] has the time `{}`, which cannot change",
             present.time
         ))
-        .hint("drop the map to redefine it"));
+        .hint("keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows"));
     }
     let mut features = present.features.clone();
     for feature in &mut features {

@@ -69,7 +69,7 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     check_same_key(map, file).map_err(|error| error.within(&place))?;
     if map.when_full != file.when_full {
         return Err(
-            Error::conflict(format!("{place} has another `when_full`")).hint("drop the map to redefine it")
+            Error::conflict(format!("{place} has another `when_full`")).hint("keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows")
         );
     }
     let altered = Map { expiry: file.expiry, ..map.clone() };
@@ -155,7 +155,8 @@ fn kind_name(kind: KeyKind) -> &'static str {
 /// The number of columns that the file adds, or a conflict if it makes any other change. Columns are compared
 /// by name, in any order.
 fn difference(present: &Schema, asked: &Schema) -> Result<usize> {
-    const HINT: &str = "a map takes new nullable columns and nothing else; drop it to redefine it";
+    const HINT: &str = "columns cannot be removed or changed: put it back as `embergrid get map` prints it. \
+                        Dropping the map to redefine it deletes all its rows";
     for old in present.columns() {
         let Some(new) = asked.named(&old.name) else {
             return Err(Error::conflict(format!("the column `{}` is missing", old.name)).hint(HINT));

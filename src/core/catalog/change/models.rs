@@ -67,16 +67,25 @@ pub(in crate::catalog) fn set_aliases(
     name: &str,
     aliases: &BTreeMap<String, u32>,
 ) -> Result<()> {
-    let present = catalog
-        .model(name)
-        .map_err(|error| error.hint("deploy a version first: `embergrid model deploy`"))?;
-    let mut model = Model::clone(present);
+    check_deployed(catalog, name, aliases.values().next().copied())?;
+    let mut model = Model::clone(catalog.model(name)?);
     for (alias, version) in aliases {
-        catalog.model_version(name, *version)?;
+        check_deployed(catalog, name, Some(*version))?;
         point(&mut model, alias, *version)?;
     }
     catalog.stored.models.insert(name.to_owned(), Arc::new(model));
     Ok(())
+}
+
+/// Checks that a model which a spec refers to exists, with `version` if the spec names one.
+pub(super) fn check_deployed(catalog: &Catalog, name: &str, version: Option<u32>) -> Result<()> {
+    let (missing, wanted) = match version {
+        Some(version) => (catalog.model_version(name, version).err(), format!("version {version}")),
+        None => (catalog.model(name).err(), "a version".to_owned()),
+    };
+    let Some(error) = missing else { return Ok(()) };
+    let known = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    Err(error.hint(format!("{known}deploy {wanted} first: `embergrid model deploy`")))
 }
 
 /// Moves an alias to a version. Returns the previous one.
@@ -141,6 +150,7 @@ pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> 
 }
 
 /// Refuses to remove what a binding uses. The error names no binding: the model's owner may have no grant for its map.
+/// [`Catalog::disclose`] adds those that the user may see.
 fn check_unbound(catalog: &Catalog, shown: &str, uses: impl Fn(&Binding) -> bool) -> Result<()> {
     if !catalog.bindings().any(|binding| uses(binding)) {
         return Ok(());

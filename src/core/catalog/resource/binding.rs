@@ -81,6 +81,12 @@ impl Kind for BindingSpec {
                 "stored rows get its scores when they are written again, or from `embergrid job score {map} --binding {name}`"
             ));
         }
+        if let Some(before) = before.filter(|before| before.spec.map != *map) {
+            changes.push(format!(
+                "it no longer scores `{}`: the scores that it has stored there stay, but lose their lineage",
+                before.spec.map
+            ));
+        }
         changes
     }
 }

@@ -293,3 +293,39 @@ fn each_change_is_one_line_of_the_log() {
     );
     assert_eq!(events(Command::delete("map", "cache")), ["the map `cache` was deleted with all its rows"]);
 }
+
+#[test]
+fn consequences_for_stored_rows_are_announced() {
+    let mut catalog = defined();
+    let mut changes = |text: &str| {
+        let before = catalog.clone();
+        apply(&mut catalog, text).unwrap();
+        resource_events(&before, &catalog).concat()
+    };
+    for (time, expires) in [("2h", true), ("1h", true), ("3h", false)] {
+        let said = changes(&format!("[map.cache]\nkind = 'plain'\nwhen_full = 'evict'\nmax_idle = '{time}'"));
+        assert_eq!(said.contains("stored rows expire too"), expires, "{said}");
+    }
+    assert!(changes(MOVED).contains("it no longer scores `screening`"));
+}
+
+#[test]
+fn errors_about_models_say_what_to_do() {
+    let mut catalog = defined();
+    for text in [
+        MOVED.replace("cancer@1", "cancer@7"),
+        MOVED.replace("cancer@1", "fraud@7"),
+        "[model.fraud]\naliases = { champion = 7 }".to_owned(),
+    ] {
+        let hint = apply(&mut catalog, &text).unwrap_err().hint.unwrap();
+        assert!(hint.ends_with("deploy version 7 first: `embergrid model deploy`"), "{hint}");
+    }
+    apply(&mut catalog, "[user.owner]\ngrants = ['deploy:cancer']").unwrap();
+    let hint = |model: &str, user: &str| {
+        let error = catalog.clone().apply(&Command::delete("model", model)).unwrap_err();
+        catalog.disclose(error, Some(catalog.users[user].as_ref())).hint.unwrap()
+    };
+    assert!(hint("cancer", "ops").contains("`screen`"));
+    assert!(!hint("cancer", "owner").contains("`screen`"));
+    assert!(hint("cancer@1", "ops").ends_with("`embergrid model remove`"));
+}

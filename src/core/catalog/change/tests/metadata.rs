@@ -257,7 +257,8 @@ fn versions_of_a_model_are_immutable() {
     assert_eq!(catalog.model("cancer").unwrap().next_version(), 8);
     assert_eq!(
         refused(&mut catalog, &alias(7)),
-        "not_found: the model `cancer` has no version 7 (its versions are 1)"
+        "not_found: the model `cancer` has no version 7 (its versions are 1; deploy version 7 first: \
+         `embergrid model deploy`)"
     );
     let digits = Command::set_alias("cancer", "12", 1);
     assert_eq!(
