@@ -77,7 +77,9 @@ fn row(argument: &Arg) -> String {
         }
     }
     let escaped = |text: &str| text.replace('|', "\\|");
-    format!("| `{}` | {} |", escaped(&argument.to_string()), escaped(&says))
+    let short = argument.get_short().filter(|_| argument.get_long().is_some());
+    let short = short.map(|short| format!("-{short}, ")).unwrap_or_default();
+    format!("| `{short}{}` | {} |", escaped(&argument.to_string()), escaped(&says))
 }
 
 fn listed(values: impl IntoIterator<Item = impl Display>) -> String {

@@ -29,7 +29,7 @@ impl Client {
         self.list::<UserSpec>().await
     }
 
-    /// Gives a user a new access token. The present one stays valid for the `overlap`.
+    /// Gives a user a new access token. The present one stays valid for the `overlap`, or until the next rotation.
     pub async fn rotate_token(&self, name: &str, overlap: Duration) -> Result<AccessToken> {
         let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
         let request = v1::RotateTokenRequest { name: name.to_string(), overlap_ms };

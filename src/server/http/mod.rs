@@ -32,6 +32,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::on,
 };
+use embergrid_core::catalog::{ResourceKind, kind_named};
 use tonic::Status;
 
 use self::{
@@ -93,11 +94,38 @@ pub(super) async fn unknown(method: Method, uri: Uri, headers: HeaderMap) -> Res
         return status.into_http::<axum::body::Body>();
     }
     let error = Error::not_found(format!("there is nothing at {method} {}", uri.path()))
-        .hint("rows are at /v1/maps/{map}/rows/{key}; /openapi.json describes all paths");
+        .hint(format!("{}; /openapi.json describes all paths", likely_path(uri.path())));
     Refusal(error).into_response()
+}
+
+/// Points to the resources of a kind for `/v1/KINDs` and `/v1/KINDs/NAME`, and otherwise to rows.
+fn likely_path(path: &str) -> String {
+    let rest = path.strip_prefix("/v1/").filter(|rest| rest.split('/').count() <= 2);
+    let kind = rest.and_then(|rest| kind_named(rest.split('/').next()?.trim_end_matches('s')).ok());
+    match kind.map(ResourceKind::name) {
+        Some(kind) => format!("{kind}s are at /v1/resources/{kind} and /v1/resources/{kind}/{{name}}"),
+        None => "rows are at /v1/maps/{map}/rows/{key}".to_owned(),
+    }
 }
 
 /// Whether the request is gRPC.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::likely_path;
+
+    #[test]
+    fn an_unknown_path_that_names_a_kind_points_to_its_resources() {
+        for (path, start) in [
+            ("/v1/users", "users are at /v1/resources/user "),
+            ("/v1/bindings/fraud", "bindings are at /v1/resources/binding "),
+            ("/v1/maps/payments/row/1", "rows are at "),
+            ("/", "rows are at "),
+        ] {
+            assert!(likely_path(path).starts_with(start), "{path}");
+        }
+    }
 }

@@ -7,7 +7,11 @@ use axum::response::Response;
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
-use super::{admin, encode, route::Route, table::table};
+use super::{
+    admin, encode,
+    route::{Handler, Need, Route},
+    table::table,
+};
 use embergrid_base::resource::Applied;
 use embergrid_core::catalog::{ResourceKind, kinds};
 
@@ -74,10 +78,20 @@ fn operation(route: &Route, components: &Value) -> Value {
         operation["requestBody"] = body(components, "requestBodies", name);
     }
     if let Some(grant) = route.grant() {
-        operation["description"] = format!("In a cluster with users it takes a grant: {grant}.").into();
+        operation["description"] = match route.handler {
+            Handler::Guarded(Need::ByKind, _) => grants_by_kind(),
+            _ => format!("In a cluster with users it takes a grant: {grant}."),
+        }
+        .into();
         operation["security"] = json!([{}, { "token": [] }]);
     }
     operation
+}
+
+fn grants_by_kind() -> String {
+    let items: Vec<String> =
+        kinds().iter().map(|kind| format!("- `{}`. {}", kind.name(), kind.info().grants)).collect();
+    format!("In a cluster with users each resource takes the grants of its kind:\n\n{}", items.join("\n"))
 }
 
 /// The request body or response of this name; without one, JSON of the schema of this name.

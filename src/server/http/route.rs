@@ -49,12 +49,14 @@ pub(super) enum Need {
     Operate,
     /// `admin` on the map of the job in the path. The service looks up the map and checks the grant.
     Job,
+    /// The grants of each resource's kind, which the service checks.
+    ByKind,
 }
 
 impl Need {
     pub(super) fn action<'a>(self, map: &'a str, model: &'a str) -> Action<'a> {
         match self {
-            Need::Connect | Need::Job => Action::Connect,
+            Need::Connect | Need::Job | Need::ByKind => Action::Connect,
             Need::Describe => Action::Describe(map),
             Need::Read => Action::Read(map),
             Need::Write => Action::Write(map),
@@ -130,6 +132,7 @@ impl Route {
         let Handler::Guarded(need, _) = self.handler else { return None };
         Some(match need {
             Need::Connect => "any",
+            Need::ByKind => "by kind",
             Need::Describe => "read, write or admin",
             Need::Read => "read",
             Need::Write => "write",

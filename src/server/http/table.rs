@@ -115,30 +115,29 @@ fn many_rows() -> Vec<Route> {
     ]
 }
 
-/// These routes admit any user: each resource takes the grants of its kind.
 fn all_resources() -> Vec<Route> {
     const RESOURCE: &str = "/v1/resources/{kind}/{name}";
     vec![
-        Route::new("POST apply", "/v1/apply", Connect, resources::apply)
+        Route::new("POST apply", "/v1/apply", ByKind, resources::apply)
             .says("Creates or changes the [resources] of a document: all or none. Each takes the grants of its kind.")
             .query(&["dry_run"])
             .takes("Document")
             .gives(200, "AllApplied"),
-        Route::new("GET all resources", "/v1/resources", Connect, resources::list)
+        Route::new("GET all resources", "/v1/resources", ByKind, resources::list)
             .says("The resources that the caller may see, as a document for apply.")
             .gives(200, "Resources"),
-        Route::new("GET resources", "/v1/resources/{kind}", Connect, resources::list)
+        Route::new("GET resources", "/v1/resources/{kind}", ByKind, resources::list)
             .says("The resources of one kind that the caller may see.")
             .gives(200, "Resources"),
-        Route::new("GET resource", RESOURCE, Connect, resources::get)
+        Route::new("GET resource", RESOURCE, ByKind, resources::get)
             .says("The spec and the status of a resource. It takes the grant of its kind.")
             .gives(200, "Resource"),
-        Route::new("PUT resource", RESOURCE, Connect, resources::put)
+        Route::new("PUT resource", RESOURCE, ByKind, resources::put)
             .says("Creates or changes a resource. It takes the grants of its kind.")
             .query(&["dry_run"])
             .takes("Spec")
             .gives(200, "Applied"),
-        Route::new("DELETE resource", RESOURCE, Connect, resources::delete)
+        Route::new("DELETE resource", RESOURCE, ByKind, resources::delete)
             .says("Deletes a resource with the data that it owns. It takes the grant of its kind.")
             .gives(204, "Done"),
     ]
