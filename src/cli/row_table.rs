@@ -76,6 +76,11 @@ impl RowTable {
         lines
     }
 
+    /// Whether it has neither held back nor returned a line.
+    pub(super) fn is_empty(&self) -> bool {
+        self.sample.is_empty() && self.layout.is_none()
+    }
+
     /// The number of columns that did not fit.
     pub(super) fn hidden_columns(&self) -> usize {
         self.layout.as_ref().map_or(0, |layout| self.heading.len() - layout.len())
@@ -142,9 +147,11 @@ mod tests {
     #[test]
     fn rows_after_the_sample_are_not_held_back_and_keep_their_digits() {
         let mut table = table(80);
+        assert!(table.is_empty());
         let printed: usize =
             (0..SAMPLE_ROWS).map(|_| table.push(row("1", Scalar::I64(0), "Graz")).len()).sum();
         assert_eq!(printed, 1 + SAMPLE_ROWS);
+        assert!(!table.is_empty());
         assert_eq!(table.push(row("2", Scalar::I64(i64::MAX), "Graz")), ["2   9223372036854775807  Graz"]);
         assert!(table.flush().is_empty());
     }

@@ -112,11 +112,13 @@ impl Map {
         let request = v1::QueryRequest {
             map: self.name(),
             r#where: predicate.to_string(),
-            limit: limit.unwrap_or(0),
+            // In the protocol, 0 is no limit. The node is asked even for no rows, so that it checks the predicate.
+            limit: limit.map_or(0, |limit| limit.max(1)),
             packed: true,
             only_keys: false,
         };
-        Ok(Rows { map: self.clone(), replies: self.open_query(request).await?, ready: VecDeque::new() })
+        let replies = Some(self.open_query(request).await?).filter(|_| limit != Some(0));
+        Ok(Rows { map: self.clone(), replies, ready: VecDeque::new() })
     }
 
     /// Calls `take` with the key of every row.
@@ -142,7 +144,8 @@ impl Map {
 #[derive(Debug)]
 pub struct Rows {
     map: Map,
-    replies: Streaming<v1::QueryReply>,
+    /// `None` for a limit of 0.
+    replies: Option<Streaming<v1::QueryReply>>,
     ready: VecDeque<v1::KeyedRow>,
 }
 
@@ -156,7 +159,8 @@ impl Rows {
                 };
                 return Ok(Some((map::key(next.key)?, self.map.row(stored).await?)));
             }
-            match self.replies.message().await.map_err(from_status)? {
+            let Some(replies) = &mut self.replies else { return Ok(None) };
+            match replies.message().await.map_err(from_status)? {
                 Some(reply) => self.ready = reply.rows.into(),
                 None => return Ok(None),
             }

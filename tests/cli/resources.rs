@@ -46,6 +46,10 @@ fn a_directory_is_applied_printed_and_applied_again() {
     );
     assert_eq!(node.run(&["get", "map", "cache"]).json()["spec"]["ttl"], "1h");
 
+    node.run(&["map", "put", "cache", "key", "value"]).json();
+    let query = |limit: &str| text(&["map", "query", "cache", "--where", "true", "--limit", limit]);
+    assert_eq!((query("0").lines().count(), query("1").lines().count()), (0, 1));
+
     let unasked = node.run(&["delete", "map", "cache"]).refusal(2);
     assert_eq!(unasked["message"], "this deletes the map cache with all its rows: nothing was done");
     assert_eq!(node.run(&["delete", "map", "screening", "--yes"]).refusal(1)["class"], "conflict");

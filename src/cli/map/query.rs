@@ -134,12 +134,14 @@ async fn print_json(mut rows: Rows, selected: Option<&[Field]>) -> Result {
     Ok(())
 }
 
-async fn print_table(output: Output, mut rows: Rows, fields: &[Field], mut table: RowTable) -> Result {
-    let print = |lines: Vec<String>| lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"));
-    while let Some((key, row)) = rows.next().await? {
-        print(table.push(cells(fields, &key, &row)?))?;
+async fn print_table(output: Output, rows: Rows, fields: &[Field], mut table: RowTable) -> Result {
+    let pushed = push_rows(rows, fields, &mut table).await;
+    if table.is_empty() {
+        return pushed.map(|()| output.note("0 rows"));
     }
-    print(table.flush())?;
+    // The rows that were held back are printed even if the query has failed.
+    print(&table.flush())?;
+    pushed?;
     if let hidden @ 1.. = table.hidden_columns() {
         output.note(format_args!(
             "{hidden} of {} columns hidden: choose with `--columns`, or see all with `--json`",
@@ -147,6 +149,17 @@ async fn print_table(output: Output, mut rows: Rows, fields: &[Field], mut table
         ));
     }
     Ok(())
+}
+
+async fn push_rows(mut rows: Rows, fields: &[Field], table: &mut RowTable) -> Result {
+    while let Some((key, row)) = rows.next().await? {
+        print(&table.push(cells(fields, &key, &row)?))?;
+    }
+    Ok(())
+}
+
+fn print(lines: &[String]) -> io::Result<()> {
+    lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"))
 }
 
 fn cells(fields: &[Field], key: &Key, row: &Row) -> Result<Vec<Cell>> {
