@@ -240,7 +240,7 @@ class Grid:
 
         Args:
             resources: Specs by kind and name; a resource or a list of them, as `get` and `resources` return them; or
-                the path of a file, or of a directory of `*.toml` files.
+                the path of a file, or of a directory of `*.toml` and `*.json` files, of which hidden ones are skipped.
             dry_run: Checks everything and reports the outcomes, but changes nothing.
 
         Returns:

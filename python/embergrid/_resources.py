@@ -26,6 +26,10 @@ def _as_dict(value: Any) -> dict[str, Any]:
     raise TypeError(f"a {type(value).__name__} has no JSON form")
 
 
+def _is_document(file: Path) -> bool:
+    return file.suffix.lower() in {".toml", ".json"} and not file.name.startswith(".") and not file.is_dir()
+
+
 def documents(declared: Declared) -> list[tuple[str, str]]:
     """The name and the text of each document."""
     if isinstance(declared, Mapping):
@@ -33,7 +37,7 @@ def documents(declared: Declared) -> list[tuple[str, str]]:
     if not isinstance(declared, str | os.PathLike):
         return [("resources", to_json({"resources": list(declared)}))]
     path = Path(declared)
-    files = sorted(file for file in path.glob("*.toml") if not file.is_dir()) if path.is_dir() else [path]
+    files = sorted(filter(_is_document, path.iterdir())) if path.is_dir() else [path]
     if not files:
-        raise InvalidError(f"the directory `{path}` has no file `*.toml`")
+        raise InvalidError(f"the directory `{path}` has no file `*.toml` or `*.json`")
     return [(str(file), file.read_text(encoding="utf-8")) for file in files]

@@ -30,6 +30,7 @@ def test_a_directory_is_applied_whole_or_not_at_all(address, name, tmp_path):
         async with await embergrid.connect_async(address, timeout=120) as grid:
             (tmp_path / "a.toml").write_text(f"[map.{name}]\nkind = 'plain'\n")
             (tmp_path / "b.toml").write_text(f"[map.{name}-b]\nkind = 'plain'\nttll = '1d'\n")
+            (tmp_path / ".old.toml").write_text("not TOML")
             with pytest.raises(embergrid.InvalidError, match="b.toml:3"):
                 await grid.apply(tmp_path)
             assert [each.outcome for each in await grid.apply(tmp_path / "a.toml")] == ["created"]
