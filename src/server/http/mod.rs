@@ -32,7 +32,6 @@ use axum::{
     response::{IntoResponse, Response},
     routing::on,
 };
-use embergrid_core::catalog::{ResourceKind, kind_named};
 use tonic::Status;
 
 use self::{
@@ -48,6 +47,7 @@ pub(super) use self::{
 use super::authentication::Authenticator;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::to_status;
+use embergrid_core::catalog::{ResourceKind, kind_named};
 use embergrid_service::Service;
 
 /// All paths but those of gRPC.

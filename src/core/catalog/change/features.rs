@@ -25,7 +25,7 @@ pub(super) fn evolve(
             "[rolling] has the time `{}`, which cannot change",
             present.time
         ))
-        .hint("keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows"));
+        .hint(super::maps::KEEP_HINT));
     }
     let mut features = present.features.clone();
     for feature in &mut features {

@@ -10,6 +10,10 @@ use embergrid_base::{
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
+/// The hint for a setting that cannot change.
+pub(super) const KEEP_HINT: &str =
+    "keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows";
+
 pub(in crate::catalog) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Result<()> {
     if let (Some(schema), Some(rolling)) = (&mut file.schema, &file.rolling) {
         *schema = with_features(schema, file.key_kind, rolling)?;
@@ -68,9 +72,7 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let place = format!("map `{}`", map.name);
     check_same_key(map, file).map_err(|error| error.within(&place))?;
     if map.when_full != file.when_full {
-        return Err(
-            Error::conflict(format!("{place} has another `when_full`")).hint("keep the value that `embergrid get map` prints. Dropping the map to redefine it deletes all its rows")
-        );
+        return Err(Error::conflict(format!("{place} has another `when_full`")).hint(KEEP_HINT));
     }
     let altered = Map { expiry: file.expiry, ..map.clone() };
     let (schemas, asked) = match (&map.kind, &file.schema) {
