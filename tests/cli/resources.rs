@@ -46,7 +46,7 @@ fn a_directory_is_applied_printed_and_applied_again() {
     );
     assert_eq!(node.run(&["get", "map", "cache"]).json()["spec"]["ttl"], "1h");
 
-    node.run(&["map", "put", "cache", "key", "value"]).json();
+    node.run(&["map", "put", "cache", "key", "\"AA==\""]).json();
     let query = |limit: &str| text(&["map", "query", "cache", "--where", "true", "--limit", limit]);
     assert_eq!((query("0").lines().count(), query("1").lines().count()), (0, 1));
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
-use console::Term;
+use rustix::termios::tcgetwinsize;
 
 use crate::{
     context::Context,
@@ -65,7 +65,8 @@ impl Query {
         if context.output.json() || !io::stdout().is_terminal() {
             return print_json(rows, selected.as_deref()).await;
         }
-        let terminal_width = Term::stdout().size_checked().map(|(_, width)| usize::from(width));
+        let terminal_width =
+            tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0);
         // Columns that the user has named are never hidden.
         let max_width = terminal_width.filter(|_| selected.is_none()).unwrap_or(usize::MAX);
         let fields = selected.unwrap_or_else(|| default_fields(description.schema.as_deref()));
