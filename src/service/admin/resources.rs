@@ -82,7 +82,7 @@ impl Service {
         let (copy, catalog, now) = (set.clone(), before.clone(), self.grid.time_of_day());
         let preview = offload(bytes, move || {
             let after = admit(&catalog, &Command::Apply(copy.clone()))?;
-            Ok((copy.report(&catalog, &after, now)?, copy.digest_of_specs(&catalog)?, after))
+            Ok((copy.report(&catalog, &after, now)?, copy.revisions(&catalog)?, after))
         });
         let (mut report, expected, after) = preview.await?;
         set.expected = Some(expected);

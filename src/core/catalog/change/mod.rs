@@ -24,7 +24,7 @@ pub(super) mod users;
 
 use super::{Catalog, Command, Response, kind_named};
 use embergrid_base::{
-    resource::Outcome,
+    resource::{Outcome, Spec, model::ModelSpec},
     types::{CatalogVersion, Error, PlacementVersion, Result},
 };
 
@@ -65,9 +65,17 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             (Response::Applied(outcomes), changed)
         }),
         Command::Delete { kind, name } => {
-            kind_named(kind)?.delete(catalog, name).map(|()| (Response::Done, true))
+            kind_named(kind)?.delete(catalog, name)?;
+            catalog.revisions.remove(kind, name);
+            Ok((Response::Done, true))
         }
-        Command::AddModel { version, alias } => models::add(catalog, version, alias.as_deref()),
+        Command::AddModel { version, alias } => {
+            models::add(catalog, version, alias.as_deref()).inspect(|(_, changed)| {
+                if *changed {
+                    catalog.revisions.record(ModelSpec::KIND, &version.name, catalog.version);
+                }
+            })
+        }
         Command::RemoveModel { model, version } => models::remove(catalog, model, *version),
         Command::StartJob { map, binding, condition, rows, at } => {
             let condition = condition.as_deref();

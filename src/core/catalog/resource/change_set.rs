@@ -8,7 +8,7 @@ use super::{Need, ResourceKind, kind::Kind, kind_named, kinds};
 use crate::catalog::{Catalog, Command};
 use embergrid_base::{
     resource::{Applied, Json, Outcome, Source, Syntax, Target, declarations, diff},
-    types::{Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
+    types::{CatalogVersion, Digest, Document, Error, MAX_DOCUMENT_BYTES, Result, Timestamp, check_name},
 };
 
 /// The most resources in one apply, and the most documents.
@@ -28,9 +28,9 @@ pub struct ChangeSet {
     pub backfills: BTreeMap<String, u64>,
     /// The start time of those jobs.
     pub at: Timestamp,
-    /// Compare-and-set: the [`digest_of_specs`](Self::digest_of_specs) in the catalog against which the set was authorized and
+    /// Compare-and-set: the [`revisions`](Self::revisions) in the catalog against which the set was authorized and
     /// previewed. `None`: unconditional.
-    pub expected: Option<Digest>,
+    pub expected: Option<Vec<Option<CatalogVersion>>>,
 }
 
 /// One resource of a [`ChangeSet`].
@@ -128,20 +128,17 @@ impl ChangeSet {
         Ok(())
     }
 
-    /// A digest of the specs that the set would replace in `catalog`. They determine its diff and the grants that it needs.
-    ///
-    /// Every node computes it when it applies the log, so the JSON of an existing spec must not change between releases.
-    pub fn digest_of_specs(&self, catalog: &Catalog) -> Result<Digest> {
-        let digest = |(kind, definition): (&dyn ResourceKind, &Definition)| {
-            kind.spec(catalog, &definition.name).map(|spec| Digest::of(spec.to_string().as_bytes()))
+    /// The revision in `catalog` of each resource of the set; `None` for one that does not exist.
+    pub fn revisions(&self, catalog: &Catalog) -> Result<Vec<Option<CatalogVersion>>> {
+        let revision = |(kind, Definition { name, .. }): (&dyn ResourceKind, &Definition)| {
+            kind.exists(catalog, name).then(|| catalog.revisions.of(kind.name(), name))
         };
-        let digests: Vec<Option<Digest>> = self.entries()?.into_iter().map(digest).collect();
-        Ok(Digest::of(Json::of(&digests).to_string().as_bytes()))
+        Ok(self.entries()?.into_iter().map(revision).collect())
     }
 
     /// Whether another command has changed one of the resources since the set was previewed.
     pub(in crate::catalog) fn is_outdated(&self, catalog: &Catalog) -> Result<bool> {
-        self.expected.map_or(Ok(false), |expected| Ok(expected != self.digest_of_specs(catalog)?))
+        self.expected.as_ref().map_or(Ok(false), |expected| Ok(*expected != self.revisions(catalog)?))
     }
 
     /// Applies the set to a copy of the catalog, which replaces it on success.
@@ -158,8 +155,14 @@ impl ChangeSet {
         for (kind, definition) in &entries {
             kind.finish(&mut next, &definition.name).map_err(|error| definition.blame(error))?;
         }
-        let outcomes =
-            entries.iter().map(|(kind, definition)| kind.outcome(catalog, &next, &definition.name)).collect();
+        let mut outcomes = Vec::with_capacity(entries.len());
+        for (kind, Definition { name, .. }) in &entries {
+            let outcome = kind.outcome(catalog, &next, name);
+            if outcome != Outcome::Unchanged {
+                next.revisions.record(kind.name(), name, catalog.version);
+            }
+            outcomes.push(outcome);
+        }
         *catalog = next;
         Ok(outcomes)
     }

@@ -143,9 +143,6 @@ pub trait ResourceKind: Sync {
     /// The names of all resources, sorted.
     fn names<'a>(&self, catalog: &'a Catalog) -> Vec<&'a str>;
 
-    /// The spec of a resource, if it exists.
-    fn spec(&self, catalog: &Catalog, name: &str) -> Option<Json>;
-
     /// One resource, or `NotFound`.
     fn get(&self, catalog: &Catalog, name: &str, now: Timestamp) -> Result<Resource>;
 
@@ -205,10 +202,6 @@ impl<K: Kind> ResourceKind for Erased<K> {
 
     fn names<'a>(&self, catalog: &'a Catalog) -> Vec<&'a str> {
         K::names(catalog)
-    }
-
-    fn spec(&self, catalog: &Catalog, name: &str) -> Option<Json> {
-        K::entry(catalog, name).map(|entry| Json::of(&K::spec(entry)))
     }
 
     fn get(&self, catalog: &Catalog, name: &str, now: Timestamp) -> Result<Resource> {

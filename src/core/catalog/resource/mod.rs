@@ -11,6 +11,7 @@ mod map;
 mod model;
 #[cfg(test)]
 mod reference;
+mod revisions;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -23,6 +24,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use self::kind::erase;
+pub(super) use self::revisions::Revisions;
 pub use self::{
     change_set::{ChangeSet, Definition, MAX_APPLIED_RESOURCES},
     events::resource_events,
