@@ -40,7 +40,7 @@ COPY LICENSE bin/embergri[d] ./
 
 FROM ${BUILDER} AS build
 ARG PROFILE=dist
-ARG FEATURES=media
+ARG FEATURES=media,jemalloc
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" --bin embergrid \

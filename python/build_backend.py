@@ -24,7 +24,7 @@ def binary():
         return given
     if not shutil.which("cargo"):
         raise SystemExit("building Embergrid takes Rust, and `cargo` is not on the PATH: see https://rustup.rs")
-    command = "cargo build --release --locked --features media --bin embergrid".split()
+    command = "cargo build --release --locked --features media,jemalloc --bin embergrid".split()
     command += ["--message-format", "json-render-diagnostics"]
     messages = subprocess.check_output(command, cwd=HERE.parent).splitlines()
     return next(path for message in messages if (path := json.loads(message).get("executable")))

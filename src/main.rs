@@ -5,6 +5,10 @@ use std::process::ExitCode;
 use embergrid_cli::Cli;
 
 // Under many writers the system's allocator takes a sixth of the throughput, and more memory the longer rows are overwritten.
+#[cfg(not(feature = "jemalloc"))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
