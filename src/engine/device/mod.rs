@@ -192,6 +192,7 @@ pub(crate) struct Window {
 
 /// A layer of a neural network, on floats. Each variant lists its inputs.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::enum_variant_names, reason = "LayerNorm is the standard name")]
 pub(crate) enum Layer<'a> {
     /// Two batches of matrices.
     MatMul,

@@ -67,7 +67,6 @@ pub struct ProposalId(pub u64);
 
 /// An action that the caller carries out for the supervisor.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "effects are few, and carried out at once")]
 pub enum Effect {
     /// Propose a command to the control group, and hand back its [`Input::Outcome`].
     Propose {
