@@ -331,7 +331,8 @@ async fn every_call_and_route_is_open_to_those_who_have_the_grant() {
                         | ("operate", "operator")
                 )
             };
-            let may = (grant == "any" && token.is_some())
+            // The service checks the grants of kinds, as the gRPC calls above show.
+            let may = (matches!(grant.as_str(), "any" | "by kind") && token.is_some())
                 || grant.split(" or ").flat_map(|grants| grants.split(", ")).any(holds);
             let (status, _) = soon(head(address, (&route, ""), token.as_ref(), b"")).await;
             let refused = if token.is_some() { 403 } else { 401 };
