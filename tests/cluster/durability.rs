@@ -57,7 +57,7 @@ async fn a_token_outlives_the_replicas_that_had_its_entries() {
             |catalog: &Catalog| ReplicaCounts::of(id, catalog) == ReplicaCounts { primaries: 0, backups: 0 };
         cluster.wait_until("it holds nothing", |grid| holds_nothing(&grid.catalog())).await;
         cluster.kill(node);
-        std::fs::remove_dir_all(cluster.folder(node).join("rows")).unwrap();
+        std::fs::remove_dir_all(cluster.folder_at_rest(node).await.join("rows")).unwrap();
         cluster.restart(node).await;
         cluster.wait_until_healthy().await;
     }
@@ -102,7 +102,7 @@ async fn a_copy_takes_the_disk_space_of_its_source_and_is_read_back() {
     puts.into_iter().for_each(|put| drop(put.unwrap()));
 
     cluster.kill(1);
-    std::fs::remove_dir_all(cluster.folder(1).join("rows")).unwrap();
+    std::fs::remove_dir_all(cluster.folder_at_rest(1).await.join("rows")).unwrap();
     cluster.restart(1).await;
     cluster.wait_until_healthy().await;
     let bytes = |node| -> u64 {
@@ -124,7 +124,7 @@ async fn a_lost_log_loses_nothing_that_another_replica_has() {
     let (mut cluster, map, now) = found(Durability::Async).await;
     pay(&map, 0..3, now).await;
     (0..3).for_each(|node| cluster.kill(node));
-    std::fs::remove_file(cluster.folder(1).join("rows/0000000001.log")).unwrap();
+    std::fs::remove_file(cluster.folder_at_rest(1).await.join("rows/0000000001.log")).unwrap();
     cluster.restart_together(&[0, 1]).await;
     cluster.restart(2).await;
     cluster.wait_until_healthy().await;

@@ -7,7 +7,10 @@ use embergrid_core::catalog::Health;
 use embergrid_node::runtime::{Grid, Node, Options};
 use embergrid_server::Server;
 use embergrid_service::Limits;
-use tokio::runtime::{Builder, Runtime};
+use tokio::{
+    runtime::{Builder, Runtime},
+    sync::watch,
+};
 
 /// Far more than anything takes: reached, something hangs.
 const HANGS: Duration = Duration::from_secs(60);
@@ -25,6 +28,8 @@ pub(crate) struct Member {
     peer_address: String,
     /// None once it was killed.
     living: Option<Living>,
+    /// Closed once the node has been dropped, and writes no more files.
+    alive: watch::Receiver<()>,
 }
 
 /// What a killed node has no more. To hold its grid is to hold its folder.
@@ -101,6 +106,12 @@ impl Cluster {
         self.nodes[node].end();
     }
 
+    /// The data directory of a killed node, once its threads have stopped writing to it.
+    pub(crate) async fn folder_at_rest(&self, node: usize) -> PathBuf {
+        soon(self.nodes[node].alive.clone().changed()).await.expect_err("nothing is sent");
+        self.folder(node)
+    }
+
     /// Starts a killed node again, with its folder and its addresses.
     pub(crate) async fn restart(&mut self, node: usize) {
         self.restart_together(&[node]).await;
@@ -170,6 +181,7 @@ impl Member {
     /// On a runtime of its own.
     async fn start(options: Options, folder: PathBuf, peers: String, address: Option<String>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
+        let (keep_alive, alive) = watch::channel(());
         let serving = {
             let peers = peers.clone();
             runtime.spawn(async move {
@@ -186,14 +198,14 @@ impl Member {
                 let served = server.serve(grid.clone(), Limits::default(), std::future::pending());
                 tokio::spawn(async move {
                     // The node lives as long as it is served: until its runtime ends.
-                    let _node = node;
+                    let _node = (node, keep_alive);
                     let _ = served.await;
                 });
                 (address, grid)
             })
         };
         let (address, grid) = soon(serving).await.expect("the node starts");
-        Member { address, peer_address: peers, living: Some(Living { grid, runtime }) }
+        Member { address, peer_address: peers, living: Some(Living { grid, runtime }), alive }
     }
 
     /// None once it was killed.

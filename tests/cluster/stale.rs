@@ -61,7 +61,7 @@ async fn put_back(cluster: &mut Cluster, node: usize) {
     let version = cluster.nodes.iter().filter_map(|node| node.living()).map(Grid::adopted).max();
     cluster.wait_until("all have the map", |grid| Some(grid.adopted()) >= version).await;
     (0..3).for_each(|node| cluster.kill(node));
-    copy(&aside, &cluster.folder(node));
+    copy(&aside, &cluster.folder_at_rest(node).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,13 +83,13 @@ async fn an_old_folder_of_a_sole_voter_does_not_lead() {
     }
     cluster.kill(2);
     let aside = cluster.folder(9);
-    copy(&cluster.folder(2), &aside);
+    copy(&cluster.folder_at_rest(2).await, &aside);
     cluster.restart_together(&[0, 1, 2]).await;
     cluster.wait_until_healthy().await;
     cluster.wait_until("all vote", |grid| grid.voters().len() == 3).await;
     write(&cluster, 1).await;
     (0..3).for_each(|node| cluster.kill(node));
-    copy(&aside, &cluster.folder(2));
+    copy(&aside, &cluster.folder_at_rest(2).await);
     cluster.restart_together(&[2, 0, 1]).await;
     cluster.wait_until_healthy().await;
     assert_eq!(rounds_stored(&cluster).await, 2.0);
