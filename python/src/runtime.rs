@@ -115,9 +115,9 @@ pub(crate) struct Task {
 impl Task {
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let reply = self.reply.lock().take();
-        reply.unwrap_or_else(|| Err(Error::internal("a call completed without a result"))).map_err(exception)?(
-            py,
-        )
+        reply
+            .unwrap_or_else(|| Err(Error::internal("a call completed without a result")))
+            .map_err(exception)?(py)
     }
 }
 
