@@ -179,11 +179,13 @@ class AsyncGrid:
 
     async def get(self, kind: str, name: str) -> Resource:
         """See `Grid.get`."""
-        return json.loads(await self._session.run((await self._session.client()).resource(kind, name)))
+        resource: Resource = json.loads(await self._session.run((await self._session.client()).resource(kind, name)))
+        return resource
 
     async def resources(self, kind: str | None = None) -> list[Resource]:
         """See `Grid.resources`."""
-        return json.loads(await self._session.run((await self._session.client()).resources(kind)))
+        resources: list[Resource] = json.loads(await self._session.run((await self._session.client()).resources(kind)))
+        return resources
 
     async def delete(self, kind: str, name: str) -> None:
         """See `Grid.delete`."""

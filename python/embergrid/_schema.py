@@ -31,7 +31,7 @@ def plan(
     present: Resource | None,
 ) -> dict[str, Any] | None:
     """The spec of the map; None if the `present` map lacks nothing. `features` has their types."""
-    spec = present["spec"] if present else {"key": {"name": key, "type": _key_type(sample, key)}}
+    spec: dict[str, Any] = present["spec"] if present else {"key": {"name": key, "type": _key_type(sample, key)}}
     if spec["key"]["name"] != key:
         raise ConflictError(f"the key of the map `{name}` is `{spec['key']['name']}`, not `{key}`")
     known, known_scores = {key, *_column_types(present)}, {score["name"] for score in spec.get("scores", [])}
@@ -53,7 +53,8 @@ def _column_types(present: Resource | None) -> dict[str, str]:
     if not present:
         return {}
     declared = present["spec"].get("columns", []) + present["spec"].get("scores", [])
-    return {column["name"]: column["type"] for column in declared} | present["status"]["rolling_columns"]
+    rolling: dict[str, str] = present["status"]["rolling_columns"]
+    return {column["name"]: column["type"] for column in declared} | rolling
 
 
 def _key_type(sample: Frame, key: str) -> str:

@@ -69,7 +69,7 @@ def test_each_row_of_a_batch_has_its_answer(url):
 
 
 def test_a_plain_map_takes_batches(url):
-    assert call("PUT", f"{url}-plain")["kind"] == "plain"
+    assert call("PUT", f"{url}-plain")["resource"]["spec"]["kind"] == "plain"
     call("POST", f"{url}-plain/rows", json=[{"__key": "a", "__value": "AAH/"}])
     assert call("GET", f"{url}-plain/rows/a")["row"] == "AAH/"
     call("DELETE", f"{url}-plain", 204)

@@ -33,7 +33,7 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
     try:
         await session.run(client.deploy(name, package.manifest(name, number, atol), FILES[package.kind], files))
     except InvalidError as error:
-        if found := re.search(r"disagree.*element (\d+): .*given (.*)", error.message):
+        if found := re.search(r"disagree.*element (\d+): .*, got (.*)", error.message):
             raise _golden_difference(package, int(found[1]), found[2]) from None
         raise ExportError(error.message, error.hint) from None
     try:
