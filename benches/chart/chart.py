@@ -64,7 +64,7 @@ def machine():
 
 def measure(bench):
     """Runs a bench, and returns its cells with their provenance."""
-    command = f"cargo bench --profile dist --features rivals --bench {bench} -- --json"
+    command = f"cargo bench --profile dist --features rivals,jemalloc --bench {bench} -- --json"
     return {
         "commit": output("git", "describe", "--always", "--dirty"),
         "date": date.today().isoformat(),
