@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// A file past this length must become a directory.
 const LONGEST_FILE: usize = 700;
 
-/// What a PURE module must not name: whatever it needs of these arrives as an argument.
+/// Impure APIs, which a PURE module must not name: it receives their results as arguments.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::fs",

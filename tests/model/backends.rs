@@ -1,4 +1,4 @@
-//! Which implementation runs each operator: the trace of a run against the table of operators.
+//! Backend dispatch: compares the trace of a run with the table of operators.
 
 use std::{collections::BTreeSet, path::Path};
 
