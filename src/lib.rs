@@ -27,16 +27,16 @@
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource |
 //! | | `client` | the SDK | base, wire |
-//! | `node` | `telemetry` | tracing, metrics | types |
+//! | `net` | `telemetry` | metrics | types |
 //! | | `net` | QUIC between nodes | types, telemetry |
-//! | | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
-//! | | `scoring` | batches, pools and deadlines over models | base, catalog, binding, engine |
-//! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, node |
-//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, node |
+//! | `control` | `control` | consensus around catalog, its durable log | base, catalog, net, telemetry |
+//! | `node` | `scoring` | batches, pools and deadlines over models | base, catalog, binding, engine |
+//! | | `runtime` | the only owner of a node's threads and tasks | base, core, engine, telemetry, net, control, node |
+//! | `service` | `service` | what a client can ask of a node, with access checks and audit; no protocol | base, core, engine, wire, telemetry, net, control, node |
 //! | | `row_files` | readers and writers of CSV and JSONL | types, row, client |
 //! | | `row_json` | the JSON form of rows, scores and lineage | types, row, store, partition, client, service |
-//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, node, service, row_json |
-//! | `cli` | `config` | one Options per component, composed | base, node, service, server |
+//! | `server` | `server` | adapters: gRPC and HTTP | base, core, engine, wire, telemetry, net, node, service, row_json |
+//! | `cli` | `config` | one Options per component, composed | base, control, node, service, server |
 //! | | `cli` | one file a subcommand | all |
 //!
 //! `tests/architecture.rs` checks every import against this table.

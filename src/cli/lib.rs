@@ -26,6 +26,7 @@ mod health;
 mod init;
 mod interrupt;
 mod job;
+mod logging;
 mod map;
 mod model;
 mod node;

@@ -9,13 +9,11 @@ use super::{
     context::Context,
     failure::{Failure, Result},
     interrupt::Interrupt,
+    logging::start_logging,
     running::Running,
 };
 use crate::config::{Flags, Settings};
-use embergrid_node::{
-    runtime::{self, ReplicaCounts},
-    telemetry::start_logging,
-};
+use embergrid_node::runtime::{self, ReplicaCounts};
 use embergrid_server::Server;
 
 /// File descriptors reserved for peers, threads, models and closing connections. The rest are for clients.

@@ -1,8 +1,5 @@
-//! Runs the pure state machines of `embergrid-core`: provides the peer network, consensus, scoring and
-//! threads.
+//! Runs the pure state machines of `embergrid-core`: provides threads, disk I/O and scoring, and connects them
+//! to the network and the control group.
 
-pub mod control;
-pub mod net;
 pub mod runtime;
 pub mod scoring;
-pub mod telemetry;

@@ -12,7 +12,7 @@ use embergrid_base::{
 };
 use embergrid_client::wire::{MAX_OUTSTANDING, to_status};
 use embergrid_core::{catalog, expr::MAX_ROW_STEPS};
-use embergrid_node::telemetry::{Metrics, Outcome};
+use embergrid_net::telemetry::{Metrics, Outcome};
 
 const HTTP: &str = "\
 # HTTP

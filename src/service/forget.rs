@@ -18,7 +18,8 @@ use embergrid_core::{
     catalog::{Action, Map},
     rolling::History,
 };
-use embergrid_node::{net::Net, runtime::Grid};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
 
 /// The histories that one entry drops.
 const BATCH: usize = 256;

@@ -7,10 +7,8 @@ use tokio::task::JoinSet;
 
 use super::peers::CALL_TIMEOUT;
 use embergrid_base::types::{CatalogVersion, Error, NodeId, PartitionId, Result};
-use embergrid_node::{
-    net::{Call, Net},
-    runtime::{FanOut, Grid},
-};
+use embergrid_net::{Call, Net};
+use embergrid_node::runtime::{FanOut, Grid};
 
 /// Time limit for the retries of one partition; then the request fails.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(5);

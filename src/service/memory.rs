@@ -6,11 +6,8 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use embergrid_base::types::{MapId, NodeId, Result};
-use embergrid_node::{
-    net::{Call, Net},
-    runtime::Grid,
-    telemetry::MapUsage,
-};
+use embergrid_net::{Call, Net, telemetry::MapUsage};
+use embergrid_node::runtime::Grid;
 
 /// Timeout for another node. A status leaves out what is missing then: it is needed most while something is wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);

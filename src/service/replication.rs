@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::gather::{self, PartitionRequest, Parts, gather};
 use embergrid_base::types::PartitionId;
 use embergrid_core::partition::Account;
-use embergrid_node::{
-    net::Net,
-    runtime::{Grid, Primaries},
-};
+use embergrid_net::Net;
+use embergrid_node::runtime::{Grid, Primaries};
 
 /// Timeout for the primaries. A status leaves out what is missing then: it is needed most while something is wrong.
 const TIMEOUT: Duration = Duration::from_secs(1);

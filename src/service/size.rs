@@ -16,7 +16,8 @@ use embergrid_core::{
     filter::RowFilter,
     store::Record,
 };
-use embergrid_node::{net::Net, runtime::Grid};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
 
 /// Counts rows of a map.
 #[derive(Clone, Debug, Serialize, Deserialize)]

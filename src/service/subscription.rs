@@ -7,10 +7,8 @@ use futures_util::stream::{BoxStream, try_unfold};
 use crate::{Caller, Service, stream};
 use embergrid_base::types::Result;
 use embergrid_core::{catalog::Action, feed::EventKinds, partition::MapView};
-use embergrid_node::{
-    runtime::{Notice, Subscription},
-    telemetry::Counter,
-};
+use embergrid_net::telemetry::Counter;
+use embergrid_node::runtime::{Notice, Subscription};
 
 /// The parameters of [`Service::subscribe`].
 #[derive(Clone, Debug)]

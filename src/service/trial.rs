@@ -21,7 +21,8 @@ use embergrid_core::{
     rolling::Plan,
     store::Record,
 };
-use embergrid_node::{net::Net, runtime::Grid};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
 
 /// The rows of each partition that are tried.
 const TRIED_ROWS: usize = 64;

@@ -16,7 +16,7 @@ use embergrid_client::{
         v1::{self, deploy_request::Part},
     },
 };
-use embergrid_node::control::FirstAdministrator;
+use embergrid_control::FirstAdministrator;
 use prost::Message;
 use serde_json::{Value, json};
 use tokio::{

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use embergrid_client::{EventKind, Map, Subscribe, Timestamp};
+use embergrid_control::Survivor;
 use embergrid_core::catalog::Catalog;
-use embergrid_node::{
-    control::Survivor,
-    runtime::{Durability, Options, ReplicaCounts},
-};
+use embergrid_node::runtime::{Durability, Options, ReplicaCounts};
 
 use crate::{
     nodes::{Cluster, options, soon},

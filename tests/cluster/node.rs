@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use embergrid_base::types::Result;
 use embergrid_client::{AccessToken, Client, Map};
-use embergrid_node::{
-    control::FirstAdministrator,
-    runtime::{Node, Options},
-};
+use embergrid_control::FirstAdministrator;
+use embergrid_node::runtime::{Node, Options};
 use embergrid_server::{Server, TlsOptions};
 use embergrid_service::Limits;
 use tokio::{sync::oneshot, task::JoinHandle};

@@ -20,7 +20,7 @@ use tokio::{sync::Semaphore, task::JoinSet};
 use super::load::Load;
 use crate::{clock::now, interrupt::Interrupt};
 use embergrid_base::types::{Error, Result};
-use embergrid_node::telemetry::cpu_us;
+use embergrid_net::telemetry::cpu_us;
 
 /// The operation that each caller repeats.
 pub(super) trait Work: Send + Sync + 'static {

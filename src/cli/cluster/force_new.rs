@@ -10,7 +10,7 @@ use crate::{
     failure::{Failure, Result},
 };
 use embergrid_base::types::Error;
-use embergrid_node::control::Survivor;
+use embergrid_control::Survivor;
 
 /// Create a new cluster from one node's data directory, after a majority of the nodes is permanently lost.
 ///

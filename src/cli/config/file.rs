@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use embergrid_node::{runtime, telemetry};
+use embergrid_node::runtime;
 
 /// Every setting of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct Config {
     /// Client limits, and the host names that the node accepts.
     pub server: ServerSection,
     /// Logging to stderr.
-    pub telemetry: telemetry::Options,
+    pub telemetry: TelemetrySection,
 }
 
 /// The node's identity, addresses and cluster membership.
@@ -218,6 +218,34 @@ pub struct ServerSection {
     pub hosts: Addresses,
     /// Flow-control credits per subscriber and partition. One credit covers 256 bytes of queued rows.
     pub subscriber_credits: u32,
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// The logging options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct TelemetrySection {
+    /// Layout of log lines: `text`, or `json` with one object a line.
+    pub format: LogFormat,
+    /// Levels, as `RUST_LOG` takes them: `info`, `warn,embergrid_node=debug`.
+    pub filter: String,
+}
+
+impl Default for TelemetrySection {
+    fn default() -> Self {
+        // At `info`, openraft logs only internals.
+        TelemetrySection { format: LogFormat::Text, filter: "info,openraft=off".to_owned() }
+    }
 }
 
 /// A list of addresses, written as an array or as a comma-separated string.

@@ -16,7 +16,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use file::Config;
+pub use file::{Config, LogFormat, TelemetrySection};
 pub use flags::Flags;
 pub use safety::Exposure;
 pub(crate) use safety::is_loopback;

@@ -7,8 +7,8 @@ use toml::{Table, Value};
 
 use super::{Config, ranges::ranges};
 
-/// The source files that declare the sections.
-const SOURCES: &[&str] = &[include_str!("file.rs"), include_str!("../../node/telemetry/logging.rs")];
+/// The source file that declares the sections.
+const SOURCE: &str = include_str!("file.rs");
 
 const HEAD: &str = "\
 # Settings
@@ -32,7 +32,7 @@ struct Field {
 /// Parses the fields of a struct. Relies on rustfmt's layout and on a doc comment for every field; lints enforce both.
 fn fields(of: &str) -> Vec<Field> {
     let head = format!("pub struct {of} {{");
-    let (_, body) = SOURCES.iter().find_map(|source| source.split_once(&head)).unwrap();
+    let (_, body) = SOURCE.split_once(&head).unwrap();
     let (mut fields, mut says) = (Vec::new(), Vec::new());
     for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
         if let Some(text) = line.strip_prefix("/// ") {
@@ -65,7 +65,7 @@ fn reference_of_settings() {
     let mut page = HEAD.to_owned();
     for Field { name: section, kind, says } in fields("Config") {
         write!(page, "\n## `[{section}]`\n\n{says}\n\n| | default | range | |\n|---|---|---|---|\n").unwrap();
-        for Field { name, says, .. } in fields(kind.rsplit(':').next().unwrap()) {
+        for Field { name, says, .. } in fields(&kind) {
             let default = defaults[&section].get(&name).map(|value| shown(&name, value)).unwrap_or_default();
             let range = ranges.iter().find(|range| range.key == format!("{section}.{name}"));
             let range = range.map(ToString::to_string).unwrap_or_default();

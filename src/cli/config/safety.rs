@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::file::NodeSection;
 use embergrid_base::types::{AccessToken, Error, Result};
-use embergrid_node::control::FirstAdministrator;
+use embergrid_control::FirstAdministrator;
 
 const SECRET_HINT: &str = "set EMBERGRID_CLUSTER_SECRET or EMBERGRID_CLUSTER_SECRET_FILE; without a secret a node runs \
                            alone and listens on loopback only";

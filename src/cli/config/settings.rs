@@ -12,11 +12,11 @@ use toml::Table;
 
 use super::{
     Config, Exposure, Flags, environment,
-    file::{TlsMode, TlsSection},
+    file::{TelemetrySection, TlsMode, TlsSection},
     ranges, safety, secret,
 };
 use embergrid_base::types::{AccessToken, Error, Result, read_toml};
-use embergrid_node::{runtime, telemetry};
+use embergrid_node::runtime;
 use embergrid_server::TlsOptions;
 use embergrid_service::Limits;
 
@@ -38,7 +38,7 @@ pub struct Settings {
     /// The limits on clients.
     pub server: Limits,
     /// The logging options.
-    pub telemetry: telemetry::Options,
+    pub telemetry: TelemetrySection,
 }
 
 impl Settings {

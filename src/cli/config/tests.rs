@@ -1,8 +1,8 @@
 use std::{ffi::OsString, fs};
 
-use super::{Config, Exposure, Flags, Settings, file::TlsMode};
+use super::{Config, Exposure, Flags, LogFormat, Settings, file::TlsMode};
 use embergrid_base::types::Result;
-use embergrid_node::control::FirstAdministrator;
+use embergrid_control::FirstAdministrator;
 
 fn load(file: Option<&str>, environment: &[(&str, &str)], flags: Flags) -> Result<Settings> {
     let directory = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ fn the_command_line_beats_the_environment_beats_the_file() {
         (9, embergrid_service::Limits::default().frame_bytes)
     );
     assert_eq!(settings.node.engine.limits.steps, 5);
-    assert_eq!(settings.telemetry.format, embergrid_node::telemetry::Format::Json);
+    assert_eq!(settings.telemetry.format, LogFormat::Json);
 }
 
 #[test]

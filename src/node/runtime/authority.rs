@@ -3,9 +3,9 @@
 use std::{net::IpAddr, sync::Arc};
 
 use super::Grid;
-use crate::net::{Certified, generate_authority, issue};
 use embergrid_base::types::{Error, Result};
 use embergrid_core::catalog::{Authority, Command};
+use embergrid_net::{Certified, generate_authority, issue};
 
 impl Grid {
     /// Returns the active CA. If there is none, creates it, unless another node does so first.

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 use super::grid::Grid;
-use crate::net::Call;
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::Catalog;
+use embergrid_net::Call;
 
 /// The time for which a stopping node waits for operations that were forwarded to it.
 const FORWARDED_WITHIN: Duration = Duration::from_secs(2);

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::sleep};
 
 use super::{grid::Grid, models};
-use crate::net::{Call, Net};
 use embergrid_base::types::{Backoff, CatalogVersion, Error, Result};
 use embergrid_core::{catalog::Catalog, partition::View, worker::Input};
+use embergrid_net::{Call, Net};
 
 /// The delays before a failed cutover is retried.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));

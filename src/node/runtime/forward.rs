@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{grid::Grid, threads::outcome};
-use crate::net::{Call, Net, Raw};
 use embergrid_base::{
     row::Patch,
     types::{
@@ -24,6 +23,7 @@ use embergrid_core::{
     partition::{Op, Origin, Outcome, PutMode, Request, Ttl, View},
     worker::{Forward, Primaries},
 };
+use embergrid_net::{Call, Net, Raw};
 
 /// The time for which the receiver waits to catch up with the placement.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);

@@ -23,15 +23,11 @@ use super::{
     shared::Shared,
     subscription::{Subscription, Target},
 };
-use crate::{
-    control::Control,
-    net::Net,
-    telemetry::{MapUsage, Metrics},
-};
 use embergrid_base::{
     topology::partition_of,
     types::{CatalogVersion, Error, JoinId, Key, MapId, NodeId, PartitionId, PlacementVersion, Result},
 };
+use embergrid_control::Control;
 use embergrid_core::{
     catalog::{Catalog, ClusterHealth, Command, Map, Observations, Replica, Response, supervisor::MemoryUse},
     feed::{EventKinds, Start, Token},
@@ -39,6 +35,10 @@ use embergrid_core::{
     partition::{Account, Origin, Outcome, Request, View},
     store::{Cursor, NotServing, PREFETCH_BATCH, Record, prefetch},
     worker::{Input, Primaries},
+};
+use embergrid_net::{
+    Net,
+    telemetry::{MapUsage, Metrics},
 };
 
 /// The servers' handle to a node. Cheap to clone.

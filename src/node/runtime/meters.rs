@@ -4,9 +4,9 @@ use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::RwLock;
 
-use crate::telemetry::{BindingMetrics, Metrics, ModelMetrics, Outcome};
 use embergrid_base::types::{BindingId, Error, Result};
 use embergrid_core::{binding::Compiled, catalog::LoadKey};
+use embergrid_net::telemetry::{BindingMetrics, Metrics, ModelMetrics, Outcome};
 
 /// A cache of the counters for each pair of binding and model, looked up once per batch.
 #[derive(Debug)]

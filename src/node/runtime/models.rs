@@ -5,11 +5,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::grid::{Grid, Inner};
-use crate::{
-    control::Control,
-    scoring::{Loaded, Models, format_of, options_for},
-};
+use crate::scoring::{Loaded, Models, format_of, options_for};
 use embergrid_base::types::{Backoff, Class, Error, Result};
+use embergrid_control::Control;
 use embergrid_core::catalog::{Catalog, ModelVersion};
 use embergrid_engine::Model;
 

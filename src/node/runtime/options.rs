@@ -3,16 +3,14 @@
 use std::{path::PathBuf, time::Duration};
 
 use super::memory::{MemoryLimit, within};
-use crate::{
-    control::{self, FirstAdministrator},
-    net::Net,
-};
+use embergrid_control::{self as control, FirstAdministrator};
 use embergrid_core::catalog::{Durability, Inventory};
 use embergrid_core::{
     binding,
     catalog::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, supervisor::Settings},
     partition::{Limits, Timing},
 };
+use embergrid_net::Net;
 
 // The fractions of the memory limit (1/n) for the partitions' logs and cached responses.
 const LOG_PART: u64 = 8;

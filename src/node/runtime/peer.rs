@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use serde::{Deserialize, Serialize};
 
 use super::{driver::Message, shared::Shared};
-use crate::net::{Lane, Net};
 use embergrid_core::partition::Frame;
+use embergrid_net::{Lane, Net};
 
 /// Outgoing frames of several partitions.
 #[derive(Serialize)]

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{shared::Shared, threads::outcome};
-use crate::control::Control;
 use embergrid_base::types::CallError;
+use embergrid_control::Control;
 use embergrid_core::{
     catalog::{Command, MAX_CONFIGURATION_CHANGES},
     worker::{BatchId, Input, Outcome, Proposals, Proposed, Settled},

@@ -27,11 +27,7 @@ use super::{
     subscription::Subscribers,
     time::ClusterTime,
 };
-use crate::{
-    net::Net,
-    scoring::{Batch, Models},
-    telemetry::Metrics,
-};
+use crate::scoring::{Batch, Models};
 use embergrid_base::types::{CatalogVersion, Error, NodeId, PartitionId, PlacementVersion, Result};
 use embergrid_core::{
     binding::Scores,
@@ -40,6 +36,7 @@ use embergrid_core::{
     store::Reader,
     worker::{Forward, Input, Primaries, Proposed},
 };
+use embergrid_net::{Net, telemetry::Metrics};
 
 /// The status that a worker publishes, and its memory limit.
 #[derive(Debug)]

@@ -45,13 +45,9 @@ use super::{
     time::{self, ClusterTime},
     upkeep,
 };
-use crate::{
-    control::{Control, Opened},
-    net::{self, Net},
-    scoring::Models,
-    telemetry::Metrics,
-};
+use crate::scoring::Models;
 use embergrid_base::types::{Error, Result, Timestamp};
+use embergrid_control::{Control, Opened};
 use embergrid_core::storage::{Journal, Replayed};
 use embergrid_core::{
     expr::TURN_STEPS,
@@ -59,6 +55,7 @@ use embergrid_core::{
     partition::{Limits, View},
     worker::{self, Primaries, Worker},
 };
+use embergrid_net::{self as net, Net, telemetry::Metrics};
 
 /// The time for which startup waits for the node to serve its partitions, which may need the agreement of
 /// other nodes.

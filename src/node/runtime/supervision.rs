@@ -14,11 +14,8 @@ use tokio::{
 };
 
 use super::{cluster_events::cluster_events, memory::MemoryWatch, shared::Shared, threads::outcome, time};
-use crate::{
-    control::{Control, Leadership},
-    net::{Lane, Peer},
-};
 use embergrid_base::types::{Error, NodeId};
+use embergrid_control::{Control, Leadership};
 use embergrid_core::{
     catalog::{
         Catalog, resource_events,
@@ -29,6 +26,7 @@ use embergrid_core::{
         supervision::{BEACON_EVERY_US, Effect, Message, Supervision as Machine},
     },
 };
+use embergrid_net::{Lane, Peer};
 
 /// The delay before a new control leader retries the confirmation of its leadership.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);

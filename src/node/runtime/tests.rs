@@ -10,13 +10,14 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::{Grid, Node, Notice, Options, Package, Subscription, driver::Message};
-use crate::{control::opened_on_small_disk, telemetry::Metrics};
 use embergrid_base::types::{Class, Key, KeyKind, KeyRef, MapId, NodeId, RequestId};
+use embergrid_control::opened_on_small_disk;
 use embergrid_core::{
     catalog::{Command, MapFile},
     feed::{EventKind, EventKinds},
     partition::{Op, Origin, PutMode, Request},
 };
+use embergrid_net::telemetry::Metrics;
 
 pub(super) async fn plain_map() -> (Node, Grid, MapId) {
     with_plain_map(Node::start(Options::default()).await.unwrap()).await

@@ -14,8 +14,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{Clock, Grid};
-use crate::control::write_atomically;
 use embergrid_base::types::{AccessToken, Error, Result, Timestamp, check_name};
+use embergrid_control::write_atomically;
 use embergrid_core::catalog::Grant;
 
 const REQUEST: &str = "token.request";

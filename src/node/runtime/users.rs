@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::future::BoxFuture;
 
 use super::{Grid, cutover};
-use crate::control::{FirstAdministrator, random_token};
 use embergrid_base::types::{AccessToken, Result};
+use embergrid_control::{FirstAdministrator, random_token};
 use embergrid_core::catalog::{Command, FIRST_ADMINISTRATOR, Grant, Response};
 
 impl Grid {

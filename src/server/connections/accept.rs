@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{Connections, Place};
-use embergrid_node::net::LogThrottle;
+use embergrid_net::LogThrottle;
 
 /// The maximum number of accepted connections queued for one thread.
 pub(crate) const ACCEPT_BACKLOG: usize = 16;

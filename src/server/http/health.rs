@@ -12,7 +12,8 @@ use embergrid_base::types::{CatalogVersion, NodeId, PartitionId, Result};
 use embergrid_core::catalog::{
     Catalog, ClusterHealth, Configuration, Health, Holdup, NodeState, supervisor::Headroom,
 };
-use embergrid_node::{runtime::Grid, telemetry::ClusterState};
+use embergrid_net::telemetry::ClusterState;
+use embergrid_node::runtime::Grid;
 
 const NOT_LOADED: &str = "the node has not loaded the maps and models of its cluster yet";
 

@@ -66,7 +66,7 @@ fn refuse(what: &str, why: &dyn Display) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use embergrid_node::net::{generate_authority, issue};
+    use embergrid_net::{generate_authority, issue};
 
     #[test]
     fn damaged_files_are_refused_with_what_they_should_be() {

@@ -12,10 +12,8 @@ use embergrid_core::{
     },
     partition::{Account, MapView, Progress, View},
 };
-use embergrid_node::{
-    runtime::{Grid, ReplicaCounts},
-    telemetry::MapUsage,
-};
+use embergrid_net::telemetry::MapUsage;
+use embergrid_node::runtime::{Grid, ReplicaCounts};
 
 impl Service {
     /// The ids and schemas that a client needs to encode and decode the rows of a map.

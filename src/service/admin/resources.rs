@@ -9,11 +9,11 @@ use embergrid_base::{
     resource::{Applied, ApplyOptions, Outcome, Resource, Source, Spec, model::ModelSpec},
     types::{AccessToken, Error, Result, shown_name},
 };
+use embergrid_control::random_token;
 use embergrid_core::{
     binding::admit,
     catalog::{Action, Catalog, ChangeSet, Command, Need, ResourceKind, Response, kind_named, kinds},
 };
-use embergrid_node::control::random_token;
 
 /// The name of an apply in the audit log.
 pub(crate) const APPLY: &str = "Admin/Apply";

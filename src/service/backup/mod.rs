@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use embergrid_base::types::{MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_core::catalog::{Action, Command, Metadata, RestoreStep};
-use embergrid_node::{net::Net, runtime::Grid};
+use embergrid_net::Net;
+use embergrid_node::runtime::Grid;
 use futures_util::{
     FutureExt,
     stream::{BoxStream, try_unfold},

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::BackupPiece;
-use embergrid_node::{
-    net::codec,
-    runtime::{BackupCursor, BackupPage, Grid},
-};
+use embergrid_net::codec;
+use embergrid_node::runtime::{BackupCursor, BackupPage, Grid};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 

@@ -9,10 +9,8 @@ use embergrid_base::{
 };
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
 use embergrid_core::catalog::{Command, RestoreStep};
-use embergrid_node::{
-    net::codec,
-    runtime::{Block, Grid, ReceiveShare},
-};
+use embergrid_net::codec;
+use embergrid_node::runtime::{Block, Grid, ReceiveShare};
 use futures_util::{TryStreamExt, future::join_all, stream::BoxStream};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 

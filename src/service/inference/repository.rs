@@ -10,7 +10,8 @@ use embergrid_client::wire::inference::{
     repository_index_response::ModelIndex,
 };
 use embergrid_core::catalog::{Action, ModelVersion};
-use embergrid_node::{runtime::Grid, telemetry::ModelTotals};
+use embergrid_net::telemetry::ModelTotals;
+use embergrid_node::runtime::Grid;
 
 /// The versions that the caller may see.
 fn visible(grid: &Grid, caller: &Caller) -> Vec<Arc<ModelVersion>> {

@@ -20,10 +20,8 @@ use embergrid_core::{
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
 };
-use embergrid_node::{
-    runtime::{Connection, Grid, Reply},
-    telemetry::{Kind, Outcome, Tally},
-};
+use embergrid_net::telemetry::{Kind, Outcome, Tally};
+use embergrid_node::runtime::{Connection, Grid, Reply};
 
 /// Executes operations on partitions that this node leads.
 pub(super) struct LocalExecutor {

@@ -16,7 +16,8 @@ use embergrid_core::{
     expr::Update,
     partition::{MapView, Op, Origin, PutMode, Request, Ttl, View},
 };
-use embergrid_node::{runtime::Grid, telemetry::Kind};
+use embergrid_net::telemetry::Kind;
+use embergrid_node::runtime::Grid;
 
 /// The memory that a parsed update uses per byte of its text.
 const PARSED_BYTES: usize = 16;

@@ -12,10 +12,8 @@ use crate::{
 use embergrid_base::types::{CatalogVersion, Error, MapId, PartitionId, Result, Timestamp};
 use embergrid_client::wire::v1;
 use embergrid_core::expr::StepBudget;
-use embergrid_node::{
-    net::{Call, Net, Raw},
-    runtime::Grid,
-};
+use embergrid_net::{Call, Net, Raw};
+use embergrid_node::runtime::Grid;
 
 /// The maximum number of scheduler turns for one page. A remote node notices only between pages that the
 /// client has gone.

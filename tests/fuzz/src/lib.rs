@@ -10,7 +10,7 @@ pub mod frames;
 #[cfg(feature = "engine")]
 #[path = "../checks/models.rs"]
 pub mod models;
-#[cfg(feature = "node")]
+#[cfg(feature = "net")]
 #[path = "../checks/peers.rs"]
 pub mod peers;
 pub mod protobuf;

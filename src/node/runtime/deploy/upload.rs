@@ -6,12 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{DeployId, Package, uploads::Bounds};
-use crate::{
-    net::{Call, Lane, Net, Peer, Raw},
-    runtime::grid::Grid,
-};
+use crate::runtime::grid::Grid;
 use embergrid_base::types::{CatalogVersion, Error, NodeId, Result};
 use embergrid_core::catalog::ModelVersion;
+use embergrid_net::{Call, Lane, Net, Peer, Raw};
 
 /// The maximum size of one part of a file.
 pub(super) const PART_BYTES: usize = 8 << 20;

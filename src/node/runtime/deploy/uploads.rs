@@ -13,12 +13,10 @@ use super::{
     files::IncomingFiles,
     upload::{PART_BYTES, PART_WITHIN, Part},
 };
-use crate::{
-    net::Raw,
-    runtime::receive_budget::{ReceiveBudget, ReceiveShare},
-};
+use crate::runtime::receive_budget::{ReceiveBudget, ReceiveShare};
 use embergrid_base::types::{Error, NodeId, Result};
 use embergrid_core::catalog::LoadKey;
+use embergrid_net::Raw;
 
 /// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());

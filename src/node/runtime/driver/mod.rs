@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 use tokio::sync::oneshot;
 
 use super::{combiner::Owner, connection::Deliveries, peer, shared::Shared};
-use crate::{net::Lane, scoring::Batcher};
+use crate::scoring::Batcher;
 use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
 use embergrid_core::{
     binding::Scores,
@@ -17,6 +17,7 @@ use embergrid_core::{
     worker::{Effect, Forward, Input, Traffic, Worker},
 };
 use embergrid_core::{partition::Snapshot, storage::Journal};
+use embergrid_net::Lane;
 
 /// A message for a worker.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use super::size;
-use crate::telemetry::available_bytes;
 use embergrid_base::types::Error;
+use embergrid_net::telemetry::available_bytes;
 
 /// The amount of memory that a node may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,11 +10,11 @@ pub use limit::MemoryLimit;
 pub(super) use models::{check_memory_for_model, model_limits};
 
 use super::shared::Shared;
-use crate::telemetry::resident_bytes;
 use embergrid_core::{
     catalog::supervisor::MemoryUse,
     worker::{MemoryGauge, Sample},
 };
+use embergrid_net::telemetry::resident_bytes;
 
 /// Measures memory for as long as the node runs.
 pub(super) struct MemoryWatch {

@@ -9,12 +9,10 @@ use tokio::{
 };
 
 use super::BLOCK;
-use crate::{
-    net::{Call, Net},
-    runtime::grid::{Grid, WeakGrid},
-};
+use crate::runtime::grid::{Grid, WeakGrid};
 use embergrid_base::types::{Error, Result, SessionId};
 use embergrid_core::worker::Input;
+use embergrid_net::{Call, Net};
 
 /// The interval for finding abandoned sessions, and for retrying nodes that did not respond.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, io, os::unix::fs::FileExt, path::PathBuf, s
 use embergrid_core::storage::{Disk, File, Space};
 use parking_lot::Mutex;
 
-use crate::control::private;
+use embergrid_control::private;
 
 const MAX_OPEN: usize = 48;
 

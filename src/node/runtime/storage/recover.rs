@@ -10,10 +10,8 @@ use embergrid_core::{
 };
 
 use super::directory::Directory;
-use crate::{
-    control::create_private_dir,
-    runtime::{Clock, Options, start::processors},
-};
+use crate::runtime::{Clock, Options, start::processors};
+use embergrid_control::create_private_dir;
 
 /// The subdirectory of the data directory that holds the rows.
 const ROWS: &str = "rows";

@@ -8,8 +8,9 @@ use super::{
     queue::{Item, Queue},
     remote::{CALL_TIMEOUT, Change, FeedSpec, Opening, Poll},
 };
-use crate::{net::Net, runtime::shared::Shared};
+use crate::runtime::shared::Shared;
 use embergrid_base::types::{Error, NodeId, PartitionId, Result};
+use embergrid_net::Net;
 
 /// A task that reads on behalf of a subscription, and ends with it.
 pub(super) struct Pump {

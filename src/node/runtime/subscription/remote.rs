@@ -8,12 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{queue::Item, remote_subscribers};
-use crate::{
-    net::{Call, Net},
-    runtime::grid::Grid,
-};
+use crate::runtime::grid::Grid;
 use embergrid_base::types::{MapId, PartitionId};
 use embergrid_core::feed::{EventKinds, Start};
+use embergrid_net::{Call, Net};
 
 /// The time for which a poll is held while there are no items.
 pub(super) const HOLD: Duration = Duration::from_secs(1);

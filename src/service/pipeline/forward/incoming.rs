@@ -10,10 +10,8 @@ use crate::pipeline::{
 };
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::Elements;
-use embergrid_node::{
-    net::Raw,
-    runtime::{Grid, Primaries},
-};
+use embergrid_net::Raw;
+use embergrid_node::runtime::{Grid, Primaries};
 
 /// The protobuf field number of the operations in a frame.
 const OPS: u32 = 3;

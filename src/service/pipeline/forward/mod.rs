@@ -11,10 +11,8 @@ mod outgoing;
 use serde::{Deserialize, Serialize};
 
 use embergrid_base::types::{CatalogVersion, SessionId};
-use embergrid_node::{
-    net::{Call, Net, Raw},
-    runtime::Grid,
-};
+use embergrid_net::{Call, Net, Raw};
+use embergrid_node::runtime::Grid;
 
 pub(super) use self::outgoing::Forwarder;
 

@@ -18,10 +18,8 @@ use crate::pipeline::{
 };
 use embergrid_base::types::{CallError, Class, Error, NodeId, Result, SessionId};
 use embergrid_client::wire::{Elements, Packed, TAG, v1};
-use embergrid_node::{
-    net::{Call, Raw},
-    runtime::Grid,
-};
+use embergrid_net::{Call, Raw};
+use embergrid_node::runtime::Grid;
 
 /// The maximum number of concurrent calls to one node. Further operations join the next batch.
 const CALLS_PER_NODE: usize = 4;

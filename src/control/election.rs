@@ -1,0 +1,234 @@
+//! Leader election with pre-vote.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::{
+    task::JoinSet,
+    time::{MissedTickBehavior, interval},
+};
+
+use super::{
+    check_quorum::CheckQuorum, data_dir::random, election_timer::STEP_MS, group::Group, raft::LogId,
+};
+use embergrid_base::types::NodeId;
+use embergrid_net::{Call, Net};
+
+/// The timeout of a pre-vote request.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(150);
+
+/// A majority responds to a leader within this time, barring packet loss or CPU starvation.
+const QUORUM_ACK_MS: u64 = 300;
+
+/// A pre-vote request: would the receiver vote for a candidate whose log ends at `last`?
+#[derive(Clone, Serialize, Deserialize)]
+struct PreVote {
+    last: Option<LogId>,
+}
+
+impl Call for PreVote {
+    const NAME: &'static str = "control.would";
+    type Answer = Ballot;
+}
+
+/// A pre-vote response. Learners are asked too, because the candidate's membership may be stale.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Ballot {
+    is_promised: bool,
+    /// The responder's log is more up to date than the candidate's.
+    has_more: bool,
+    /// The last entry that the responder has applied.
+    committed: Option<LogId>,
+    /// The responder's log is known to contain every entry that it has acknowledged. After a restart, it may
+    /// be an old copy.
+    is_verified: bool,
+}
+
+/// The responses so far, by node.
+struct Ballots(BTreeMap<NodeId, Ballot>);
+
+impl Ballots {
+    fn is_majority(&self, voters: &[BTreeSet<NodeId>], counts: impl Fn(&Ballot) -> bool) -> bool {
+        is_majority(
+            voters,
+            &self.0.iter().filter(|(_, ballot)| counts(ballot)).map(|(node, _)| *node).collect(),
+        )
+    }
+
+    /// Whether a majority with verified logs grants the vote. Raft then guarantees that the candidate has
+    /// every committed entry.
+    fn is_won_by_verified(&self, voters: &[BTreeSet<NodeId>]) -> bool {
+        self.is_majority(voters, |ballot| ballot.is_promised && ballot.is_verified)
+    }
+
+    /// Whether all `awaited` nodes have responded, and no log is more up to date than the candidate's.
+    fn is_longest_of(&self, mut awaited: impl Iterator<Item = NodeId>) -> bool {
+        awaited.all(|node| self.0.contains_key(&node)) && self.0.values().all(|ballot| !ballot.has_more)
+    }
+
+    /// The last entry known to be committed, and a node that has it.
+    fn committed(&self) -> Option<(LogId, NodeId)> {
+        self.0.iter().filter_map(|(node, ballot)| Some((ballot.committed?, *node))).max()
+    }
+}
+
+/// Registers the handler of pre-vote requests.
+pub(super) fn answer(group: &Arc<Group>, net: &Net) {
+    group.answer(net, async |group, from, PreVote { last }| {
+        group.belongs(from)?;
+        let has_as_much = last >= group.log.last();
+        let committed = group.raft.metrics().borrow().last_applied;
+        let mut timer = group.election_timer.lock();
+        let is_promised = !group.leads() && timer.would_vote(from.node, has_as_much, random());
+        Ok(Ballot { is_promised, has_more: !has_as_much, committed, is_verified: timer.is_verified() })
+    });
+}
+
+/// Runs the election timer until the group shuts down. On the leader, it clears `may_send` if no majority
+/// responds or the leader is no longer a voter, so that another node gets elected.
+pub(super) async fn watch(group: Weak<Group>, may_send: Arc<AtomicBool>) {
+    let mut check_quorum = CheckQuorum::default();
+    let mut steps = interval(Duration::from_millis(STEP_MS));
+    // Time for which this process was paused does not count as silence of the leader.
+    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        steps.tick().await;
+        let Some(group) = group.upgrade() else { return };
+        let leads = group.leads();
+        let has_quorum = check_quorum.step(!leads || group.is_answered());
+        may_send.store(has_quorum && !(leads && group.has_handed_over_vote()), Ordering::Relaxed);
+        if leads {
+            let mut timer = group.election_timer.lock();
+            timer.heard(random());
+            timer.verified();
+            continue;
+        }
+        if group.election_timer.lock().step() {
+            group.stand().await;
+        }
+    }
+}
+
+impl Group {
+    /// Whether a majority has responded to this leader recently.
+    fn is_answered(&self) -> bool {
+        let since_ms = self.raft.metrics().borrow().millis_since_quorum_ack;
+        since_ms.is_some_and(|since_ms| since_ms < QUORUM_ACK_MS)
+    }
+
+    /// Whether the group has a leader with a quorum, as far as this node knows.
+    pub(super) fn is_led(&self) -> bool {
+        if self.leads() { self.is_answered() } else { !self.election_timer.lock().has_lost_leader() }
+    }
+
+    /// Whether a committed membership excludes this node from the voters. openraft would let it remain
+    /// leader.
+    fn has_handed_over_vote(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let membership = &metrics.membership_config;
+        let is_decided = *membership.log_id() <= metrics.last_applied;
+        is_decided && membership.voter_ids().all(|voter| voter != self.me.id.0)
+    }
+
+    /// Runs a pre-vote, and starts an election if this node would win it.
+    async fn stand(&self) {
+        let (voters, nodes) = self.voters_and_nodes().await;
+        let votes = voters.iter().any(|config| config.contains(&self.me.id));
+        let would_win = votes && self.may_stand(&voters, nodes, &self.pre_vote(&voters).await);
+        let stands = self.election_timer.lock().finish_pre_vote(would_win, random());
+        if stands && let Err(fatal) = self.raft.trigger().elect().await {
+            tracing::warn!("failed to start an election: {fatal}");
+        }
+    }
+
+    /// Whether this node would win, and need not wait for one of `nodes` that may have a longer log (protocol
+    /// rule 47).
+    fn may_stand(&self, voters: &[BTreeSet<NodeId>], nodes: BTreeSet<NodeId>, ballots: &Ballots) -> bool {
+        if ballots.is_won_by_verified(voters) {
+            return true;
+        }
+        let last = self.log.last();
+        let mut timer = self.election_timer.lock();
+        let ahead = timer.ahead_of(last, ballots.committed());
+        if !ballots.is_majority(voters, |ballot| ballot.is_promised) {
+            return false;
+        }
+        let Some(ahead) = ahead else {
+            return ballots.is_longest_of(nodes.into_iter()) || timer.has_waited();
+        };
+        // Raft rules out such a majority unless one of its logs has lost entries.
+        if timer.is_first_refusal() {
+            self.log_behind(ahead);
+        }
+        false
+    }
+
+    fn log_behind(&self, ahead: NodeId) {
+        let catalog = self.catalog();
+        let name = catalog.member(ahead).map_or_else(|| ahead.to_string(), |member| member.node.name.clone());
+        tracing::error!(
+            "this node cannot become the leader: it lacks metadata changes that the node `{name}` has \
+             committed, so a data directory was restored from a copy. If no other node is elected, stop all \
+             nodes, then restore the current directory or run `embergrid cluster force-new` on the directory \
+             of `{name}`"
+        );
+    }
+
+    /// Collects pre-vote responses from all known nodes, including this one.
+    async fn pre_vote(&self, voters: &[BTreeSet<NodeId>]) -> Ballots {
+        let own = Ballot {
+            is_promised: true,
+            has_more: false,
+            committed: None,
+            is_verified: self.election_timer.lock().is_verified(),
+        };
+        let mut ballots = Ballots(BTreeMap::from([(self.me.id, own)]));
+        let Some(net) = &self.net else { return ballots };
+        let request = PreVote { last: self.log.last() };
+        let known = voters.iter().flatten().copied().chain(self.addresses().into_keys());
+        let others: BTreeSet<NodeId> = known.filter(|node| *node != self.me.id).collect();
+        let mut requests = JoinSet::new();
+        for other in others {
+            let (net, request) = (net.clone(), request.clone());
+            requests.spawn(async move { (other, net.call(other, &request, PRE_VOTE_TIMEOUT).await) });
+        }
+        while let Some(answered) = requests.join_next().await {
+            if let Ok((other, Ok(ballot))) = answered {
+                ballots.0.insert(other, ballot);
+            }
+            if ballots.is_won_by_verified(voters) {
+                break;
+            }
+        }
+        ballots
+    }
+}
+
+/// Whether `of` is a majority of the voters; under joint consensus, of both sets.
+pub(super) fn is_majority(voters: &[BTreeSet<NodeId>], of: &BTreeSet<NodeId>) -> bool {
+    voters.iter().all(|config| 2 * config.intersection(of).count() > config.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_of_each_set_counts() {
+        let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
+        assert!(is_majority(&[ids(&[1])], &ids(&[1])));
+        assert!(!is_majority(&[ids(&[1, 2])], &ids(&[1])));
+        assert!(is_majority(&[ids(&[1, 2, 3])], &ids(&[1, 3])));
+        assert!(!is_majority(&[ids(&[1, 2, 3, 4])], &ids(&[1, 3])));
+        assert!(!is_majority(&[ids(&[1, 2, 3]), ids(&[1, 4, 5])], &ids(&[1, 3])));
+        assert!(is_majority(&[ids(&[1, 2, 3]), ids(&[1, 4, 5])], &ids(&[1, 3, 4])));
+    }
+}

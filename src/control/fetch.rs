@@ -1,0 +1,109 @@
+//! Fetches model files from other nodes.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+
+use super::group::Group;
+use embergrid_base::types::{Digest, Error, NodeId, Result};
+use embergrid_net::{Call, Lane, Net, Raw};
+
+/// The size of one requested part.
+const PART_BYTES: u64 = 8 << 20;
+/// The timeout for one part.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Requests a part of a model file.
+#[derive(Serialize, Deserialize)]
+struct Fetch {
+    digest: Digest,
+    offset: u64,
+}
+
+/// A part of a model file. A node without the file responds with `None`.
+#[derive(Serialize, Deserialize)]
+struct Part {
+    /// The size of the whole file.
+    bytes: u64,
+    part: Raw,
+}
+
+impl Call for Fetch {
+    const NAME: &'static str = "control.fetch";
+    const LANE: Lane = Lane::Bulk;
+    type Answer = Option<Part>;
+}
+
+/// Registers the handler of fetch requests.
+pub(super) fn answer(group: &Arc<Group>, net: &Net) {
+    group.answer(net, async |group, from, Fetch { digest, offset }| {
+        group.belongs(from)?;
+        let Some(bytes) = group.blobs.read(digest).await? else { return Ok(None) };
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
+        let end = start.saturating_add(PART_BYTES as usize).min(bytes.len());
+        Ok(Some(Part { bytes: bytes.len() as u64, part: Raw(bytes.slice(start..end)) }))
+    });
+}
+
+impl Group {
+    /// Returns the file of a model that is in the catalog.
+    pub(super) async fn fetch(&self, digest: Digest) -> Result<Bytes> {
+        let catalog = self.catalog();
+        let version = catalog.model_versions().find(|version| version.digest == digest);
+        let bytes = version.map(|version| version.bytes).ok_or_else(|| {
+            Error::not_found(format!("the cluster has no model file with the digest {digest}"))
+        })?;
+        self.fetch_sized(digest, bytes).await
+    }
+
+    /// Returns the file with this digest and size. If it is not stored here, fetches it from another node and
+    /// stores it.
+    pub(super) async fn fetch_sized(&self, digest: Digest, bytes: u64) -> Result<Bytes> {
+        match self.blobs.read(digest).await {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => {}
+            // A corrupt local copy is fetched again.
+            Err(error) => tracing::warn!("{error}"),
+        }
+        let mut why = Error::unavailable("no other node is connected");
+        for node in self.cluster_peers() {
+            match self.fetch_from(node, digest, bytes).await {
+                Ok(found) => {
+                    self.blobs.put(found.clone()).await?;
+                    return Ok(found);
+                }
+                Err(error) => why = error,
+            }
+        }
+        Err(why.within(format_args!("the model file {digest} is missing or damaged on this node")))
+    }
+
+    fn cluster_peers(&self) -> Vec<NodeId> {
+        let cluster = self.cluster();
+        self.seen().into_iter().filter(|(_, of)| *of == cluster).map(|(node, _)| node).collect()
+    }
+
+    async fn fetch_from(&self, node: NodeId, digest: Digest, bytes: u64) -> Result<Bytes> {
+        let Some(net) = &self.net else { return Err(Error::unavailable("this node has no peers")) };
+        let mut found = BytesMut::new();
+        while (found.len() as u64) < bytes || found.is_empty() {
+            let fetch = Fetch { digest, offset: found.len() as u64 };
+            let answer = net.call(node, &fetch, PART_TIMEOUT).await?;
+            let Part { bytes: total, part: Raw(part) } =
+                answer.ok_or_else(|| Error::not_found(format!("node {node} does not have it either")))?;
+            if total != bytes || part.is_empty() || (found.len() + part.len()) as u64 > bytes {
+                return Err(Error::internal(format!(
+                    "expected {bytes} bytes, but the copy on node {node} has {total}"
+                )));
+            }
+            found.extend_from_slice(&part);
+        }
+        if Digest::of(&found) != digest {
+            return Err(Error::internal(format!(
+                "the copy from node {node} is damaged: its digest does not match"
+            )));
+        }
+        Ok(found.freeze())
+    }
+}

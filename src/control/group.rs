@@ -1,0 +1,204 @@
+//! The state that all parts of the control group share on one node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    future::Future,
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use openraft::{BasicNode, Membership};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::{
+    blobs::Blobs, bootstrap::Bootstrap, disk::Disk, election_timer::ElectionTimer, leadership::Leadership,
+    log::Log, raft::Raft, starts::Starts,
+};
+use embergrid_base::types::{Error, NodeId, Result};
+use embergrid_core::catalog::Inventory;
+use embergrid_core::catalog::{Catalog, Command, Node};
+use embergrid_net::{Call, Net, Peer};
+
+/// An admission check for commands. It runs on the leader, and no other checked command is applied between
+/// the check and the command.
+#[derive(Clone)]
+pub struct Admission(Arc<Judge>);
+
+type Judge = dyn Fn(&Catalog, &Command) -> Result<()> + Send + Sync;
+
+impl Admission {
+    /// Runs `judge` on every command that changes the metadata.
+    pub fn new(judge: impl Fn(&Catalog, &Command) -> Result<()> + Send + Sync + 'static) -> Self {
+        Admission(Arc::new(judge))
+    }
+
+    pub(super) fn judge(&self, catalog: &Catalog, command: &Command) -> Result<()> {
+        (self.0)(catalog, command)
+    }
+}
+
+impl Default for Admission {
+    /// Admits every command, leaving validation to the catalog.
+    fn default() -> Self {
+        Admission::new(|_, _| Ok(()))
+    }
+}
+
+impl fmt::Debug for Admission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Admission")
+    }
+}
+
+/// This node's member of the control group, shared by its tasks and call handlers.
+pub(super) struct Group {
+    pub(super) me: Node,
+    /// The replicas that this node has found on its disk.
+    pub(super) found: Option<Inventory>,
+    /// A random id of this start, used until the control group assigns an incarnation.
+    pub(super) start: u64,
+    pub(super) starts: Starts,
+    pub(super) raft: Raft,
+    pub(super) catalog: watch::Receiver<Arc<Catalog>>,
+    pub(super) leadership: watch::Receiver<Leadership>,
+    pub(super) blobs: Blobs,
+    pub(super) disk: Arc<Disk>,
+    pub(super) log: Log,
+    pub(super) election_timer: Mutex<ElectionTimer>,
+    pub(super) net: Option<Net>,
+    pub(super) admission: Admission,
+    /// The id of this process's cluster, set once; zero for none yet.
+    pub(super) cluster: Mutex<u64>,
+    pub(super) bootstrap: Mutex<Bootstrap>,
+    /// The starts of other nodes that were recorded when this node bootstrapped the cluster.
+    pub(super) named: Mutex<BTreeMap<NodeId, u64>>,
+    /// Serialises commands that need an admission check.
+    pub(super) admitting: tokio::sync::Mutex<()>,
+    /// Serialises membership changes.
+    pub(super) membership: tokio::sync::Mutex<()>,
+    /// This node is about to exit, even if it still holds replicas.
+    pub(super) has_resigned: AtomicBool,
+    /// A leader lacks entries that this node has committed.
+    pub(super) has_diverged: watch::Sender<bool>,
+}
+
+impl Group {
+    /// The cluster id; zero for none yet.
+    pub(super) fn cluster(&self) -> u64 {
+        *self.cluster.lock()
+    }
+
+    /// Binds this process to `cluster` for good. Returns false if it already belongs to another.
+    pub(super) fn settle(&self, cluster: u64) -> bool {
+        let mut settled = self.cluster.lock();
+        if *settled == 0 {
+            *settled = cluster;
+        }
+        *settled == cluster
+    }
+
+    /// The catalog as last published.
+    pub(super) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog.borrow())
+    }
+
+    /// Whether this node is the leader, as far as it knows.
+    pub(super) fn leads(&self) -> bool {
+        self.leadership.borrow().is_me
+    }
+
+    /// The leader, as far as this node knows.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.leadership.borrow().leader
+    }
+
+    /// Rejects a peer from outside this cluster, whose requests must not reach the log.
+    pub(super) fn belongs(&self, from: Peer) -> Result<()> {
+        let cluster = self.cluster();
+        if cluster != 0 && from.cluster == cluster {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "node {} does not belong to the cluster of node {}",
+            from.node, self.me.id
+        )))
+    }
+
+    /// The connected peers, with their cluster ids.
+    pub(super) fn seen(&self) -> BTreeMap<NodeId, u64> {
+        let Some(net) = &self.net else { return BTreeMap::new() };
+        let seen = Arc::clone(&net.seen().borrow());
+        seen.iter().map(|(node, seen)| (*node, seen.peer.cluster)).collect()
+    }
+
+    /// The known peer addresses of the cluster's nodes: from the Raft membership, their hellos and the
+    /// catalog, in rising priority.
+    pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let cluster = self.cluster();
+        let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let mut known: BTreeMap<NodeId, String> =
+            membership.nodes().map(|(node, place)| (NodeId(*node), place.addr.clone())).collect();
+        if let Some(net) = &self.net {
+            let seen = Arc::clone(&net.seen().borrow());
+            let cluster_peers = seen.iter().filter(|(_, seen)| cluster != 0 && seen.peer.cluster == cluster);
+            known.extend(cluster_peers.map(|(node, seen)| (*node, seen.address.clone())));
+        }
+        let members = self.catalog();
+        known.extend(members.members().map(|member| (member.node.id, member.node.peer_address.clone())));
+        known
+    }
+
+    /// Makes the network dial all nodes of the cluster, and those in `more`.
+    pub(super) fn dial(&self, more: BTreeMap<NodeId, String>) {
+        if let Some(net) = &self.net {
+            let mut known = more;
+            known.extend(self.addresses());
+            net.list(&known);
+        }
+    }
+
+    /// The voters as this node knows them: two sets during joint consensus.
+    pub(super) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        voter_sets(self.raft.metrics().borrow().membership_config.membership())
+    }
+
+    /// The voter sets, and all Raft members including learners.
+    pub(super) async fn voters_and_nodes(&self) -> (Vec<BTreeSet<NodeId>>, BTreeSet<NodeId>) {
+        let membership = self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
+        // Raft has shut down.
+        let Ok(membership) = membership.await else { return (Vec::new(), BTreeSet::new()) };
+        (voter_sets(membership.membership()), membership.nodes().map(|(node, _)| NodeId(*node)).collect())
+    }
+
+    /// Registers the handler of one kind of call. The handler does not keep the group alive.
+    pub(super) fn answer<C, F>(
+        self: &Arc<Self>,
+        net: &Net,
+        handler: impl Fn(Arc<Group>, Peer, C) -> F + Clone + Send + Sync + 'static,
+    ) where
+        C: Call,
+        F: Future<Output = Result<C::Answer>> + Send + 'static,
+    {
+        let group = Arc::downgrade(self);
+        net.answer(move |from, call: C| {
+            let answer = group.upgrade().map(|group| handler(group, from, call));
+            async move {
+                match answer {
+                    Some(answer) => answer.await,
+                    None => Err(Error::unavailable("the node has left the control group")),
+                }
+            }
+        });
+    }
+}
+
+/// Converts a fatal error of openraft.
+pub(super) fn failed(error: impl fmt::Display) -> Error {
+    Error::unavailable(format!("the control group has failed: {error}"))
+}
+
+fn voter_sets(membership: &Membership<u64, BasicNode>) -> Vec<BTreeSet<NodeId>> {
+    let configs = membership.get_joint_config().iter();
+    configs.map(|config| config.iter().copied().map(NodeId).collect()).collect()
+}

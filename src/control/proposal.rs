@@ -1,0 +1,353 @@
+//! Proposals: routes commands to the leader, retries them, and classifies their failures.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use openraft::{
+    error::{CheckIsLeaderError, RaftError},
+    metrics::WaitError,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    data_dir::random,
+    disk_space,
+    group::{Group, failed},
+    json::Json,
+    leadership::leader_replaced,
+};
+use embergrid_base::types::{Backoff, CallError, Error, NodeId, Result};
+use embergrid_core::catalog::{Catalog, Command, Response, Restart, Submission, SubmissionId};
+use embergrid_net::{Call, Net};
+
+/// The time for which a proposal is retried.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for committing a command. A leader without a quorum would wait forever.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for applying a committed command on this node.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of attempts to confirm leadership. openraft ignores responses that take longer than a heartbeat
+/// interval, which happens on a busy machine.
+const CONFIRMATIONS: u32 = 3;
+/// The delays between attempts. A change of leader ends a delay early.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(200));
+/// The maximum size of a command: a log entry must fit into one message.
+const MAX_COMMAND_BYTES: usize = 8 << 20;
+
+/// The outcome of one attempt to propose a command.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    /// The entry at `index` has applied it.
+    Applied { index: u64, response: Result<Response> },
+    /// It was rejected before it reached the log.
+    Refused(Error),
+    /// The receiver is not the leader. It names the leader if it knows one.
+    Elsewhere(Option<NodeId>, Error),
+    /// It may or may not be applied.
+    Unknown(Error),
+}
+
+/// Asks the leader to propose a command.
+#[derive(Serialize, Deserialize)]
+struct Propose(Json<Submission>);
+
+impl Call for Propose {
+    const NAME: &'static str = "control.propose";
+    type Answer = Outcome;
+}
+
+/// Registers the handler of proposals from other nodes.
+pub(super) fn answer(group: &Arc<Group>, net: &Net) {
+    group.answer(net, async |group, from, Propose(Json(submission))| {
+        group.belongs(from)?;
+        Ok(group.decide(submission).await)
+    });
+}
+
+impl Group {
+    /// Proposes a command through the leader, and waits until it is applied on this node.
+    ///
+    /// It is retried under one id until its outcome is known, and takes effect at most once (protocol rule
+    /// 54).
+    pub(super) async fn propose(&self, command: Command) -> Result<Response> {
+        let after = self.raft.metrics().borrow().last_applied.map_or(0, |applied| applied.index);
+        let id = SubmissionId { nonce: random(), after };
+        let mut submission = Submission::Once(id, command);
+        let mut timeout = pin!(sleep(TIMEOUT));
+        let mut backoff = RETRY;
+        let mut hint = None;
+        // The error of the first attempt that may have reached the log.
+        let mut doubt: Option<Error> = None;
+        let mut refusal = None;
+        loop {
+            let mut leadership = self.leadership.clone();
+            leadership.mark_unchanged();
+            let why = match self.attempt(submission.clone(), hint.take()).await {
+                Outcome::Applied { response: Ok(Response::Withdrawn), .. } => {
+                    return Err(
+                        refusal.unwrap_or_else(|| Error::internal("another node has withdrawn the change"))
+                    );
+                }
+                Outcome::Applied { index, response } => {
+                    return self.applied(index, response).await.map_err(Error::from)?;
+                }
+                // The leader may reject a retry because the first attempt took effect. A withdrawal through
+                // the log finds out.
+                Outcome::Refused(error) if doubt.is_some() && refusal.is_none() => {
+                    (submission, refusal) = (Submission::Withdrawal(id), Some(error));
+                    continue;
+                }
+                Outcome::Refused(error) => return Err(doubt.unwrap_or(error)),
+                Outcome::Unknown(error) => doubt.get_or_insert_with(|| in_doubt(error)).clone(),
+                Outcome::Elsewhere(leader, error) => {
+                    hint = leader;
+                    error
+                }
+            };
+            tokio::select! {
+                biased;
+                () = &mut timeout => return Err(doubt.unwrap_or(why)),
+                () = sleep(backoff.next_delay(random())) => {}
+                Ok(()) = leadership.changed() => {}
+            }
+        }
+    }
+
+    /// Proposes a command to the current leader, without retries.
+    pub(super) async fn propose_once(&self, command: Command) -> std::result::Result<Response, CallError> {
+        match self.attempt(command.into(), None).await {
+            Outcome::Applied { index, response } => {
+                self.applied(index, response).await?.map_err(CallError::NotDone)
+            }
+            Outcome::Refused(error) | Outcome::Elsewhere(_, error) => Err(CallError::NotDone(error)),
+            Outcome::Unknown(error) => Err(CallError::Unknown(error)),
+        }
+    }
+
+    /// Makes one attempt: locally on the leader, otherwise at `hint` or the known leader.
+    async fn attempt(&self, submission: Submission, hint: Option<NodeId>) -> Outcome {
+        if let Err(fatal) = &self.raft.metrics().borrow().running_state {
+            return Outcome::Refused(failed(fatal));
+        }
+        // Checked before sending: even the leader may be unable to decode a newer format.
+        if let Some(Err(error)) = submission.command().map(|command| self.catalog().check_format(command)) {
+            return Outcome::Refused(error);
+        }
+        if self.leads() {
+            return self.decide(submission).await;
+        }
+        let no_leader = || {
+            Error::unavailable("the control group has no leader at the moment").hint("try again in a moment")
+        };
+        let term = self.leadership.borrow().term;
+        let seen = self.seen();
+        let to = hint.or_else(|| self.leader()).filter(|node| seen.contains_key(node));
+        let (Some(to), Some(net)) = (to, &self.net) else { return Outcome::Elsewhere(None, no_leader()) };
+        let proposal = Propose(Json(submission));
+        // The connection to a paused or partitioned leader times out long after a new leader is elected.
+        let answer = tokio::select! {
+            answer = net.call(to, &proposal, COMMIT_TIMEOUT + APPLY_TIMEOUT) => answer,
+            () = leader_replaced(self.leadership.clone(), to, term) => {
+                Err(Error::unavailable(format!("node {to} is no longer the leader of the control group")))
+            }
+        };
+        match answer {
+            Ok(Outcome::Elsewhere(leader, error)) => {
+                Outcome::Elsewhere(leader.filter(|leader| *leader != to), error)
+            }
+            Ok(outcome) => outcome,
+            Err(error) => Outcome::Unknown(error),
+        }
+    }
+
+    /// Waits until a committed command is applied on this node.
+    async fn applied(
+        &self,
+        index: u64,
+        response: Result<Response>,
+    ) -> std::result::Result<Result<Response>, CallError> {
+        self.wait_applied(index, APPLY_TIMEOUT).await.map(|()| response).map_err(|error| {
+            let why = "the change is committed, but not applied on this node yet";
+            CallError::Unknown(Error { message: format!("{why}: {}", error.message).into(), ..error })
+        })
+    }
+
+    /// Waits until this node has applied the log up to `index`.
+    pub(super) async fn wait_applied(&self, index: u64, within: Duration) -> Result<()> {
+        let wait = self.raft.wait(Some(within));
+        let applied = wait.applied_index_at_least(Some(index), "a command is applied here").await;
+        applied.map(drop).map_err(|error| match error {
+            WaitError::Timeout(..) => Error::deadline(error.to_string()),
+            WaitError::ShuttingDown => failed(error),
+        })
+    }
+
+    /// Checks and commits a command, on the leader.
+    pub(super) async fn decide(&self, submission: impl Into<Submission>) -> Outcome {
+        let submission = submission.into();
+        if !self.leads() {
+            let error =
+                Error::unavailable(format!("node {} is not the leader of the control group", self.me.id));
+            return Outcome::Elsewhere(self.leader(), error);
+        }
+        if let Err(error) = check_size(&submission) {
+            return Outcome::Refused(error);
+        }
+        if self.disk.space.is_full() {
+            return Outcome::Refused(disk_space::full());
+        }
+        let Some(command) = submission.command() else { return self.write(submission).await };
+        // A partitioned leader sees all other nodes as silent. If such a command reached their logs, the next
+        // leader would commit it. So confirm the quorum first.
+        if let Command::FailNode { .. } = command
+            && let Err(error) = self.confirmed().await
+        {
+            return Outcome::Elsewhere(None, error);
+        }
+        if let Command::DrainNode { node, .. } | Command::BeginRestart(Restart { node, .. }) = *command {
+            return self.admit(&submission, |catalog| catalog.check_drain(node)).await;
+        }
+        if !is_metadata(command) {
+            return self.write(submission).await;
+        }
+        if let Err(error) = self.reserve_space().await {
+            return Outcome::Refused(error);
+        }
+        self.admit(&submission, |catalog| self.admission.judge(catalog, command)).await
+    }
+
+    /// Checks a command against the up-to-date catalog, and commits it. Such commands run one at a time, so
+    /// that the check still holds when the command is applied.
+    async fn admit(&self, submission: &Submission, judge: impl FnOnce(&Catalog) -> Result<()>) -> Outcome {
+        let _one_at_a_time = self.admitting.lock().await;
+        match self.confirmed().await.map(|catalog| judge(&catalog)) {
+            Ok(Ok(())) => self.write(submission.clone()).await,
+            Ok(Err(refused)) => Outcome::Refused(refused),
+            Err(error) => Outcome::Elsewhere(None, error),
+        }
+    }
+
+    /// Renews the disk reserve, which metadata changes must leave for essential commands.
+    async fn reserve_space(&self) -> Result<()> {
+        let space = Arc::clone(&self.disk.space);
+        let reserved = tokio::task::spawn_blocking(move || space.reserve()).await;
+        if matches!(reserved, Ok(Ok(()))) { Ok(()) } else { Err(disk_space::full()) }
+    }
+
+    /// A linearizable read of the catalog. A newly elected leader may not have applied all committed entries
+    /// yet.
+    ///
+    /// A write that is blocked on a full disk blocks all of Raft. A sole voter then skips the confirmation,
+    /// as it is its own quorum.
+    pub(super) async fn confirmed(&self) -> Result<Arc<Catalog>> {
+        tokio::select! {
+            biased;
+            () = self.disk.space.filled(), if self.is_own_quorum() => Ok(self.catalog()),
+            confirmed = self.confirmed_by_quorum() => confirmed,
+        }
+    }
+
+    fn is_own_quorum(&self) -> bool {
+        self.leads() && self.voter_sets().iter().all(|voters| voters.iter().eq([&self.me.id]))
+    }
+
+    async fn confirmed_by_quorum(&self) -> Result<Arc<Catalog>> {
+        let mut attempts = 1..CONFIRMATIONS;
+        loop {
+            match timeout(COMMIT_TIMEOUT, self.raft.ensure_linearizable()).await {
+                Ok(Ok(_)) => return Ok(self.catalog()),
+                Ok(Err(RaftError::Fatal(fatal))) => return Err(failed(fatal)),
+                Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))))
+                    if attempts.next().is_some() => {}
+                Ok(Err(RaftError::APIError(error))) => {
+                    let text = format!("no quorum of the control group confirms its leader: {error}");
+                    return Err(Error::unavailable(text));
+                }
+                Err(_) => {
+                    return Err(Error::deadline("the control group has not confirmed its leader in time"));
+                }
+            }
+        }
+    }
+
+    async fn write(&self, submission: Submission) -> Outcome {
+        let written = tokio::select! {
+            written = timeout(COMMIT_TIMEOUT, self.raft.client_write(submission)) => written,
+            () = self.disk.space.filled() => {
+                let hint = "free some space there: the change is then applied, unless the node stops first";
+                return Outcome::Unknown(disk_space::full().hint(hint));
+            }
+        };
+        // A command that has reached the log may still be committed after a loss of leadership.
+        match written {
+            Ok(Ok(written)) => Outcome::Applied {
+                index: written.log_id.index,
+                response: written
+                    .data
+                    .unwrap_or_else(|| Err(Error::internal("the control group returned no response"))),
+            },
+            Ok(Err(RaftError::APIError(error))) => Outcome::Unknown(Error::unavailable(format!(
+                "the control group failed to commit the change: {error}"
+            ))),
+            Ok(Err(RaftError::Fatal(fatal))) => Outcome::Unknown(failed(fatal)),
+            Err(_) => {
+                Outcome::Unknown(Error::deadline("a quorum of the control group has not answered in time"))
+            }
+        }
+    }
+}
+
+/// Adds a hint to the error of a command whose outcome stays unknown.
+fn in_doubt(error: Error) -> Error {
+    match error.hint {
+        Some(_) => error,
+        None => error.hint("the change may still be applied: check whether it was before you retry"),
+    }
+}
+
+/// Whether the command changes maps, models or bindings.
+fn is_metadata(command: &Command) -> bool {
+    match command {
+        Command::Apply(_) | Command::Delete { .. } => command.changes_backed_up_resources(),
+        Command::AddModel { .. } | Command::RemoveModel { .. } | Command::Restore(_) => true,
+        #[cfg(feature = "next-release")]
+        Command::Canary => false,
+        Command::Found(_)
+        | Command::StartNode { .. }
+        | Command::FailNode { .. }
+        | Command::ReturnNode { .. }
+        | Command::DrainNode { .. }
+        | Command::BeginRestart(_)
+        | Command::EndRestart(_)
+        | Command::FailDisk { .. }
+        | Command::RestoreDisk { .. }
+        | Command::ForgetNode { .. }
+        | Command::Lead
+        | Command::Upgrade(_)
+        | Command::Configure(_)
+        | Command::ResetLost { .. }
+        | Command::Resolve(_)
+        | Command::ResetTime
+        | Command::StartJob { .. }
+        | Command::StartBackfill { .. }
+        | Command::PauseJob { .. }
+        | Command::ResumeJob { .. }
+        | Command::CancelJob { .. }
+        | Command::JobProgress { .. }
+        | Command::RotateToken { .. }
+        | Command::AddAuthority { .. }
+        | Command::SwitchAuthority
+        | Command::GrantSessions { .. } => false,
+    }
+}
+
+fn check_size(submission: &Submission) -> Result<()> {
+    let bytes = serde_json::to_vec(submission)
+        .map_err(|error| Error::internal(format!("failed to encode a command: {error}")))?
+        .len();
+    if bytes > MAX_COMMAND_BYTES {
+        return Err(Error::invalid(format!("the definition is too large: {bytes} bytes"))
+            .hint(format!("the limit is {MAX_COMMAND_BYTES} bytes")));
+    }
+    Ok(())
+}

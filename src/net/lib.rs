@@ -1,0 +1,68 @@
+//! QUIC between nodes, and a node's metrics ([`telemetry`]).
+//!
+//! # Connections
+//! A connection carries messages one way only: a node dials every peer that it sends to, and reads from every
+//! peer that dials it. So two nodes need not agree on which one dials, and a one-way partition is visible as
+//! such. Each direction has three connections, one per [`Lane`]. Members of the cluster are dialled
+//! indefinitely ([`Net::list`]). Other nodes, found through a seed or because they dialled, get only a
+//! control connection until the catalog lists them as members.
+//!
+//! # Authentication
+//! Mutual TLS: every node derives the same CA from the cluster secret, and issues itself a certificate that
+//! names its node id ([`identity`]). Then both sides exchange hellos ([`hello`]): version, node, incarnation,
+//! cluster. A [`Peer`] has passed all these checks. A node that fails one is refused, and both sides log the
+//! reason, at most once a minute.
+//!
+//! # Messages
+//! * *Calls* ([`Call`]): request and response, with a deadline, each on a stream of its own.
+//! * *One-way messages* ([`Net::send`]): beacons on the control lane, frames of the partition replicas on the
+//!   data lane, copies of partitions on the bulk lane. They wait in an outbox of bounded size, and messages
+//!   with the same key stay in order. A message is dropped, and counted, if the outbox is full or there is no
+//!   connection: the replicas retransmit it.
+//!
+//! Higher layers define the message types. This crate knows only the [`codec`] that encodes them.
+//!
+//! # Limits
+//! All input is bounded before memory is allocated for it: concurrent handshakes, hellos, messages, streams,
+//! windows. For an unauthenticated node, only its address is kept, for a minute.
+//!
+//! # Tasks
+//! The network owns its tasks, and ends them in [`Net::shutdown`]. One accepts connections, and there is one
+//! for each accepted connection, for each lane to a peer, and for each seed.
+
+mod accept;
+mod call;
+mod certificate;
+pub mod codec;
+mod dial;
+mod duplicate;
+mod framing;
+mod handlers;
+mod hello;
+mod identity;
+mod lane;
+mod link;
+mod links;
+mod log_throttle;
+mod outbox;
+mod raw;
+mod refusal;
+mod resolve;
+mod seeds;
+mod shared;
+mod start;
+mod stream;
+pub mod telemetry;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod write;
+
+pub use call::Call;
+pub use certificate::{Certified, generate_authority, issue};
+pub use hello::Peer;
+pub use lane::Lane;
+pub use log_throttle::LogThrottle;
+pub use raw::Raw;
+pub use shared::Seen;
+pub use start::{Net, Options};

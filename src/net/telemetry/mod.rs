@@ -1,0 +1,23 @@
+//! Metrics.
+//!
+//! Metrics belong to a node, not to the process, so two nodes in one test count separately. No shared counter
+//! is updated per operation: workers count in plain integers ([`Tally`]) and flush them once per tick.
+
+mod available;
+mod cluster;
+mod family;
+mod metrics;
+mod peers;
+mod process;
+mod series;
+mod tally;
+mod usage;
+
+pub use available::available_bytes;
+pub use cluster::ClusterState;
+pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
+pub use peers::LaneMetrics;
+pub use process::{cpu_us, resident_bytes};
+pub use series::{Counter, Gauge};
+pub use tally::{Kind, Tally};
+pub use usage::MapUsage;
