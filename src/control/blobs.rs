@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::{
     data_dir::{TEMPORARY, create, write_atomically},
@@ -39,8 +40,8 @@ impl Blobs {
     }
 
     /// Stores `bytes` durably. An intact existing file is not rewritten.
-    pub async fn put(&self, bytes: Bytes) -> Result<Digest> {
-        self.blocking(move |store| {
+    pub fn put(&self, bytes: Bytes) -> BoxFuture<'_, Result<Digest>> {
+        Box::pin(self.blocking(move |store| {
             let digest = Digest::of(&bytes);
             match store {
                 Store::Memory(blobs) => {
@@ -55,24 +56,22 @@ impl Blobs {
                 }
             }
             Ok(digest)
-        })
-        .await
+        }))
     }
 
     /// Reads the blob with this digest; `None` if this node does not have it.
-    pub async fn read(&self, digest: Digest) -> Result<Option<Bytes>> {
-        self.blocking(move |store| match store {
+    pub fn read(&self, digest: Digest) -> BoxFuture<'_, Result<Option<Bytes>>> {
+        Box::pin(self.blocking(move |store| match store {
             Store::Memory(blobs) => {
                 Ok(blobs.lock().unwrap_or_else(PoisonError::into_inner).get(&digest).cloned())
             }
             Store::Directory(dir) => read_file(&dir.join(digest.to_string()), digest),
-        })
-        .await
+        }))
     }
 
     /// Removes the blob with this digest, if it exists.
-    pub async fn remove(&self, digest: Digest) -> Result<()> {
-        self.blocking(move |store| match store {
+    pub fn remove(&self, digest: Digest) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.blocking(move |store| match store {
             Store::Memory(blobs) => {
                 blobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&digest);
                 Ok(())
@@ -81,8 +80,7 @@ impl Blobs {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(dir, &error)),
                 _ => Ok(()),
             },
-        })
-        .await
+        }))
     }
 
     /// Removes all blobs except `wanted`, and temporary files left by a crash.

@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use openraft::error::Fatal;
 use parking_lot::Mutex;
 use tokio::{sync::watch, task::JoinSet};
@@ -99,8 +100,8 @@ pub struct Started {
 
 impl Control {
     /// Opens the state in the data directory. Without a directory, all state is in memory.
-    pub async fn open(data_dir: Option<PathBuf>) -> Result<Opened> {
-        Opened::open(data_dir).await
+    pub fn open(data_dir: Option<PathBuf>) -> BoxFuture<'static, Result<Opened>> {
+        Box::pin(Opened::open(data_dir))
     }
 
     /// Rejoins the control group of the data directory, joins one found at the seeds, or bootstraps one,
@@ -108,24 +109,26 @@ impl Control {
     /// limit, and logs the reason.
     ///
     /// Without a network, the node forms a cluster of one.
-    pub async fn start(opened: Opened, options: Options, net: Option<Net>) -> Result<Self> {
-        let is_founded = opened.cluster != 0;
-        let (group, mut tasks) = assemble(opened, &options, net).await?;
-        tasks.spawn(voter_reconciler::reconcile(Arc::downgrade(&group), options.dead_after));
-        let entered = tokio::select! {
-            entered = group.enter(&options, is_founded) => entered,
-            error = group.excluded(None) => Err(error),
-        };
-        let started = match entered {
-            Ok(started) => started,
-            Err(error) => {
-                stop(&group.raft).await;
-                return Err(error);
-            }
-        };
-        let control = Control { group, started, tasks: Mutex::new(tasks) };
-        control.settle_in().await?;
-        Ok(control)
+    pub fn start(opened: Opened, options: Options, net: Option<Net>) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let is_founded = opened.cluster != 0;
+            let (group, mut tasks) = assemble(opened, &options, net).await?;
+            tasks.spawn(voter_reconciler::reconcile(Arc::downgrade(&group), options.dead_after));
+            let entered = tokio::select! {
+                entered = group.enter(&options, is_founded) => entered,
+                error = group.excluded(None) => Err(error),
+            };
+            let started = match entered {
+                Ok(started) => started,
+                Err(error) => {
+                    stop(&group.raft).await;
+                    return Err(error);
+                }
+            };
+            let control = Control { group, started, tasks: Mutex::new(tasks) };
+            control.settle_in().await?;
+            Ok(control)
+        })
     }
 
     /// Completes startup after the start is recorded.
@@ -162,13 +165,13 @@ impl Control {
     }
 
     /// Returns the file of a model that is in the catalog, fetching it from another node if necessary.
-    pub async fn fetch(&self, digest: Digest) -> Result<Bytes> {
-        self.group.fetch(digest).await
+    pub fn fetch(&self, digest: Digest) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(self.group.fetch(digest))
     }
 
     /// Like [`fetch`](Self::fetch), for a file of `bytes` bytes that is not in the catalog yet.
-    pub async fn fetch_sized(&self, digest: Digest, bytes: u64) -> Result<Bytes> {
-        self.group.fetch_sized(digest, bytes).await
+    pub fn fetch_sized(&self, digest: Digest, bytes: u64) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(self.group.fetch_sized(digest, bytes))
     }
 
     /// Watches the catalog for changes of metadata and placement.
@@ -227,29 +230,31 @@ impl Control {
     /// The command is retried for some seconds, also across leader changes, and takes effect at most once.
     /// `unavailable` or `deadline` mean that no leader with a quorum was found in time: the command may still
     /// be applied.
-    pub async fn propose(&self, command: Command) -> Result<Response> {
-        self.group.propose(command).await
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Response>> {
+        Box::pin(self.group.propose(command))
     }
 
     /// Proposes a command to the current leader, without retries. The error distinguishes "not applied" from
     /// "unknown".
-    pub async fn propose_once(&self, command: Command) -> std::result::Result<Response, CallError> {
-        self.group.propose_once(command).await
+    pub fn propose_once(&self, command: Command) -> BoxFuture<'_, std::result::Result<Response, CallError>> {
+        Box::pin(self.group.propose_once(command))
     }
 
     /// Confirms with a quorum that this node is the leader.
-    pub async fn confirm_quorum(&self) -> Result<()> {
-        self.group.confirmed().await.map(drop)
+    pub fn confirm_quorum(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.group.confirmed().await.map(drop) })
     }
 
     /// Waits until this node can no longer take part in the group, and returns the reason: its log is full or
     /// corrupt, another process has replaced it, or a task has panicked. The node must then exit.
-    pub async fn failed(&self) -> Error {
-        tokio::select! {
-            error = self.consensus_failed() => error,
-            error = self.task_failed() => error,
-            error = self.group.excluded(Some(self.started.incarnation)) => error,
-        }
+    pub fn failed(&self) -> BoxFuture<'_, Error> {
+        Box::pin(async move {
+            tokio::select! {
+                error = self.consensus_failed() => error,
+                error = self.task_failed() => error,
+                error = self.group.excluded(Some(self.started.incarnation)) => error,
+            }
+        })
     }
 
     /// Waits until a task of the group panics.
@@ -284,12 +289,14 @@ impl Control {
 
     /// Stops the group's tasks and Raft. To other nodes this looks like a crash; everything acknowledged is
     /// already durable.
-    pub async fn shutdown(&self) {
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.shutdown().await;
-        // Raft cannot shut down while a write is blocked.
-        self.group.disk.space.set_waiting(false);
-        stop(&self.group.raft).await;
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut tasks = std::mem::take(&mut *self.tasks.lock());
+            tasks.shutdown().await;
+            // Raft cannot shut down while a write is blocked.
+            self.group.disk.space.set_waiting(false);
+            stop(&self.group.raft).await;
+        })
     }
 }
 

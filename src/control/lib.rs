@@ -15,6 +15,11 @@
 //! # Isolation between clusters
 //! A process belongs to one cluster from the moment it asks to join, and accepts log entries only from nodes
 //! of that cluster. The network refuses connections from members of other clusters.
+//!
+//! # Compilation
+//! Release builds optimise this crate for size. Generic code and the body of an `async fn` are compiled in the
+//! crate that uses them, so the public functions return boxed futures, and [`MetadataJson`] encodes metadata
+//! for other crates.
 
 mod administrator;
 mod blobs;
@@ -36,6 +41,7 @@ mod json;
 mod leadership;
 mod log;
 mod machine;
+mod metadata_json;
 mod opened;
 mod peers;
 mod proposal;
@@ -57,6 +63,7 @@ pub use data_dir::{create as create_private_dir, private, write_atomically};
 pub use group::Admission;
 pub use handle::{Control, Options, Started};
 pub use leadership::Leadership;
+pub use metadata_json::MetadataJson;
 pub use opened::Opened;
 #[doc(hidden)]
 pub use small_disk::opened_on_small_disk;

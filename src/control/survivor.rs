@@ -11,6 +11,7 @@ use std::{
     sync::Arc,
 };
 
+use futures_util::future::BoxFuture;
 use openraft::{BasicNode, CommittedLeaderId, Membership};
 
 use super::{
@@ -35,26 +36,28 @@ pub struct Survivor {
 
 impl Survivor {
     /// Reads a data directory without changing it.
-    pub async fn open(data_dir: &Path) -> Result<Self> {
-        let no_cluster = || {
-            Error::invalid(format!(
-                "`{}` is not the data directory of a node in a cluster",
-                data_dir.display()
-            ))
-        };
-        // Opening would initialise a new node in any directory.
-        if !data_dir::database(data_dir).exists() {
-            return Err(no_cluster());
-        }
-        let Opened { node, disk, machine, .. } = Opened::open(Some(data_dir.to_owned())).await?;
-        let old = blocking(&disk, |disk| Ok(machine.replay(disk.entries(..)?))).await;
-        let old = old.map_err(|fault| broken(fault, disk.file().as_deref()))?;
-        if !old.catalog.is_founded() {
-            return Err(no_cluster());
-        }
-        let mut new = old.catalog.clone();
-        new.regroup(node, random())?;
-        Ok(Survivor { node, disk, old, new })
+    pub fn open(data_dir: &Path) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(async move {
+            let no_cluster = || {
+                Error::invalid(format!(
+                    "`{}` is not the data directory of a node in a cluster",
+                    data_dir.display()
+                ))
+            };
+            // Opening would initialise a new node in any directory.
+            if !data_dir::database(data_dir).exists() {
+                return Err(no_cluster());
+            }
+            let Opened { node, disk, machine, .. } = Opened::open(Some(data_dir.to_owned())).await?;
+            let old = blocking(&disk, |disk| Ok(machine.replay(disk.entries(..)?))).await;
+            let old = old.map_err(|fault| broken(fault, disk.file().as_deref()))?;
+            if !old.catalog.is_founded() {
+                return Err(no_cluster());
+            }
+            let mut new = old.catalog.clone();
+            new.regroup(node, random())?;
+            Ok(Survivor { node, disk, old, new })
+        })
     }
 
     /// The node's last catalog.
@@ -68,10 +71,12 @@ impl Survivor {
     }
 
     /// Makes the node the only member of the new cluster, with effect from its next start.
-    pub async fn force_new_cluster(self) -> Result<()> {
-        let disk = Arc::clone(&self.disk);
-        let written = blocking(&disk, move |disk| disk.write(&self.rewrite()?)).await;
-        written.map_err(|fault| broken(fault, disk.file().as_deref()))
+    pub fn force_new_cluster(self) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let disk = Arc::clone(&self.disk);
+            let written = blocking(&disk, move |disk| disk.write(&self.rewrite()?)).await;
+            written.map_err(|fault| broken(fault, disk.file().as_deref()))
+        })
     }
 
     /// Builds the write that installs the snapshot, in a new term and after the last entry.

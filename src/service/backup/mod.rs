@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use embergrid_base::types::{MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
-use embergrid_core::catalog::{Action, Command, Metadata, RestoreStep};
+use embergrid_control::MetadataJson;
+use embergrid_core::catalog::{Action, Command, RestoreStep};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 use futures_util::{
@@ -29,7 +30,7 @@ const FORMAT: u32 = 2;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
-struct Summary<M = Metadata> {
+struct Summary<M = MetadataJson> {
     format: u32,
     /// A random id. An interrupted restore can resume only with the same backup.
     id: u64,

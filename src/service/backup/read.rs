@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::BackupPiece;
+use embergrid_control::MetadataJson;
 use embergrid_net::codec;
 use embergrid_node::runtime::{BackupCursor, BackupPage, Grid};
 use serde::{Deserialize, Serialize};
@@ -68,7 +69,7 @@ impl Backup {
             skipped_models: Vec::new(),
             awaiting_backfill: BTreeSet::new(),
             ready_series: BTreeMap::new(),
-            metadata: catalog.metadata(),
+            metadata: MetadataJson(catalog.metadata()),
         };
         let models = catalog.model_versions().map(|version| version.digest).collect();
         Ok(Backup {
@@ -176,7 +177,7 @@ impl Backup {
     }
 
     fn summarize(&self) -> Result<BackupPiece> {
-        if self.grid.catalog().metadata() != self.summary.metadata {
+        if self.grid.catalog().metadata() != self.summary.metadata.0 {
             return Err(Error::conflict("maps, models, bindings or jobs have changed during the backup")
                 .hint("run the backup again"));
         }

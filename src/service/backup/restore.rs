@@ -8,6 +8,7 @@ use embergrid_base::{
     types::{Error, MapId, PartitionId, Result, Seq},
 };
 use embergrid_client::wire::v1::{BackupPiece, RestoreReply};
+use embergrid_control::MetadataJson;
 use embergrid_core::catalog::{Command, RestoreStep};
 use embergrid_net::codec;
 use embergrid_node::runtime::{Block, Grid, ReceiveShare};
@@ -157,8 +158,9 @@ impl Restore {
                 .invalid(&format!("has format {format}, but this release reads {FORMAT}"))
                 .hint("restore it with the release that wrote it"));
         }
-        let Summary { id, seq, records, skipped_models, ready_series, metadata, .. } =
-            serde_json::from_slice(json).map_err(unreadable)?;
+        let Summary {
+            id, seq, records, skipped_models, ready_series, metadata: MetadataJson(metadata), ..
+        } = serde_json::from_slice(json).map_err(unreadable)?;
         if self.grid.catalog().restoring != Some(id) {
             let begin = RestoreStep::Begin { backup: id, metadata: Box::new(metadata), ready_series };
             let begin = Command::Restore(begin);
