@@ -40,6 +40,7 @@ pub(super) fn append<E: From<Oversized>>(
     }
 }
 
+#[inline]
 fn head(bytes: usize, max: usize) -> Result<[u8; HEAD_BYTES], Oversized> {
     match u32::try_from(bytes) {
         Ok(length) if bytes <= max => Ok(length.to_le_bytes()),

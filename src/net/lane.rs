@@ -27,6 +27,7 @@ impl Lane {
     }
 
     /// The longest message, one-way or of a call, in bytes.
+    #[inline]
     pub fn max_bytes(self) -> usize {
         match self {
             Lane::Control | Lane::Data => 16 << 20,

@@ -57,6 +57,7 @@ impl Link {
     }
 
     /// The outbox for one-way messages of a lane.
+    #[inline]
     pub(super) fn outbox(&self, lane: Lane) -> &Outbox {
         &self.lanes[lane as usize].outbox
     }

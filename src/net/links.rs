@@ -49,6 +49,7 @@ impl Entry {
 
 impl Links {
     /// The link to a peer, if there is one.
+    #[inline]
     pub(super) fn find(&self, node: NodeId) -> Option<Arc<Link>> {
         self.0.read().get(&node).map(|entry| Arc::clone(&entry.link))
     }

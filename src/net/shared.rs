@@ -106,6 +106,7 @@ impl Shared {
     }
 
     /// The counters of one lane.
+    #[inline]
     pub(super) fn lane(&self, lane: Lane) -> &LaneMetrics {
         &self.lanes[lane as usize]
     }

@@ -51,6 +51,7 @@ impl Outcome {
     }
 
     /// Its index in [`ALL`](Self::ALL).
+    #[inline]
     pub fn index(self) -> usize {
         match self {
             Outcome::Ok => 0,
@@ -108,6 +109,7 @@ pub struct BindingMetrics {
 
 impl BindingMetrics {
     /// Counts rows with this outcome.
+    #[inline]
     pub fn count(&self, outcome: Outcome, rows: u64) {
         self.outcomes[outcome.index()].add(rows);
     }

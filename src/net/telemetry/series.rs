@@ -24,6 +24,7 @@ pub struct Counter(AtomicU64);
 
 impl Counter {
     /// Adds `amount`.
+    #[inline]
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Relaxed);
     }
@@ -48,6 +49,7 @@ pub struct Gauge(AtomicU64);
 
 impl Gauge {
     /// Sets the level.
+    #[inline]
     pub fn set(&self, level: u64) {
         self.0.store(level, Relaxed);
     }
