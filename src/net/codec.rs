@@ -4,10 +4,24 @@
 //! should be [`Raw`](super::Raw), which is copied as a whole; a `Vec<u8>` is encoded byte by byte. No other file of the network names the
 //! crate, so that it can be replaced.
 
-use bincode::config::{Configuration, Limit, LittleEndian, Varint, standard};
+use bincode::{
+    BorrowDecode,
+    config::standard,
+    de::{
+        Decoder, DecoderImpl,
+        read::{Reader, SliceReader},
+    },
+    error::DecodeError,
+    serde::BorrowCompat,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use embergrid_base::types::Error;
+
+/// The longest message that can be decoded.
+const MAX_BYTES: usize = 64 << 20;
+/// The library's limit counts numbers at their full width, which is up to eight times their encoded size.
+const EXPANSION: usize = 8;
 
 /// An encoding or decoding error.
 #[derive(Debug, thiserror::Error)]
@@ -37,24 +51,23 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Fault> {
 ///
 /// Memory is bounded by the size of `bytes`, whatever lengths they claim.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
-    // The library's limit is a constant, and counts numbers at their full width, which is up to eight times their encoded
-    // size. So each step allows eight times its greatest length.
-    match bytes.len() {
-        0..=0x1000 => within::<{ 8 << 12 }, T>(bytes),
-        0x1001..=0x1_0000 => within::<{ 8 << 16 }, T>(bytes),
-        0x1_0001..=0x10_0000 => within::<{ 8 << 20 }, T>(bytes),
-        0x10_0001..=0x400_0000 => within::<{ 8 << 26 }, T>(bytes),
-        more => Err(Fault(format!("a message of {more} bytes is too long to decode"))),
+    let Some(unused) = MAX_BYTES.checked_sub(bytes.len()) else {
+        return Err(Fault(format!("a message of {} bytes is too long to decode", bytes.len())));
+    };
+    // The limit is a type parameter, and `T`'s decoder is compiled once for each value. So there is one limit, for
+    // the longest message, and the part of it that this message may not use is spent in advance.
+    let config = standard().with_limit::<{ MAX_BYTES * EXPANSION }>();
+    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), config, ());
+    decoder.claim_bytes_read(unused * EXPANSION).map_err(undecodable)?;
+    let BorrowCompat(value) = BorrowCompat::<T>::borrow_decode(&mut decoder).map_err(undecodable)?;
+    match decoder.reader().peek_read(1) {
+        None => Ok(value),
+        Some(_) => Err(Fault("a message has trailing bytes".to_owned())),
     }
 }
 
-fn within<const LIMIT: usize, T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Fault> {
-    let limited: Configuration<LittleEndian, Varint, Limit<LIMIT>> = standard().with_limit::<LIMIT>();
-    match bincode::serde::borrow_decode_from_slice(bytes, limited) {
-        Ok((value, read)) if read == bytes.len() => Ok(value),
-        Ok((_, read)) => Err(Fault(format!("a message has {} trailing bytes", bytes.len() - read))),
-        Err(error) => Err(Fault(format!("failed to decode a message: {error}"))),
-    }
+fn undecodable(error: DecodeError) -> Fault {
+    Fault(format!("failed to decode a message: {error}"))
 }
 
 #[cfg(test)]
@@ -93,7 +106,7 @@ mod tests {
             assert!(decode::<Sample>(&bytes[..end]).is_err(), "{end}");
         }
         let longer = [&bytes[..], &[0]].concat();
-        assert_eq!(decode::<Sample>(&longer).unwrap_err().to_string(), "a message has 1 trailing bytes");
+        assert_eq!(decode::<Sample>(&longer).unwrap_err().to_string(), "a message has trailing bytes");
     }
 
     #[test]
