@@ -42,19 +42,14 @@ fn description() -> Value {
 
 /// Adds the schemas that are derived from the structs of the resources.
 fn add_resources(components: &mut Value) {
-    let settings = SchemaSettings::draft2020_12()
-        .with(|settings| settings.definitions_path = "/components/schemas".into());
-    let mut generator = settings.into_generator();
-    generator.subschema_for::<Applied>();
-    let variant = |kind: &&dyn ResourceKind| {
-        let (spec, status) = kind.schemas(&mut generator);
-        json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec, "status": status } })
-    };
-    let variants: Value = kinds().iter().map(variant).collect();
-    for (name, schema) in generator.take_definitions(true) {
-        let written = std::mem::replace(&mut components["schemas"][&name], schema);
-        assert!(written.is_null(), "`components.json` has a schema `{name}` too");
-    }
+    let variants: Value = add_schemas(components, SchemaSettings::draft2020_12(), |generator| {
+        generator.subschema_for::<Applied>();
+        let variant = |kind: &&dyn ResourceKind| {
+            let (spec, status) = kind.schemas(generator);
+            json!({ "properties": { "kind": { "const": kind.name() }, "spec": spec, "status": status } })
+        };
+        kinds().iter().map(variant).collect()
+    });
     components["schemas"]["Resource"]["oneOf"] = variants;
     let names: Value = kinds().iter().map(|kind| kind.name()).collect();
     components["parameters"]["path.kind"]["schema"] = json!({ "type": "string", "enum": names });
@@ -106,15 +101,20 @@ fn body(components: &Value, section: &str, name: &str) -> Value {
     }
 }
 
-/// Adds the schemas of the types that `register` names, and of the types that they contain.
-fn add_schemas(components: &mut Value, mut settings: SchemaSettings, register: fn(&mut SchemaGenerator)) {
+/// Adds the schemas of the types that `register` names, and of the types that they contain. Returns its result.
+fn add_schemas<T>(
+    components: &mut Value,
+    mut settings: SchemaSettings,
+    register: fn(&mut SchemaGenerator) -> T,
+) -> T {
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
-    register(&mut generator);
+    let registered = register(&mut generator);
     for (name, schema) in generator.take_definitions(true) {
-        debug_assert!(components["schemas"].get(&name).is_none(), "two schemas are named {name}");
-        components["schemas"][name] = schema;
+        let previous = std::mem::replace(&mut components["schemas"][&name], schema);
+        assert!(previous.is_null(), "two schemas are named `{name}`");
     }
+    registered
 }
 
 fn reference(section: &str, name: &str) -> Value {
