@@ -1,6 +1,6 @@
 //! Moves the decoding and encoding of long messages off the threads that serve connections.
 
-use std::{sync::LazyLock, thread::available_parallelism};
+use std::{any::Any, sync::LazyLock, thread::available_parallelism};
 
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
@@ -22,10 +22,40 @@ pub async fn offload<T: Send + 'static>(
     if bytes <= INLINE_BYTES {
         return work();
     }
+    let result = run_blocking(Box::new(move || -> AnyResult { Box::new(work()) })).await?;
+    *result.downcast::<Result<T>>().expect("the result is that of `work`")
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+/// Not generic, so that all callers share one copy of tokio's task machinery.
+async fn run_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> Result<AnyResult> {
     let permit = PERMITS.acquire().await;
     let working = spawn_blocking(move || {
         let _permit = permit;
         work()
     });
-    working.await.map_err(|_| fault())?
+    working.await.map_err(|_| fault())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+    use embergrid_base::types::Error;
+
+    #[tokio::test]
+    async fn only_long_messages_leave_the_thread() {
+        let here = thread::current().id();
+        assert_eq!(offload(INLINE_BYTES, || Ok(thread::current().id())).await.unwrap(), here);
+        assert_ne!(offload(INLINE_BYTES + 1, || Ok(thread::current().id())).await.unwrap(), here);
+    }
+
+    #[tokio::test]
+    async fn errors_and_panics_reach_the_caller() {
+        let failed = offload::<()>(INLINE_BYTES + 1, || Err(Error::invalid("no"))).await;
+        assert_eq!(failed, Err(Error::invalid("no")));
+        assert_eq!(offload::<()>(INLINE_BYTES + 1, || panic!("a fault")).await, Err(fault()));
+    }
 }
