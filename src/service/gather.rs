@@ -1,7 +1,8 @@
 //! Scatter-gather: a request that the primary of every partition answers for its part.
 
-use std::{future::Future, time::Duration};
+use std::{any::Any, future::Future, time::Duration};
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::task::JoinSet;
 
@@ -54,18 +55,44 @@ pub(super) async fn gather<R: PartitionRequest>(
     grid: &Grid,
     request: &R,
     partitions: impl IntoIterator<Item = PartitionId>,
-    mut take: impl FnMut(PartitionId, R::Part),
+    mut take: impl FnMut(PartitionId, R::Part) + Send,
 ) -> Result<()> {
-    let mut fan_out = FanOut::new(partitions, RETRY_FOR);
+    let ask_node = |node: NodeId, partitions: Vec<PartitionId>| -> PendingParts {
+        let asking = ask(grid.clone(), node, request.clone(), partitions);
+        Box::pin(async move { erase(asking.await) })
+    };
+    let mut take_any = |partition: PartitionId, AnyPart(part): AnyPart| {
+        take(partition, *part.downcast::<R::Part>().expect("the part answers this request"));
+    };
+    gather_any(grid, R::NAME, FanOut::new(partitions, RETRY_FOR), &ask_node, &mut take_any).await
+}
+
+/// The type-erased answer for one partition.
+struct AnyPart(Box<dyn Any + Send>);
+
+type PendingParts = BoxFuture<'static, Parts<AnyPart>>;
+
+fn erase<T: Send + 'static>(parts: Parts<T>) -> Parts<AnyPart> {
+    parts.into_iter().map(|(partition, part)| (partition, part.map(|part| AnyPart(Box::new(part))))).collect()
+}
+
+/// Not generic, so that all requests share one copy of the retry loop and of tokio's task machinery.
+async fn gather_any(
+    grid: &Grid,
+    name: &str,
+    mut fan_out: FanOut,
+    ask_node: &(dyn Fn(NodeId, Vec<PartitionId>) -> PendingParts + Sync),
+    take: &mut (dyn FnMut(PartitionId, AnyPart) + Send),
+) -> Result<()> {
     let mut asked = JoinSet::new();
     loop {
         for (node, partitions) in fan_out.assign(&grid.primaries(), grid.mono_us())? {
-            asked.spawn(ask(grid.clone(), node, request.clone(), partitions));
+            asked.spawn(ask_node(node, partitions));
         }
         let due_us = fan_out.next_due_us();
         tokio::select! {
             Some(parts) = asked.join_next() => {
-                let parts = parts.map_err(|error| Error::internal(format!("`{}` failed: {error}", R::NAME)))?;
+                let parts = parts.map_err(|error| Error::internal(format!("`{name}` failed: {error}")))?;
                 for (partition, part) in parts {
                     match part {
                         Ok(part) => take(partition, part),
