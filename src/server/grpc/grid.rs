@@ -6,7 +6,9 @@ use futures_util::{TryStreamExt, stream::MapErr};
 use tonic::{Request, Status, Streaming, codegen::BoxStream};
 
 use super::{
-    frames, predict, query,
+    frames,
+    methods::Methods,
+    predict, query,
     response::{Adapter, Reply, accept},
     streaming, subscription,
 };
@@ -14,7 +16,11 @@ use crate::connections::Connection;
 use embergrid_base::types::{Error, Result};
 use embergrid_client::wire::{
     ClientFrame, to_status,
-    v1::{self, forget_request::Entities, grid_server::Grid},
+    v1::{
+        self,
+        forget_request::Entities,
+        grid_server::{Grid, SERVICE_NAME},
+    },
 };
 use embergrid_core::{catalog::Action, partition::MapView, store::Record};
 use embergrid_service::{
@@ -22,6 +28,21 @@ use embergrid_service::{
     reservation::Reserver,
     rows::{self, named_scores, unscored},
 };
+
+pub(super) fn methods() -> Methods {
+    Methods::new(SERVICE_NAME, &[])
+        .streaming("Session", |adapter, request| adapter.session(request))
+        .hot_unary("Put", |adapter, request| adapter.put(request))
+        .hot_unary("Get", |adapter, request| adapter.get(request))
+        .unary("Remove", |adapter, request| adapter.remove(request))
+        .unary("Execute", |adapter, request| adapter.execute(request))
+        .server_streaming("Query", |adapter, request| adapter.query(request))
+        .unary("Size", |adapter, request| adapter.size(request))
+        .unary("Forget", |adapter, request| adapter.forget(request))
+        .server_streaming("Subscribe", |adapter, request| adapter.subscribe(request))
+        .hot_unary("Predict", |adapter, request| adapter.predict(request))
+        .server_streaming("WatchTopology", |adapter, request| adapter.watch_topology(request))
+}
 
 #[tonic::async_trait]
 impl Grid for Adapter {

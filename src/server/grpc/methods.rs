@@ -1,7 +1,7 @@
 //! A table of the methods of a gRPC service.
 //!
 //! It replaces tonic's generated server, which compiles a copy of tonic's machinery for each method. Here the unary methods
-//! share one copy, through [`RawCodec`].
+//! share one copy through [`RawCodec`], and so do the methods that stream their response.
 
 use std::{
     collections::BTreeMap,
@@ -11,13 +11,13 @@ use std::{
 
 use axum::{Router, extract, http, routing::any};
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream, future::BoxFuture};
+use futures_util::{FutureExt, Stream, TryStreamExt, future::BoxFuture};
 use prost::Message;
 use tonic::{
     Request, Response, Status, Streaming,
     body::Body,
     codec::{Codec, CompressionEncoding},
-    codegen::Service,
+    codegen::{BoxStream, Service},
     server::Grpc,
 };
 use tonic_prost::ProstCodec;
@@ -52,9 +52,8 @@ impl Methods {
         let route = move |call: Call| {
             let adapter = call.adapter.clone();
             call.unary_encoded(Handler::new(move |request: Request<Bytes>| async move {
-                let (metadata, extensions, message) = request.into_parts();
-                let request = Request::from_parts(metadata, extensions, RawCodec::parse(message)?);
-                Ok(method(&adapter, request).await?.map(|reply| reply.encode_to_vec().into()))
+                let request = decode(request)?;
+                Ok(method(&adapter, request).await?.map(encode))
             }))
         };
         self.route(name, Box::new(route))
@@ -90,7 +89,23 @@ impl Methods {
     }
 
     /// Adds a method whose response is a stream.
-    pub(super) fn server_streaming<Q, R, S>(self, name: &'static str, method: Method<Q, S>) -> Self
+    pub(super) fn server_streaming<Q, R>(self, name: &'static str, method: Method<Q, BoxStream<R>>) -> Self
+    where
+        Q: Message + Default + 'static,
+        R: Message + 'static,
+    {
+        let route = move |call: Call| {
+            let adapter = call.adapter.clone();
+            call.server_streaming_encoded(Handler::new(move |request: Request<Bytes>| async move {
+                let request = decode(request)?;
+                Ok(method(&adapter, request).await?.map(encode_each))
+            }))
+        };
+        self.route(name, Box::new(route))
+    }
+
+    /// Adds a method whose request and response are streams. It encodes its responses in place.
+    pub(super) fn streaming<Q, R, S>(self, name: &'static str, method: Method<Streaming<Q>, S>) -> Self
     where
         S: Stream<Item = Result<R, Status>> + Send + 'static,
         Q: Message + Default + 'static,
@@ -98,9 +113,7 @@ impl Methods {
     {
         let route = move |call: Call| {
             async move {
-                call.grpc(ProstCodec::<R, Q>::default())
-                    .server_streaming(call.handler(method), call.request)
-                    .await
+                call.grpc(ProstCodec::<R, Q>::default()).streaming(call.handler(method), call.request).await
             }
             .boxed()
         };
@@ -113,7 +126,7 @@ impl Methods {
     }
 
     /// Serves the methods. Any other method of the service is `UNIMPLEMENTED`.
-    pub(super) fn into_router(self, adapter: Adapter) -> Router {
+    pub(super) fn into_router(self, adapter: Arc<Adapter>) -> Router {
         let Methods { service, encodings, routes } = self;
         let (routes, prefix) = (Arc::new(routes), format!("/{service}/"));
         let path = format!("{prefix}{{*rest}}");
@@ -132,7 +145,7 @@ impl Methods {
 
 /// A request whose body has not been read yet.
 struct Call {
-    adapter: Adapter,
+    adapter: Arc<Adapter>,
     encodings: &'static [CompressionEncoding],
     request: http::Request<Body>,
 }
@@ -151,6 +164,29 @@ impl Call {
     fn unary_encoded(self, handler: Handler<Bytes, Bytes>) -> BoxFuture<'static, http::Response<Body>> {
         async move { self.grpc(RawCodec).unary(handler, self.request).await }.boxed()
     }
+
+    fn server_streaming_encoded<S>(
+        self,
+        handler: Handler<Bytes, S>,
+    ) -> BoxFuture<'static, http::Response<Body>>
+    where
+        S: Stream<Item = Result<Bytes, Status>> + Send + 'static,
+    {
+        async move { self.grpc(RawCodec).server_streaming(handler, self.request).await }.boxed()
+    }
+}
+
+fn decode<Q: Message + Default>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    let (metadata, extensions, message) = request.into_parts();
+    Ok(Request::from_parts(metadata, extensions, RawCodec::parse(message)?))
+}
+
+fn encode<R: Message>(message: R) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+fn encode_each<R: Message + 'static>(messages: BoxStream<R>) -> BoxStream<Bytes> {
+    Box::pin(messages.map_ok(encode))
 }
 
 type Respond<Q, R> = Box<dyn FnOnce(Request<Q>) -> BoxFuture<'static, Reply<R>> + Send>;
@@ -189,7 +225,7 @@ mod tests {
     use prost_types::FileDescriptorSet;
 
     use super::{
-        super::{admin, inference},
+        super::{admin, grid, inference},
         *,
     };
     use embergrid_client::wire::DESCRIPTORS;
@@ -197,7 +233,7 @@ mod tests {
     #[test]
     fn the_tables_have_exactly_the_methods_of_the_descriptors() {
         let files = FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
-        for table in [admin::methods(), inference::methods()] {
+        for table in [admin::methods(), grid::methods(), inference::methods()] {
             let (package, name) = table.service.rsplit_once('.').unwrap();
             let mut services =
                 files.iter().filter(|file| file.package() == package).flat_map(|file| &file.service);

@@ -13,6 +13,8 @@ mod query;
 mod response;
 mod subscription;
 
+use std::sync::Arc;
+
 use axum::Router;
 use futures_util::{TryStreamExt, stream};
 use tonic::{codegen::BoxStream, service::Routes};
@@ -22,7 +24,7 @@ pub(super) use self::{frames::detach_body, messages::MessageAdmission};
 
 use self::response::Adapter;
 use embergrid_base::types::{Error, Result};
-use embergrid_client::wire::{DESCRIPTORS, to_status, v1::grid_server::GridServer};
+use embergrid_client::wire::{DESCRIPTORS, to_status};
 use embergrid_service::Service;
 
 /// A streaming response whose error is the status of the call.
@@ -32,14 +34,13 @@ fn streaming<T: 'static>(messages: stream::BoxStream<'static, Result<T>>) -> Box
 
 /// The services, and the reflection that describes them.
 pub(super) fn routes(service: Service) -> Result<Router> {
-    let max_bytes = service.limits().frame_bytes;
-    let adapter = Adapter { service };
+    let adapter = Arc::new(Adapter { service });
     let fault = |error| Error::internal(format!("reflection: {error}"));
     let reflection = || Reflection::configure().register_encoded_file_descriptor_set(DESCRIPTORS);
-    Ok(Routes::new(GridServer::new(adapter.clone()).max_decoding_message_size(max_bytes))
-        .add_service(reflection().build_v1().map_err(fault)?)
+    Ok(Routes::new(reflection().build_v1().map_err(fault)?)
         .add_service(reflection().build_v1alpha().map_err(fault)?)
         .into_axum_router()
+        .merge(grid::methods().into_router(adapter.clone()))
         .merge(admin::methods().into_router(adapter.clone()))
         .merge(inference::methods().into_router(adapter)))
 }

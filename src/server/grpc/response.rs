@@ -10,7 +10,6 @@ use embergrid_service::{Caller, Service};
 pub(super) type Reply<T> = std::result::Result<Response<T>, Status>;
 
 /// Implements the gRPC services by calling the [`Service`].
-#[derive(Clone)]
 pub(super) struct Adapter {
     pub(super) service: Service,
 }
