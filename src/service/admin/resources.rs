@@ -36,32 +36,36 @@ impl Service {
         let ApplyOptions { dry_run, create_only, target } = options;
         let bytes = sources.iter().map(|source| source.text.len()).sum();
         let set = offload(bytes, move || ChangeSet::parse(&sources, target.as_ref())).await?;
-        let (set, catalog) = (ChangeSet { create_only, ..set }, self.grid.catalog());
-        set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
+        let set = ChangeSet { create_only, ..set };
 
-        let mut acts = if dry_run { Vec::new() } else { begin_acts(caller, &set)? };
-        let outcome = self.apply_with_retries(caller, &set, catalog, bytes, dry_run).await;
+        let mut acts = Vec::new();
+        let outcome = self.apply_with_retries(caller, &set, bytes, dry_run, &mut acts).await;
         for act in &mut acts {
             act.end(outcome.as_ref().err()).await;
         }
         outcome.map_err(|error| self.disclose(caller, error))
     }
 
-    /// Applies a set that is authorized against `catalog`, and starts over when another request changes one of its resources first.
+    /// Authorizes and applies a set, and starts over when another request changes one of its resources first. Begins the `acts`
+    /// for the audit log once the set is authorized.
     async fn apply_with_retries(
         &self,
         caller: &Caller,
         set: &ChangeSet,
-        mut catalog: Arc<Catalog>,
         bytes: usize,
         dry_run: bool,
+        acts: &mut Vec<Act>,
     ) -> Result<Vec<Applied>> {
-        for _ in 0..MAX_ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
+            // Grants depend on the catalog: another request may have moved a binding to another map.
+            let catalog = self.grid.catalog();
+            set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
+            if attempt == 0 && !dry_run {
+                *acts = begin_acts(caller, set)?;
+            }
             if let Some(report) = self.check_and_commit(caller, set.clone(), catalog, bytes, dry_run).await? {
                 return Ok(report);
             }
-            catalog = self.grid.catalog();
-            set.authorize(&catalog, &|need| caller.check_need(APPLY, need))?;
         }
         Err(Error::conflict("other requests keep changing the same resources")
             .hint("nothing was applied: try again"))
@@ -79,13 +83,13 @@ impl Service {
     ) -> Result<Option<Vec<Applied>>> {
         let tokens = issue_tokens(&mut set)?;
         self.request_backfills(&mut set);
-        let (copy, catalog, now) = (set.clone(), before.clone(), self.grid.time_of_day());
+        let (catalog, now) = (before.clone(), self.grid.time_of_day());
         let preview = offload(bytes, move || {
-            let after = admit(&catalog, &Command::Apply(copy.clone()))?;
-            Ok((copy.report(&catalog, &after, now)?, copy.revisions(&catalog)?, after))
+            let after = admit(&catalog, &Command::Apply(set.clone()))?;
+            Ok((set.report(&catalog, &after, now)?, after, set))
         });
-        let (mut report, expected, after) = preview.await?;
-        set.expected = Some(expected);
+        let (mut report, after, mut set) = preview.await?;
+        set.expected = Some(set.revisions(&before)?);
         self.prepare_backfills(caller, &mut set, &before, &after).await?;
         if dry_run {
             return Ok(Some(report));
