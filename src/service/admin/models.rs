@@ -3,10 +3,7 @@
 use futures_util::{FutureExt, future::BoxFuture};
 
 use crate::{Caller, Service};
-use embergrid_base::{
-    resource::{Json, Resource, model::ModelStatus},
-    types::Result,
-};
+use embergrid_base::{resource::model::ModelStatus, types::Result};
 use embergrid_core::catalog::{Action, Catalog, Command};
 use embergrid_node::runtime::{Deployed, Package};
 
@@ -36,12 +33,16 @@ impl Service {
     }
 
     /// Adds each version's executor on this node to a model's status.
-    pub(super) fn observe_model(&self, catalog: &Catalog, resource: Resource) -> Result<Resource> {
-        let mut status: ModelStatus = resource.status.parse()?;
-        let versions = catalog.model(&resource.name)?.versions().values();
+    pub(super) fn observe_model(
+        &self,
+        catalog: &Catalog,
+        name: &str,
+        mut status: ModelStatus,
+    ) -> Result<ModelStatus> {
+        let versions = catalog.model(name)?.versions().values();
         for (reported, version) in status.versions.iter_mut().zip(versions) {
             reported.execution = Some(self.grid.describe_execution(version));
         }
-        Ok(Resource { status: Json::of(&status), ..resource })
+        Ok(status)
     }
 }

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 
 use crate::{Caller, Service, access::Act, offload::offload};
 use embergrid_base::{
-    resource::{Applied, ApplyOptions, Outcome, Resource, Source, Spec, model::ModelSpec},
+    resource::{Applied, ApplyOptions, Json, Outcome, Resource, Source, Spec, model::ModelSpec},
     types::{AccessToken, Error, Result, shown_name},
 };
 use embergrid_control::random_token;
@@ -111,27 +111,29 @@ impl Service {
     pub fn get_resource(&self, caller: &Caller, kind: &str, name: &str) -> Result<Resource> {
         let (kind, catalog) = (kind_named(kind)?, self.grid.catalog());
         caller.check_need("Admin/Get", kind.to_see(&catalog, name))?;
-        self.observe(&catalog, kind.get(&catalog, name, self.grid.time_of_day())?)
+        self.observe(&catalog, kind, name)
     }
 
-    /// Completes a status with the state of this node, which the catalog does not have.
-    fn observe(&self, catalog: &Catalog, resource: Resource) -> Result<Resource> {
-        match resource.kind.as_str() {
-            ModelSpec::KIND => self.observe_model(catalog, resource),
-            _ => Ok(resource),
-        }
+    /// A resource with its live status: the catalog's, completed with the state of this node. A kind that has such state adds an arm.
+    fn observe(&self, catalog: &Catalog, kind: &dyn ResourceKind, name: &str) -> Result<Resource> {
+        let resource = kind.get(catalog, name, self.grid.time_of_day())?;
+        let status = match kind.name() {
+            ModelSpec::KIND => Json::of(&self.observe_model(catalog, name, resource.status.parse()?)?),
+            _ => resource.status,
+        };
+        Ok(Resource { status, ..resource })
     }
 
     /// The resources that the caller may see, of one kind or of all, in dependency order and then by name.
     pub fn list_resources(&self, caller: &Caller, kind: Option<&str>) -> Result<Vec<Resource>> {
         let only = kind.map(kind_named).transpose()?;
         caller.check("Admin/List", only.map_or(Action::Connect, |kind| kind.info().to_list))?;
-        let (catalog, now) = (self.grid.catalog(), self.grid.time_of_day());
+        let catalog = self.grid.catalog();
         let mut resources = Vec::new();
         for kind in only.as_ref().map_or(kinds(), std::slice::from_ref) {
             for name in kind.names(&catalog) {
                 if caller.may(kind.to_see(&catalog, name).action()) {
-                    resources.push(self.observe(&catalog, kind.get(&catalog, name, now)?)?);
+                    resources.push(self.observe(&catalog, *kind, name)?);
                 }
             }
         }
