@@ -1,0 +1,141 @@
+//! The audit log: it records actions and refusals, and no secrets.
+
+use std::{collections::BTreeSet, fs, time::Duration};
+
+use embergrid_client::AccessToken;
+use serde_json::{Value, json};
+
+use super::{BINDING, Guarded, MAP, admin, audit_file, connect, head};
+use crate::{http, node::PAYMENTS, nodes::soon, scoring::screening};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_act_whose_client_hangs_up_is_noted() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    for number in 0..40 {
+        // Before it is sent, while it is decided, and after.
+        let (name, patience) = (format!("map-{number}"), Duration::from_micros(number * 100));
+        let _ = tokio::time::timeout(patience, client.create_map(&name, None)).await;
+    }
+    let created: BTreeSet<String> = client.maps().await.unwrap().into_iter().map(|map| map.name).collect();
+    assert!(!created.is_empty());
+    let lines = guarded.stop().await;
+    let noted: BTreeSet<&str> = lines.iter().filter_map(|line| line["on"].as_str()).collect();
+    for name in created {
+        assert!(noted.contains(&*format!("map {name}")), "{name} is there, and {noted:?} are noted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_noted_at_its_end_and_a_lost_line_is_counted() {
+    let guarded = Guarded::start().await;
+    let (client, file) = (guarded.client(&admin()).await, audit_file(&guarded.folder));
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    client.create_map("blobs", None).await.unwrap();
+    let header = format!("authorization: Bearer {}\r\n", admin().reveal());
+    let metrics = http::request_with(&guarded.node.address, "GET", "/metrics", &header, "").await.1;
+    assert!(metrics.contains("embergrid_audit_lines_lost_total 1\n"), "{metrics}");
+    fs::remove_dir(&file).unwrap();
+
+    client.backup(tempfile::tempdir().unwrap().path(), drop).await.unwrap();
+    // More than a connection buffers, for a client that hangs up without reading.
+    let map = client.map("blobs").await.unwrap();
+    for key in 0..40 {
+        map.put_raw(key, vec![0; 500_000].into()).await.unwrap();
+    }
+    let request = ("POST /embergrid.v1.Admin/Backup", "content-type: application/grpc\r\nte: trailers\r\n");
+    head(&guarded.node.address, request, Some(&admin()), &[0; 5]).await;
+    soon(async {
+        while fs::read_to_string(&file).unwrap().lines().count() < 2 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+    let outcomes: Value = guarded.stop().await.iter().map(|line| line["outcome"].clone()).collect();
+    assert_eq!(outcomes, json!(["done", "unavailable"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acts_and_refusals_are_noted_without_secrets() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    for _ in 0..20 {
+        assert!(client.drop_map("paymnts").await.is_err());
+    }
+    let token = client.add_user("checkout", ["write:payments"]).await.unwrap();
+    let map = guarded.client(&token).await.map("payments").await.unwrap();
+    for _ in 0..20 {
+        map.get::<Value>("4111-secret").await.unwrap_err();
+    }
+    assert!(map.query("country = 'secret'", None).await.is_err());
+    assert!(connect(&guarded.node.address, &AccessToken::new([9; 32])).await.is_err());
+    drop((map, client));
+
+    let lines = guarded.stop().await;
+    let noted = |user: Value, call: &str, on: Value, outcome: &str| {
+        let is_it = |line: &&Value| {
+            line["user"] == user && line["call"] == call && line["on"] == on && line["outcome"] == outcome
+        };
+        lines.iter().filter(is_it).map(|line| line["count"].as_u64().unwrap()).sum::<u64>()
+    };
+    let (admin_, checkout) = (json!("admin"), json!("checkout"));
+    assert_eq!(noted(admin_.clone(), "Admin/Apply", json!("map payments"), "done"), 1, "{lines:?}");
+    assert_eq!(noted(admin_.clone(), "Admin/Delete", json!("map paymnts"), "not_found"), 20, "{lines:?}");
+    assert_eq!(noted(admin_, "Admin/Apply", json!("user checkout: write:payments"), "done"), 1, "{lines:?}");
+    assert_eq!(noted(checkout.clone(), "get", json!("payments"), "denied"), 20, "{lines:?}");
+    assert_eq!(noted(checkout, "Grid/Query", json!("payments"), "denied"), 1, "{lines:?}");
+    assert!(noted(Value::Null, "Grid/WatchTopology", Value::Null, "unauthenticated") >= 1, "{lines:?}");
+    assert!(lines.iter().all(|line| line["from"] == "127.0.0.1" && line["at"].is_string()), "{lines:?}");
+    let text = format!("{lines:?}");
+    for secret in ["secret", &token.reveal(), &admin().reveal(), &AccessToken::new([9; 32]).reveal()] {
+        assert!(!text.contains(secret), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn administration_over_http_is_checked_and_audited_like_grpc() {
+    let guarded = Guarded::start().await;
+    let client = guarded.client(&admin()).await;
+    screening(&client).await;
+    let old = client.add_user("guest", ["read:other", "admin:other"]).await.unwrap();
+    let (status, rotated) =
+        guarded.http(&admin(), "POST", "/v1/users/guest/rotate", r#"{"overlap_ms": 0}"#).await;
+    assert_eq!((status, &rotated["user"]), (200, &json!("guest")));
+    let guest: AccessToken = rotated["token"].as_str().unwrap().parse().unwrap();
+    let identity = json!({ "user": "guest", "grants": ["read:other", "admin:other"] });
+    assert_eq!(guarded.http(&guest, "GET", "/v1/whoami", "").await, (200, identity));
+    assert_eq!(guarded.http(&old, "GET", "/v1/whoami", "").await.0, 401);
+
+    let score = json!({ "binding": BINDING }).to_string();
+    assert_eq!(guarded.http(&admin(), "POST", "/v1/maps/screening/jobs/score", &score).await.0, 202);
+    assert_eq!(guarded.http(&guest, "GET", "/v1/jobs", "").await, (200, json!({ "jobs": [] })));
+    let (_, hidden) = guarded.http(&guest, "GET", "/v1/jobs/1", "").await;
+    assert!(hidden["class"] == "denied" && !hidden.to_string().contains(MAP), "{hidden}");
+    let refused = [
+        ("GET", "/v1/cluster/status", "Admin/Status", None),
+        ("POST", "/v1/cluster/nodes/a/drain", "Admin/DrainNode", None),
+        ("POST", "/v1/cluster/nodes/a/forget", "Admin/ForgetNode", None),
+        ("POST", "/v1/users/admin/rotate", "Admin/RotateToken", None),
+        ("POST", "/v1/maps/screening/jobs/backfill", "Admin/StartJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/pause", "Admin/PauseJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/resume", "Admin/ResumeJob", Some(MAP)),
+        ("POST", "/v1/jobs/1/cancel", "Admin/CancelJob", Some(MAP)),
+    ];
+    for (method, path, ..) in refused {
+        assert_eq!(guarded.http(&guest, method, path, "").await.0, 403, "{path}");
+    }
+
+    let lines = guarded.stop().await;
+    let records: Vec<Value> =
+        lines.iter().map(|line| json!([line["user"], line["call"], line["on"], line["outcome"]])).collect();
+    let done = [
+        json!(["admin", "Admin/RotateToken", "guest", "done"]),
+        json!(["admin", "Admin/StartJob", BINDING, "done"]),
+    ];
+    for expected in refused.map(|(_, _, call, on)| json!(["guest", call, on, "denied"])).iter().chain(&done) {
+        assert!(records.contains(expected), "{expected} is not in {records:?}");
+    }
+    assert!(!format!("{lines:?}").contains(&guest.reveal()));
+}
