@@ -19,6 +19,8 @@ from .probes import Halving, Probes, generate
 
 #: Probes lie up to ten times the sample's range outside it, and rounding errors grow with the values.
 PROBE_TOLERANCE = 10
+#: A node's refusal for a differing element. Errors have no structured details; src/node/runtime/tests.rs pins the form.
+GOLDEN_MISMATCH = re.compile(r"the golden samples disagree: .*?: element (?P<index>\d+): expected .*, got (?P<got>.*)")
 
 
 async def upload(session: Session, name: str, package: Package, alias: str | None, tolerance: float) -> ModelVersion:
@@ -33,8 +35,8 @@ async def upload(session: Session, name: str, package: Package, alias: str | Non
     try:
         await session.run(client.deploy(name, package.manifest(name, number, atol), FILES[package.kind], files))
     except InvalidError as error:
-        if found := re.search(r"disagree.*element (\d+): .*, got (.*)", error.message):
-            raise _golden_difference(package, int(found[1]), found[2]) from None
+        if found := GOLDEN_MISMATCH.search(error.message):
+            raise _golden_difference(package, int(found["index"]), found["got"]) from None
         raise ExportError(error.message, error.hint) from None
     try:
         version = await ModelVersion.resolve(session, f"{name}@{number}")

@@ -18,6 +18,8 @@ impl Default for Tolerance {
 }
 
 /// A description of the first difference between two tensors.
+///
+/// For a differing element it is `element INDEX: expected VALUE, got VALUE`. The Python package relies on this form to name the row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mismatch(pub String);
 
@@ -44,15 +46,15 @@ pub fn compare(given: &Tensor, expected: &Tensor, tolerance: Tolerance) -> (f64,
         ),
         (same, expected) if same == expected => (0.0, Ok(())),
         (_, expected) => {
-            let mismatch = each_data!(expected, expected => given.view().like(expected).map(|given| first(given, expected)));
+            let mismatch = each_data!(expected, expected => given.view().like(expected).and_then(|given| first(given, expected)));
             (0.0, Err(mismatch.unwrap_or_else(|| Mismatch("the types differ".to_owned()))))
         }
     }
 }
 
-fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Mismatch {
-    let place = given.iter().zip(expected).position(|(given, expected)| given != expected).unwrap_or(0);
-    Mismatch(format!("element {place}: expected {:?}, got {:?}", expected.get(place), given.get(place)))
+fn first<T: PartialEq + std::fmt::Debug>(given: &[T], expected: &[T]) -> Option<Mismatch> {
+    let place = given.iter().zip(expected).position(|(given, expected)| given != expected)?;
+    Some(Mismatch(format!("element {place}: expected {:?}, got {:?}", expected[place], given[place])))
 }
 
 fn floats(pairs: impl Iterator<Item = (f64, f64)>, tolerance: Tolerance) -> (f64, Result<(), Mismatch>) {
@@ -102,6 +104,6 @@ mod tests {
         assert_eq!(mismatch.0, "expected f32 [1], got i64 [1]");
         let mismatch =
             compare(&Tensor::i64([2], vec![1, 2]), &Tensor::i64([2], vec![1, 3]), tolerance).1.unwrap_err();
-        assert_eq!(mismatch.0, "element 1: expected Some(3), got Some(2)");
+        assert_eq!(mismatch.0, "element 1: expected 3, got 2");
     }
 }

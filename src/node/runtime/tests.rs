@@ -179,10 +179,10 @@ async fn a_model_is_deployed_only_if_it_reproduces_its_golden_samples() {
     wrong.files.insert(sample.to_owned(), bytes.into());
     let error = grid.deploy(wrong).await.unwrap_err();
     assert_eq!(error.class, Class::Invalid);
-    assert!(
-        error.message.starts_with("the golden samples disagree: test_data_set_0, output `probabilities`"),
-        "{error}"
-    );
+    // python/embergrid/_export/upload.py matches this form.
+    let prefix = "the golden samples disagree: test_data_set_0, output `probabilities`: element ";
+    let (index, values) = error.message.strip_prefix(prefix).unwrap().split_once(": expected ").unwrap();
+    assert!(index.parse::<usize>().is_ok() && values.contains(", got "), "{error}");
     assert!(grid.catalog().models().is_empty());
 
     let deployed = grid.deploy(package).await.unwrap();
