@@ -54,7 +54,7 @@ async fn a_full_node_refuses_what_adds_bytes_and_goes_on_with_the_rest() {
     assert_eq!(refusal.class, Class::Overloaded, "{refusal}");
     assert!(refusal.message.contains("memory limit"), "{refusal}");
     assert!(refusal.hint.unwrap().contains("node.memory_limit"));
-    assert_eq!(memory(&node)["room_for"], "nothing");
+    assert_eq!(memory(&node)["headroom"], "nothing");
     let status = node.run(&["cluster", "status"]).json();
     let maps = status["maps"].as_array().unwrap();
     let bytes = maps.iter().find(|map| map["map"] == "blobs").unwrap()["bytes"].as_u64().unwrap();

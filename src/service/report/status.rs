@@ -67,7 +67,6 @@ struct NodeMemory {
     /// The limit in bytes; null if there is none.
     limit: Option<u64>,
     /// The data that the node still accepts: new `replicas` and rows, only `rows`, or `nothing`.
-    #[serde(rename = "room_for")]
     headroom: String,
 }
 
