@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::NodeId;
+use crate::types::{NodeId, cold_sort_by_key};
 
 /// Assigns each item to one of its choices, so that the loads end as even as possible. An item without a choice gets no
 /// node. `loads` is updated with the assignment.
@@ -45,7 +45,7 @@ fn load(loads: &BTreeMap<NodeId, usize>, node: NodeId) -> usize {
 
 fn heaviest_first(loads: &BTreeMap<NodeId, usize>) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = loads.keys().copied().collect();
-    nodes.sort_by_key(|node| std::cmp::Reverse(load(loads, *node)));
+    cold_sort_by_key(&mut nodes, |node| std::cmp::Reverse(load(loads, *node)));
     nodes
 }
 

@@ -13,7 +13,7 @@ use crate::{
     catalog::{Catalog, Map, RESTORING, WHILE_RESTORING, WhenFull},
     rolling::{Layout, Plan},
 };
-use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result};
+use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result, cold_sort_by_key};
 
 /// The maps and compiled bindings of one catalog version, shared by all partitions of a node.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +69,7 @@ impl MapView {
             compile(binding, map, model).map(Arc::new)
         });
         let mut bindings = compiled.collect::<Result<Vec<_>>>()?;
-        bindings.sort_by_key(|binding| binding.id);
+        cold_sort_by_key(&mut bindings, |binding| binding.id);
         let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
         let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
         Ok(MapView { map: map.clone(), bindings, rolling })

@@ -7,7 +7,7 @@ use embergrid_base::{
         CREATED, Column, Kind, Schema,
         rolling_file::{Aggregate, DEFAULT_KEEP, Feature, Rolling},
     },
-    types::{Error, KeyKind, Result, SchemaId},
+    types::{Error, KeyKind, Result, SchemaId, cold_sort_by_key},
 };
 
 use super::{
@@ -106,7 +106,7 @@ fn group<'a>(schema: &Schema, rolling: &'a Rolling) -> Result<Vec<Vec<Located<'a
         Ok(Located { feature, column, since: feature.revived_at.unwrap_or(schema.columns()[column].since()) })
     };
     let mut features = rolling.features.iter().map(locate).collect::<Result<Vec<_>>>()?;
-    features.sort_by_key(|located| (located.since, located.feature.of.is_none()));
+    cold_sort_by_key(&mut features, |located| (located.since, located.feature.of.is_none()));
     let mut groups: Vec<Vec<Located<'a>>> = Vec::new();
     for located in features {
         match groups.iter_mut().find(|group| group[0].serves(&located)) {
@@ -124,7 +124,7 @@ impl Plan {
         for mut group in group(schema, rolling)? {
             let (kind, (of, condition)) =
                 (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
-            group.sort_by_key(|located| located.feature.window_ms);
+            cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
             windows_ms.dedup();
             // The windows decide how the series is packed, so they stay while any of its features does.

@@ -16,7 +16,7 @@ use super::{
     super::{Error, Limits},
     unreadable,
 };
-use embergrid_base::types::nearest;
+use embergrid_base::types::{cold_sort_by_key, nearest};
 
 /// The maximum size of the header in bytes, since it is parsed at once. Enough for tens of thousands of
 /// tensors.
@@ -167,7 +167,7 @@ fn check_sizes(tensors: &BTreeMap<String, Info>, limits: &Limits) -> Result<(), 
 
 fn check_places(tensors: &BTreeMap<String, Info>, length: usize) -> Result<(), Error> {
     let mut order: Vec<(&String, &Info)> = tensors.iter().collect();
-    order.sort_by_key(|(_, info)| info.data_offsets);
+    cold_sort_by_key(&mut order, |(_, info)| info.data_offsets);
     let mut taken = 0;
     for (name, info) in order {
         let place = || format!("tensor `{name}`");

@@ -8,7 +8,7 @@ use super::leaves::{Leaves, LeavesBuilder};
 use super::lower::Lowered;
 use super::quickscorer::SmallTrees;
 use super::scalar::Scalar;
-use embergrid_base::types::{Error, Result};
+use embergrid_base::types::{Error, Result, cold_sort_by_key};
 
 /// The compiled trees, with indices of type `I`.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ pub(super) fn lower<X: Scalar>(ensemble: &Ensemble, limits: &Limits) -> Result<V
         trees.push((number, lowered));
     }
     if ensemble.aggregate != Aggregate::Running {
-        trees.sort_by_key(|(_, tree)| std::cmp::Reverse(tree.depth()));
+        cold_sort_by_key(&mut trees, |(_, tree)| std::cmp::Reverse(tree.depth()));
     }
     Ok(trees)
 }

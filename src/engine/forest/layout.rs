@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::batch::Strides;
 use super::lower::{Lean, Lowered};
 use super::scalar::Scalar;
+use embergrid_base::types::cold_sort_by_key;
 
 /// A node: 8 bytes with `f32` and `u16`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -160,7 +161,7 @@ impl Pairs {
                 level[child as usize] = level[child as usize].max(Some(below));
             }
         }
-        pairs.order.sort_by_key(|pair| pairs.at[pair].level);
+        cold_sort_by_key(&mut pairs.order, |pair| pairs.at[pair].level);
         for (number, pair) in pairs.order.iter().enumerate() {
             if let Some(pair) = pairs.at.get_mut(pair) {
                 pair.place = 1 + 2 * number;

@@ -69,7 +69,7 @@ fn numbered(dir: &Path, prefix: &str, suffix: &str) -> types::Result<Vec<PathBuf
             found.push((number, path));
         }
     }
-    found.sort();
+    types::cold_sort_by(&mut found, Ord::cmp);
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 

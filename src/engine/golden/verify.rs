@@ -141,7 +141,7 @@ fn search(dir: &Path, depth: usize, found: &mut Vec<(PathBuf, &'static str)>) ->
             inner.push(entry.path());
         }
     }
-    inner.sort();
+    types::cold_sort_by(&mut inner, Ord::cmp);
     if depth > 0 {
         for dir in inner {
             search(&dir, depth - 1, found)?;

@@ -123,9 +123,9 @@ pub(super) fn pick_along<T: Clone>(
 /// Orders the axes so that the shrinking ones come first. No intermediate tensor is then larger than both the
 /// input and the output.
 pub(super) fn shrinking_first(axes: impl Iterator<Item = usize>, old: &[usize], new: &[usize]) -> Dims {
-    let mut axes: Dims = axes.collect();
-    axes.sort_by_key(|&at| new[at] > old[at]);
-    axes
+    let (mut order, growing): (Dims, Dims) = axes.partition(|&at| new[at] <= old[at]);
+    order.extend(growing);
+    order
 }
 
 /// The elements at the given flat offsets.

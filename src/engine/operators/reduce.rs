@@ -15,6 +15,7 @@ use super::{
     number::Number,
     pick::walked,
 };
+use embergrid_base::types::sorted_indices;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fold {
@@ -366,7 +367,7 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
     let before: usize = shape[..at].iter().product();
     let Some(&first) = data.first() else { return (Vec::new(), Vec::new()) };
     let (mut values, mut indices) = (vec![first; before * k * after], vec![0; before * k * after]);
-    let mut order: Vec<usize> = Vec::with_capacity(along);
+    let mut order: Vec<usize> = Vec::new();
     for block in 0..before {
         for offset in 0..after {
             let value = |index: usize| data[(block * along + index) * after + offset];
@@ -388,11 +389,11 @@ fn best<T: Number>(data: &[T], shape: &[usize], at: usize, k: usize, largest: bo
 /// Writes the first `k` indices of a stable sort of `0..count` to the start of `order`. Uses insertion for
 /// small `k`.
 fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl Fn(usize, usize) -> bool) {
-    order.clear();
     if !(1..=32).contains(&k) {
-        order.extend(0..count);
-        return sort(order, &precedes);
+        *order = sorted_indices(count, &|a, b| precedes(b, a).cmp(&precedes(a, b)));
+        return;
     }
+    order.clear();
     order.resize(k, 0);
     let order = &mut order[..k];
     for index in 0..count {
@@ -405,11 +406,6 @@ fn first_in_order(order: &mut Vec<usize>, count: usize, k: usize, precedes: impl
             order[at] = index;
         }
     }
-}
-
-/// Not generic, so that the sort is compiled only once.
-fn sort(order: &mut [usize], precedes: &dyn Fn(usize, usize) -> bool) {
-    order.sort_by(|&a, &b| precedes(b, a).cmp(&precedes(a, b)));
 }
 
 #[cfg(test)]

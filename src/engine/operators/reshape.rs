@@ -147,9 +147,9 @@ fn squeeze(spec: &Spec<'_>) -> Result<NewShape, Refusal> {
             None => shape.retain(|&size| size != 1),
             Some(axes) => {
                 let mut gone = axes.iter().map(|&at| axis(at, shape.len())).collect::<Result<Vec<_>, _>>()?;
-                gone.sort_unstable_by(|a, b| b.cmp(a));
+                gone.sort_unstable();
                 gone.dedup();
-                for at in gone {
+                for at in gone.into_iter().rev() {
                     if shape[at] != 1 {
                         return Err(format!(
                             "cannot squeeze axis {at} of shape {shape:?}: its size is not 1"

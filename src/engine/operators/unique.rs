@@ -11,6 +11,7 @@ use super::{
     Refusal, Spec, axis,
     pick::{around, pick},
 };
+use embergrid_base::types::sorted_indices;
 
 pub(super) fn types(spec: &Spec<'_>) -> Result<Vec<DType>, Refusal> {
     Ok(vec![spec.dtype(0)?, DType::I64, DType::I64, DType::I64])
@@ -28,7 +29,7 @@ pub(super) fn kernel(spec: &Spec<'_>) -> Result<Kernel, Refusal> {
         let layout = around(&shape, at);
         budget::sort(view.len(), layout.1)?;
         let (data, groups) = each_view!(view, data => {
-            let groups = Groups::new(layout.1, sorted, |a, b| compare(data, layout, a, b));
+            let groups = Groups::new(layout.1, sorted, &|a, b| compare(data, layout, a, b));
             (Element::data(pick(data, layout, &groups.firsts)), groups)
         });
         shape[at] = groups.firsts.len();
@@ -76,11 +77,9 @@ struct Groups {
 impl Groups {
     /// Groups `count` slices. The groups are ordered by value if `sorted` is set, otherwise by first
     /// occurrence.
-    fn new(count: usize, sorted: bool, compare: impl Fn(usize, usize) -> Ordering) -> Groups {
-        let mut order: Vec<usize> = (0..count).collect();
-        order.sort_by(|&a, &b| compare(a, b));
+    fn new(count: usize, sorted: bool, compare: &dyn Fn(usize, usize) -> Ordering) -> Groups {
         let mut groups = Groups { firsts: Vec::new(), members: vec![0; count], counts: Vec::new() };
-        for index in order {
+        for index in sorted_indices(count, compare) {
             match (groups.firsts.last(), groups.counts.last_mut()) {
                 (Some(first), Some(held)) if compare(*first, index).is_eq() => *held += 1,
                 _ => {
@@ -95,8 +94,7 @@ impl Groups {
 
     /// Reorders the groups by first occurrence.
     fn by_first_occurrence(mut self) -> Groups {
-        let mut order: Vec<usize> = (0..self.firsts.len()).collect();
-        order.sort_by_key(|&group| self.firsts[group]);
+        let order = sorted_indices(self.firsts.len(), &|a, b| self.firsts[a].cmp(&self.firsts[b]));
         let mut numbers = vec![0; order.len()];
         order.iter().enumerate().for_each(|(number, &group)| numbers[group] = number);
         self.members.iter_mut().for_each(|group| *group = numbers[*group]);
@@ -115,7 +113,7 @@ mod tests {
     #[test]
     fn groups_are_ordered_by_value_or_first_occurrence() {
         let values = [2.0, 1.0, f64::NAN, 1.0, f64::NAN];
-        let groups = |sorted| Groups::new(5, sorted, |a, b| compare(&values, (1, 5, 1), a, b));
+        let groups = |sorted| Groups::new(5, sorted, &|a, b| compare(&values, (1, 5, 1), a, b));
         let sorted = Groups { firsts: vec![1, 0, 2], members: vec![1, 0, 2, 0, 2], counts: vec![2, 1, 2] };
         assert_eq!(groups(true), sorted);
         let unsorted = Groups { firsts: vec![0, 1, 2], members: vec![0, 1, 2, 1, 2], counts: vec![1, 2, 2] };

@@ -15,7 +15,7 @@ use self::targets::Targets;
 use super::{Zones, share::share_rest};
 use crate::{
     mutant::Mutant,
-    types::{NodeId, PartitionId},
+    types::{NodeId, PartitionId, cold_sort_by_key},
 };
 
 /// The nodes of one partition.
@@ -69,7 +69,7 @@ pub fn rebalance(
         Some((partition, next(held, nodes, wanted, target, primary?)?))
     });
     let mut moves: Vec<_> = moves.collect();
-    moves.sort_by_key(|(partition, to)| {
+    cold_sort_by_key(&mut moves, |(partition, to)| {
         let held = held[usize::from(partition.0)].as_ref();
         (rank(*to, held.is_some_and(|held| !nodes.contains(&held.primary))), *partition)
     });

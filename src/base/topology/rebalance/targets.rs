@@ -9,7 +9,7 @@ use super::{
     super::{Zones, share::share_rest},
     Holders,
 };
-use crate::types::NodeId;
+use crate::types::{NodeId, cold_sort_by_key};
 
 /// The target nodes of each partition.
 pub(super) struct Targets<'a> {
@@ -166,7 +166,7 @@ impl<'a> Targets<'a> {
     fn relief(&self, from: NodeId) -> Option<(usize, NodeId)> {
         let open = self.nodes.difference(self.crowded).copied();
         let mut takers: Vec<NodeId> = open.filter(|to| self.load(from) > self.load(*to) + 1).collect();
-        takers.sort_by_key(|to| self.load(*to));
+        cold_sort_by_key(&mut takers, |to| self.load(*to));
         takers.into_iter().find_map(|to| Some((self.cheapest(from, to)?, to)))
     }
 

@@ -5,7 +5,7 @@ use embergrid_base::{
         Schema,
         rolling_file::{Feature, MAX_FEATURES, Rolling},
     },
-    types::{Error, Result, SchemaId},
+    types::{Error, Result, SchemaId, cold_sort_by_key},
 };
 
 /// The most features that a map has ever had. Each retired one takes a byte or two of every history and event.
@@ -62,6 +62,6 @@ pub(super) fn with_computed_columns(asked: &Schema, present: &Schema) -> Result<
         .iter()
         .filter(|column| column.is_computed() && asked.column(&column.name).is_none());
     let mut columns: Vec<_> = asked.columns().iter().chain(omitted).cloned().collect();
-    columns.sort_by_key(|column| (column.is_score, column.is_rolling));
+    cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_rolling));
     Schema::new(asked.id(), columns)
 }

@@ -9,7 +9,7 @@ use super::returns;
 use crate::catalog::{Catalog, Configuration, Member};
 use embergrid_base::{
     topology::Move,
-    types::{NodeId, PartitionId},
+    types::{NodeId, PartitionId, cold_sort_by_key},
 };
 
 /// A catalog with the partitions and nodes that need attention. It is computed once for each version,
@@ -51,7 +51,9 @@ impl PlacementIndex {
                 && !is_being_handed_over(&catalog, held)
                 && returns::candidate(&catalog, held).is_none()
         });
-        lacking.sort_by_key(|partition| catalog.configuration(*partition).map(|held| held.in_sync.len()));
+        cold_sort_by_key(&mut lacking, |partition| {
+            catalog.configuration(*partition).map(|held| held.in_sync.len())
+        });
         let orphaned = choose(&|held| {
             !held.is_lost()
                 && !held.in_sync.iter().any(|replica| catalog.is_up(replica.node))

@@ -3,7 +3,7 @@
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Error, NodeId, Seq},
+    types::{Error, NodeId, Seq, cold_sort_by_key},
 };
 
 use super::handover::HandOver;
@@ -100,7 +100,7 @@ impl PrimaryState {
         let is_forwarded = next.handed_over && !Mutant::RefusesAtHandOver.is_on();
         let successor = next.primary_node().filter(|_| is_forwarded);
         let mut waiting: Vec<_> = self.operations.waiting.into_iter().collect();
-        waiting.sort_unstable_by_key(|(id, _)| *id);
+        cold_sort_by_key(&mut waiting, |(id, _)| *id);
         for (_, WaitingOperation { op, .. }) in waiting {
             for origin in op.retries {
                 let retry = Box::new(Request { origin, ..Request::clone(&op.request) });

@@ -113,7 +113,7 @@ fn sets(members: &[f64], modes: &[u8]) -> Result<Vec<Vec<f64>>, Refusal> {
     }
     fits("membership_values", sets.len(), modes.iter().filter(|mode| **mode == MEMBER).count())?;
     for set in &mut sets {
-        set.sort_by(f64::total_cmp);
+        set.sort_unstable_by(f64::total_cmp);
         set.dedup();
     }
     Ok(sets)

@@ -9,6 +9,7 @@ use super::{
     },
     Refusal, Spec,
 };
+use embergrid_base::types::cold_sort_by_key;
 
 /// An ensemble as the attributes describe it, before the number of targets is set.
 pub(super) struct Stated {
@@ -111,7 +112,7 @@ fn weights(
         weights[tree].push((position, Weight { target: small(target, "target")?, value }));
     }
     // The sort is stable, so each leaf's weights keep their order.
-    weights.iter_mut().for_each(|weights| weights.sort_by_key(|(position, _)| *position));
+    weights.iter_mut().for_each(|weights| cold_sort_by_key(weights, |(position, _)| *position));
     Ok(weights)
 }
 
