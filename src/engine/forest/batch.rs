@@ -8,8 +8,9 @@ use super::descend::{descend, descend_eights, descend_tile};
 use super::ensemble::Aggregate;
 use super::fold::{self, Fold};
 use super::layout::Index;
+use super::leaves::Leaves;
 use super::scalar::Scalar;
-use super::{Forest, LANES, TILE};
+use super::{Forest, LANES, TILE, Trees};
 use crate::{scratch, simd::vectorized};
 
 /// Fewer rows are evaluated one by one.
@@ -49,7 +50,7 @@ fn fold<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, 
         if rows == 1 {
             fold_row::<X, I, F>(forest, flat, part)
         } else {
-            fold_tile::<X, I, F>(forest, flat, part)
+            fold_tile::<X, F>(forest, &flat.leaves, flat.trees.len(), part)
         }
         first += rows;
     }
@@ -79,10 +80,12 @@ fn fold_row<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, 
     }
 }
 
-fn fold_tile<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X, I>, batch: Batch<'_, X>) {
+/// Not inlined, so that both index types share it.
+#[inline(never)]
+fn fold_tile<X: Scalar, F: Fold<X>>(forest: &Forest<X>, leaves: &Leaves, trees: usize, batch: Batch<'_, X>) {
     let Batch { rows, x, out: (out, to) } = batch;
-    let width = flat.leaves.width(forest.targets);
-    let at = flat.leaves.strides(width);
+    let width = leaves.width(forest.targets);
+    let at = leaves.strides(width);
     scratch::with(width * TILE, |sums: &mut [F::Sum]| {
         sums.fill(F::start(0.0));
         if forest.aggregate == Aggregate::Running {
@@ -90,19 +93,31 @@ fn fold_tile<X: Scalar, I: Index, F: Fold<X>>(forest: &Forest<X>, flat: &Flat<X,
                 (0..rows).for_each(|row| sums[target * at.column + row * at.row] = F::start(*base));
             }
         }
-        scratch::with(forest.slots.count(), |tile| {
-            forest.slots.load(x, rows, tile);
-            each_tree(flat, tile, rows, &mut |tree, leaves| {
-                flat.leaves.add_tile::<X, F>(tree, leaves, rows, sums)
-            });
-        });
+        traverse(forest, x, rows, &mut |tree, reached| leaves.add_tile::<X, F>(tree, reached, rows, sums));
         for (target, base) in forest.base.iter().enumerate() {
             let (sums, out) = (&sums[target * at.column..], &mut out[target * to.column..]);
-            let end = |sum| F::end(sum, *base, flat.trees.len());
+            let end = |sum| F::end(sum, *base, trees);
             match (at.row, to.row) {
                 (1, 1) => out[..rows].iter_mut().zip(sums).for_each(|(out, sum)| *out = end(*sum)),
                 _ => (0..rows).for_each(|row| out[row * to.row] = end(sums[row * at.row])),
             }
+        }
+    });
+}
+
+/// Loads a tile of rows and runs [`each_tree`] on it. Not inlined, so that all aggregate functions share it.
+#[inline(never)]
+fn traverse<X: Scalar>(
+    forest: &Forest<X>,
+    x: (&[X], Strides),
+    rows: usize,
+    reached: &mut dyn FnMut(usize, &[X; TILE]),
+) {
+    scratch::with(forest.slots.count(), |tile: &mut [[X; TILE]]| {
+        forest.slots.load(x, rows, tile);
+        match &forest.trees {
+            Trees::Narrow(flat) => each_tree(flat, tile, rows, reached),
+            Trees::Wide(flat) => each_tree(flat, tile, rows, reached),
         }
     });
 }
