@@ -61,12 +61,12 @@ pub(super) enum Layer {
         epsilon: f64,
     },
     /// Does nothing outside of training.
-    Dropout {},
+    Dropout(NoParameters),
     /// Multiplies by a number.
     Scale {
         factor: f32,
     },
-    Relu {},
+    Relu(NoParameters),
     LeakyRelu {
         #[serde(default = "negative_slope")]
         negative_slope: f32,
@@ -75,22 +75,27 @@ pub(super) enum Layer {
         #[serde(default = "alpha")]
         alpha: f32,
     },
-    Selu {},
+    Selu(NoParameters),
     Gelu {
         #[serde(default)]
         approximate: bool,
     },
-    Silu {},
-    Mish {},
-    Sigmoid {},
-    HardSigmoid {},
-    HardSwish {},
-    Softplus {},
-    Softsign {},
-    Tanh {},
-    Softmax {},
-    LogSoftmax {},
+    Silu(NoParameters),
+    Mish(NoParameters),
+    Sigmoid(NoParameters),
+    HardSigmoid(NoParameters),
+    HardSwish(NoParameters),
+    Softplus(NoParameters),
+    Softsign(NoParameters),
+    Tanh(NoParameters),
+    Softmax(NoParameters),
+    LogSoftmax(NoParameters),
 }
+
+/// Rejects every key. The layers without parameters share its deserializer.
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
 
 /// The kinds of layers, by name.
 const KINDS: [&str; 20] = [

@@ -76,26 +76,26 @@ impl<'w> Stack<'w> {
             Layer::Linear { name, layout } => self.linear(name, *layout)?,
             Layer::BatchNorm { name, epsilon } => self.batch_norm(name, *epsilon)?,
             Layer::LayerNorm { name, epsilon } => self.layer_norm(name, *epsilon)?,
-            Layer::Dropout {} => {}
+            Layer::Dropout(_) => {}
             Layer::Scale { factor } => self.with_number("Mul", *factor),
-            Layer::Relu {} => self.apply("Relu", vec![]),
+            Layer::Relu(_) => self.apply("Relu", vec![]),
             Layer::LeakyRelu { negative_slope } => self.apply("LeakyRelu", float("alpha", *negative_slope)),
             Layer::Elu { alpha } => self.apply("Elu", float("alpha", *alpha)),
-            Layer::Selu {} => self.apply("Selu", vec![]),
+            Layer::Selu(_) => self.apply("Selu", vec![]),
             Layer::Gelu { approximate } => {
                 let form = if *approximate { "tanh" } else { "none" };
                 self.apply("Gelu", vec![("approximate", Attribute::Text(form.to_owned()))]);
             }
-            Layer::Silu {} => self.apply("Swish", vec![]),
-            Layer::Mish {} => self.apply("Mish", vec![]),
-            Layer::Sigmoid {} => self.apply("Sigmoid", vec![]),
-            Layer::HardSigmoid {} => self.apply("HardSigmoid", vec![]),
-            Layer::HardSwish {} => self.apply("HardSwish", vec![]),
-            Layer::Softplus {} => self.apply("Softplus", vec![]),
-            Layer::Softsign {} => self.apply("Softsign", vec![]),
-            Layer::Tanh {} => self.apply("Tanh", vec![]),
-            Layer::Softmax {} => self.apply("Softmax", vec![]),
-            Layer::LogSoftmax {} => self.apply("LogSoftmax", vec![]),
+            Layer::Silu(_) => self.apply("Swish", vec![]),
+            Layer::Mish(_) => self.apply("Mish", vec![]),
+            Layer::Sigmoid(_) => self.apply("Sigmoid", vec![]),
+            Layer::HardSigmoid(_) => self.apply("HardSigmoid", vec![]),
+            Layer::HardSwish(_) => self.apply("HardSwish", vec![]),
+            Layer::Softplus(_) => self.apply("Softplus", vec![]),
+            Layer::Softsign(_) => self.apply("Softsign", vec![]),
+            Layer::Tanh(_) => self.apply("Tanh", vec![]),
+            Layer::Softmax(_) => self.apply("Softmax", vec![]),
+            Layer::LogSoftmax(_) => self.apply("LogSoftmax", vec![]),
         }
         Ok(())
     }
