@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use super::{
     super::{
         super::{Limits, budget, plan::Reason},
-        broadcast::{Dims, bounded, elements, row_major, walk},
+        broadcast::{Dims, bounded, elements, row_major},
         number::Number,
+        pick::walked,
     },
     equation::{Label, Labels},
 };
@@ -62,9 +63,8 @@ impl<T: Number> Labelled<T> {
         }
         let shape: Dims = named.iter().map(|(_, size, _)| *size).collect();
         let steps: Dims = named.iter().map(|(.., step)| *step).collect();
-        let mut taken = Vec::with_capacity(shape.iter().product());
-        walk(&shape, [&steps], |[offset]| taken.push(data[offset]));
-        Labelled { labels: named.into_iter().map(|(label, ..)| label).collect(), shape, data: taken }
+        let data = walked(data, &shape, &steps);
+        Labelled { labels: named.into_iter().map(|(label, ..)| label).collect(), shape, data }
     }
 
     /// Returns the data with its axes permuted into `order`.
@@ -72,9 +72,7 @@ impl<T: Number> Labelled<T> {
         let steps = row_major(&self.shape);
         let shape: Dims = order.iter().map(|&at| self.shape[at]).collect();
         let steps: Dims = order.iter().map(|&at| steps[at]).collect();
-        let mut out = Vec::with_capacity(self.data.len());
-        walk(&shape, [&steps], |[offset]| out.push(self.data[offset]));
-        out
+        walked(&self.data, &shape, &steps)
     }
 
     /// The axes whose labels satisfy `holds`.
