@@ -226,43 +226,40 @@ impl Layout {
 
     /// Reduces integers. Sums and products wrap as they would in the element type.
     fn integers<T: Number + Wrapping>(&self, data: &[T], op: Fold) -> Result<Vec<T>, Reason> {
-        let count = self.folded.iter().product::<usize>() as i64;
-        if count == 0 && op == Fold::Mean {
+        if self.folded.contains(&0) && op == Fold::Mean {
             return Err("the mean of an empty set of integers is undefined".to_owned());
         }
         // The maximum of an empty set is the type's smallest value, and the minimum is its largest.
-        match op {
-            Fold::Max => {
-                return Ok(self.groups(data, |group| group.iter().copied().fold(T::LEAST, Number::max)));
-            }
-            Fold::Min => {
-                return Ok(self.groups(data, |group| group.iter().copied().fold(T::GREATEST, Number::min)));
-            }
-            _ => {}
-        }
-        Ok(self.groups(data, |group| {
-            let mut state = i64::from(op == Fold::Prod);
-            let mut exponents = 0.0_f64;
-            for number in group {
-                let value = number.bits();
-                match op {
-                    Fold::Sum | Fold::Mean | Fold::LogSum => state = state.wrapping_add(value),
-                    Fold::L1 if *number < T::of_f64(0.0) => state = state.wrapping_sub(value),
-                    Fold::L1 => state = state.wrapping_add(value),
-                    Fold::L2 | Fold::SumSquare => state = state.wrapping_add(value.wrapping_mul(value)),
-                    Fold::Prod => state = state.wrapping_mul(value),
-                    Fold::LogSumExp => exponents += number.to_f64().exp(),
-                    Fold::Max | Fold::Min => {}
-                }
-            }
-            T::wrap(match op {
-                Fold::Mean => state / count,
-                Fold::L2 => (state as f64).sqrt() as i64,
-                Fold::LogSum => (state as f64).ln() as i64,
-                Fold::LogSumExp => exponents.ln() as i64,
-                _ => state,
-            })
+        Ok(self.groups(data, |group| match op {
+            Fold::Max => group.iter().copied().fold(T::LEAST, Number::max),
+            Fold::Min => group.iter().copied().fold(T::GREATEST, Number::min),
+            _ => T::wrap(accumulate(group, op)),
         }))
+    }
+}
+
+/// Reduces a group of integers with any `op` but `Max` and `Min`. For `Mean`, the group must not be empty.
+fn accumulate<T: Number + Wrapping>(group: &[T], op: Fold) -> i64 {
+    let mut state = i64::from(op == Fold::Prod);
+    let mut exponents = 0.0_f64;
+    for number in group {
+        let value = number.bits();
+        match op {
+            Fold::Sum | Fold::Mean | Fold::LogSum => state = state.wrapping_add(value),
+            Fold::L1 if *number < T::of_f64(0.0) => state = state.wrapping_sub(value),
+            Fold::L1 => state = state.wrapping_add(value),
+            Fold::L2 | Fold::SumSquare => state = state.wrapping_add(value.wrapping_mul(value)),
+            Fold::Prod => state = state.wrapping_mul(value),
+            Fold::LogSumExp => exponents += number.to_f64().exp(),
+            Fold::Max | Fold::Min => {}
+        }
+    }
+    match op {
+        Fold::Mean => state / group.len() as i64,
+        Fold::L2 => (state as f64).sqrt() as i64,
+        Fold::LogSum => (state as f64).ln() as i64,
+        Fold::LogSumExp => exponents.ln() as i64,
+        _ => state,
     }
 }
 
