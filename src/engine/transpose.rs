@@ -85,16 +85,32 @@ mod avx {
             for (number, line) in lines.iter_mut().enumerate() {
                 *line = &row(top + number)[..columns];
             }
-            for block in 0..columns.div_ceil(4) {
-                let left = (block * 4).min(columns - 4);
-                let turned =
-                    if size_of::<T>() == 4 { singles(simd, lines, left) } else { doubles(simd, lines, left) };
-                let out = &mut out[left * stride + top..][..3 * stride + ROWS];
-                for (column, register) in turned.into_iter().enumerate() {
-                    let start = column * stride;
-                    out[start..start + ROWS].copy_from_slice(&cast_slice(&[register])[..ROWS]);
-                }
+            // Indexing chunks, unlike slicing at an offset, leaves no bounds check on the rows in this loop.
+            for chunk in 0..columns / 4 {
+                let row = |number: usize| &lines[number].as_chunks::<4>().0[chunk];
+                turn::<T, ROWS>(simd, row, &mut out[chunk * 4 * stride + top..], stride);
             }
+            if !columns.is_multiple_of(4) {
+                let left = columns - 4;
+                let row = |number: usize| &lines[number][left..].as_chunks::<4>().0[0];
+                turn::<T, ROWS>(simd, row, &mut out[left * stride + top..], stride);
+            }
+        }
+    }
+
+    /// Writes the four columns of one block to `out`, `stride` elements apart.
+    #[inline(always)]
+    fn turn<'a, T: Pod, const ROWS: usize>(
+        simd: V3,
+        row: impl Fn(usize) -> &'a [T; 4],
+        out: &mut [T],
+        stride: usize,
+    ) {
+        let turned = if size_of::<T>() == 4 { singles::<T, ROWS>(simd, row) } else { doubles(simd, row) };
+        let out = &mut out[..3 * stride + ROWS];
+        for (column, register) in turned.into_iter().enumerate() {
+            let start = column * stride;
+            out[start..start + ROWS].copy_from_slice(&cast_slice(&[register])[..ROWS]);
         }
     }
 
@@ -107,11 +123,11 @@ mod avx {
 
     /// Four columns of four or eight rows of 32-bit elements.
     #[inline(always)]
-    fn singles<T: Pod, const ROWS: usize>(simd: V3, lines: [&[T]; ROWS], left: usize) -> [__m256; 4] {
+    fn singles<'a, T: Pod, const ROWS: usize>(simd: V3, row: impl Fn(usize) -> &'a [T; 4]) -> [__m256; 4] {
         let avx = simd.avx;
         let mut rows = [avx._mm256_setzero_ps(); 4];
-        for (number, row) in rows.iter_mut().enumerate() {
-            *row = halves(simd, &lines[number][left..], &lines[(number + 4) % ROWS][left..]);
+        for (number, pair) in rows.iter_mut().enumerate() {
+            *pair = halves::<T>(simd, row(number), row((number + 4) % ROWS));
         }
         let [a, b, c, d] = rows;
         let (ac_low, ac_high) = (avx._mm256_unpacklo_ps(a, c), avx._mm256_unpackhi_ps(a, c));
@@ -126,11 +142,11 @@ mod avx {
 
     /// Four columns of four rows of 64-bit elements.
     #[inline(always)]
-    fn doubles<T: Pod, const ROWS: usize>(simd: V3, lines: [&[T]; ROWS], left: usize) -> [__m256; 4] {
+    fn doubles<'a, T: Pod>(simd: V3, row: impl Fn(usize) -> &'a [T; 4]) -> [__m256; 4] {
         let mut pairs = [[simd.avx._mm256_setzero_pd(); 2]; 2];
-        for (pair, left) in pairs.iter_mut().zip([left, left + 2]) {
-            let even: __m256d = cast(halves(simd, &lines[0][left..], &lines[2][left..]));
-            let odd: __m256d = cast(halves(simd, &lines[1][left..], &lines[3][left..]));
+        for (pair, left) in pairs.iter_mut().zip([0_usize, 2]) {
+            let even: __m256d = cast(halves(simd, &row(0)[left..], &row(2)[left..]));
+            let odd: __m256d = cast(halves(simd, &row(1)[left..], &row(3)[left..]));
             *pair = [simd.avx._mm256_unpacklo_pd(even, odd), simd.avx._mm256_unpackhi_pd(even, odd)];
         }
         cast(pairs)
