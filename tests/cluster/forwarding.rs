@@ -437,25 +437,27 @@ async fn a_partition_that_nobody_has_is_an_error_at_every_node() {
     let is_down = |grid: &embergrid_node::runtime::Grid| grid.catalog().up().len() == 2;
     cluster.wait_until("a node is down", is_down).await;
     let address = &cluster.nodes[0].address;
-    let (status, refused) = soon(json_of(address, "GET", &path(gone[0]), "")).await;
-    assert_eq!((status, &refused["class"]), (503, &json!("unavailable")));
-    let read = async { while json_of(address, "GET", &path(kept[0]), "").await.0 != 200 {} };
-    soon(read).await;
-    let mut admin = GridClient::new(channel(address).await);
-    let size =
-        soon(admin.size(v1::SizeRequest { map: "payments".into(), without_score: None })).await.unwrap_err();
-    assert_eq!(size.code(), Code::Unavailable);
-    let mut pages = soon(admin.query(v1::QueryRequest { map: "payments".into(), ..Default::default() }))
-        .await
-        .unwrap()
-        .into_inner();
-    let outcome = async {
-        loop {
+    let get = async {
+        let (status, refused) = json_of(address, "GET", &path(gone[0]), "").await;
+        assert_eq!((status, &refused["class"]), (503, &json!("unavailable")));
+        while json_of(address, "GET", &path(kept[0]), "").await.0 != 200 {}
+    };
+    let size = async {
+        let request = v1::SizeRequest { map: "payments".into(), without_score: None };
+        let error = GridClient::new(channel(address).await).size(request).await.unwrap_err();
+        assert_eq!(error.code(), Code::Unavailable);
+    };
+    let query = async {
+        let request = v1::QueryRequest { map: "payments".into(), ..Default::default() };
+        let mut pages = GridClient::new(channel(address).await).query(request).await.unwrap().into_inner();
+        let outcome = loop {
             match pages.message().await {
                 Ok(Some(_)) => {}
-                other => return other,
+                other => break other,
             }
-        }
+        };
+        assert_eq!(outcome.unwrap_err().code(), Code::Unavailable);
     };
-    assert_eq!(soon(outcome).await.unwrap_err().code(), Code::Unavailable);
+    // The node retries each request for seconds, so they run concurrently.
+    tokio::join!(soon(get), soon(size), soon(query));
 }

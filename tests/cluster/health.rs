@@ -6,6 +6,7 @@ use embergrid_base::types::Class;
 use embergrid_client::{Client, Options, wire::v1::StatusReply};
 use embergrid_core::catalog::{Health, NodeState, Replica};
 use embergrid_node::runtime::{self, Grid};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::{
@@ -61,8 +62,9 @@ async fn the_last_of_three_nodes_says_that_nothing_can_be_read_or_written() {
     let mut impatient = Options::new([&last]);
     impatient.timeout = Duration::from_millis(300);
     let map = Client::with_options(impatient).await.unwrap().map("payments").await.unwrap();
-    for id in 0..ROWS {
-        let error = map.get::<Value>(id).await.unwrap_err();
+    // Each read fails only at its timeout, so they run concurrently.
+    for read in join_all((0..ROWS).map(|id| map.get::<Value>(id))).await {
+        let error = read.unwrap_err();
         assert!(matches!(error.class, Class::Unavailable | Class::Deadline), "{error}");
     }
     cluster
