@@ -209,21 +209,27 @@ fn a_file_with_any_byte_changed_never_panics() {
         "frame_logistic",
         "text_pairs",
     ];
-    for name in names {
-        let mut bytes = bytes(name);
-        for at in 0..bytes.len() {
-            let byte = bytes[at];
-            bytes[at] = byte.wrapping_add(1 + (at % 255) as u8);
-            // Unrolling the scan over the neighbours takes longer than all the rest.
-            let options = Options { columnar: name != "knn" || at % 16 == 0, ..Options::default() };
-            if let Ok(model) = Model::load(&bytes, Format::Onnx, &options)
-                && let Some(row) = one_row(&model)
-            {
-                let result = model.run(&row.iter().map(Tensor::view).collect::<Vec<_>>());
-                assert!(!matches!(result, Err(Error::Panic { .. })), "{name}, byte {at}: {result:?}");
-            }
-            bytes[at] = byte;
+    std::thread::scope(|scope| {
+        for name in names {
+            scope.spawn(move || change_each_byte(name));
         }
+    });
+}
+
+fn change_each_byte(name: &str) {
+    let mut bytes = bytes(name);
+    for at in 0..bytes.len() {
+        let byte = bytes[at];
+        bytes[at] = byte.wrapping_add(1 + (at % 255) as u8);
+        // Unrolling the scan over the neighbours takes longer than all the rest.
+        let options = Options { columnar: name != "knn" || at % 16 == 0, ..Options::default() };
+        if let Ok(model) = Model::load(&bytes, Format::Onnx, &options)
+            && let Some(row) = one_row(&model)
+        {
+            let result = model.run(&row.iter().map(Tensor::view).collect::<Vec<_>>());
+            assert!(!matches!(result, Err(Error::Panic { .. })), "{name}, byte {at}: {result:?}");
+        }
+        bytes[at] = byte;
     }
 }
 

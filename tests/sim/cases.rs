@@ -43,8 +43,12 @@ pub(crate) const ALL: [(&str, Case); 16] = [
 /// Runs the cases that are wanted; how many failed.
 pub(crate) fn run(arguments: &Arguments) -> usize {
     let (mut passed, mut failed) = (0, 0);
-    for (name, case) in ALL.iter().filter(|(name, _)| arguments.wants(name)) {
-        match caught(case) {
+    // Many cases use one processor, so all run concurrently.
+    let wanted = ALL.into_iter().filter(|(name, _)| arguments.wants(name));
+    let running: Vec<_> =
+        wanted.map(|(name, case)| (name, std::thread::spawn(move || caught(case)))).collect();
+    for (name, thread) in running {
+        match thread.join().expect("panics are caught") {
             Ok(()) => {
                 passed += 1;
                 println!("test {name} ... ok");
