@@ -1,9 +1,9 @@
-//! Errors about unknown names, and which names they may disclose to a user.
+//! Errors about unknown names and about resources in use, and which names they may disclose to a user.
 //!
 //! A command is applied without knowing who has sent it, so the catalog's errors suggest no map, model or binding. The server
 //! passes each error through [`Catalog::disclose`], which knows the user.
 
-use super::{Action, Catalog, User, change::listing, kind_named};
+use super::{Action, Catalog, ResourceKind, User, change::listing, kind_named};
 use embergrid_base::types::{Class, Error, nearest, shown_name};
 
 /// The error for an unknown `what` of this name.
@@ -29,22 +29,42 @@ fn parse_unknown(error: &Error) -> Option<(&str, &str)> {
     rest.strip_suffix('`')?.split_once(" `")
 }
 
-/// The model, and the version if it is only one, whose removal an error refuses because of a binding.
-fn parse_bound(error: &Error) -> Option<(&str, Option<u32>)> {
-    let (before, model) = error.message.strip_suffix("` is named by a binding")?.split_once("the model `")?;
-    Some((model, before.strip_prefix("version ").and_then(|rest| rest.strip_suffix(" of ")?.parse().ok())))
+/// The error for removing `subject` (``the KIND `NAME` ``, or ``version N of the model `NAME` ``) while a resource of the kind
+/// `referrer` refers to it. It does not name that resource, which the user may have no grant for.
+pub(super) fn referenced(subject: &str, referrer: &str) -> Error {
+    Error::conflict(format!("{subject} is named by a {referrer}")).hint(format!(
+        "delete the {referrer} first: `embergrid get {referrer}`, then `embergrid delete {referrer} NAME`"
+    ))
+}
+
+/// The arguments of the [`referenced`] that has made an error.
+struct Referenced<'a> {
+    kind: &'a str,
+    name: &'a str,
+    /// The version of a model, if only that was to be removed.
+    version: Option<u32>,
+    referrer: &'static dyn ResourceKind,
+}
+
+fn parse_referenced(error: &Error) -> Option<Referenced<'_>> {
+    let (subject, referrer) = error.message.rsplit_once("` is named by a ")?;
+    let (before, resource) = subject.split_once("the ")?;
+    let (kind, name) = resource.split_once(" `")?;
+    let version = before.strip_prefix("version ").and_then(|rest| rest.strip_suffix(" of ")?.parse().ok());
+    Some(Referenced { kind, name, version, referrer: kind_named(referrer).ok()? })
 }
 
 impl Catalog {
-    /// Names the bindings that keep a model or a version from being removed, as far as the user may see them.
-    fn name_bindings(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
-        let (model, version) = parse_bound(error)?;
-        let bindings = self.bindings().filter(|binding| {
-            binding.spec.model.name == model
-                && version.is_none_or(|version| version == binding.model_version)
-                && may(Action::Describe(&binding.spec.map))
-        });
-        Some(listing(bindings.map(|binding| binding.name.as_str()))).filter(|names| !names.is_empty())
+    /// A hint with the resources that keep another one, or a version of a model, from being removed, as far as the user may see them.
+    fn name_referrers(&self, error: &Error, may: &dyn Fn(Action<'_>) -> bool) -> Option<String> {
+        let Referenced { kind, name, version, referrer } = parse_referenced(error)?;
+        let mut names = referrer.referrers(self, kind, name);
+        names.retain(|name| may(referrer.to_see(self, name).action()));
+        if let Some(version) = version {
+            names.retain(|name| self.binding(name).is_ok_and(|binding| binding.model_version == version));
+        }
+        let names = Some(listing(names.into_iter())).filter(|names| !names.is_empty())?;
+        Some(format!("change or delete {names} first: `embergrid delete {} NAME`", referrer.name()))
     }
 
     /// An error as a user gets it: with the nearest name that the user may list, and without the details of a binding that the
@@ -58,8 +78,8 @@ impl Catalog {
             return Error::new(error.class, "this does not fit a binding of a map that the user may not see")
                 .hint("a user with a grant for that map is told why");
         }
-        if let Some(names) = self.name_bindings(&error, &may) {
-            return error.hint(format!("change or delete {names} first: `embergrid binding delete NAME`"));
+        if let Some(hint) = self.name_referrers(&error, &may) {
+            return error.hint(hint);
         }
         let Some((what, name)) = parse_unknown(&error) else { return error };
         // The nearest name would be that of the model, whose deletion removes all its versions.

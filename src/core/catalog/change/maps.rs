@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{check_limit, features, jobs, listing, take};
+use super::{check_limit, features, jobs, take};
 use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use crate::rolling::with_features;
 use embergrid_base::{
@@ -204,14 +204,6 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
 
 pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     let id = catalog.map(name)?.id;
-    let bindings: Vec<&str> = catalog.bindings_of(id).map(|binding| binding.name.as_str()).collect();
-    if !bindings.is_empty() {
-        return Err(Error::conflict(format!(
-            "the map `{name}` is scored by {}",
-            listing(bindings.iter().copied())
-        ))
-        .hint("delete the bindings first: `embergrid binding delete NAME`"));
-    }
     catalog.stored.map_ids.remove(name);
     catalog.stored.maps.remove(&id);
     jobs::fail(catalog, |job| job.map == id, "the map was dropped");

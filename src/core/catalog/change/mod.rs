@@ -22,7 +22,7 @@ mod sessions;
 pub(super) mod tests;
 pub(super) mod users;
 
-use super::{Catalog, Command, Response, kind_named};
+use super::{Catalog, Command, Response, kind_named, kinds, name::referenced};
 use embergrid_base::{
     resource::{Outcome, Spec, model::ModelSpec},
     types::{CatalogVersion, Error, PlacementVersion, Result},
@@ -64,11 +64,7 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             let changed = outcomes.iter().any(|outcome| *outcome != Outcome::Unchanged);
             (Response::Applied(outcomes), changed)
         }),
-        Command::Delete { kind, name } => {
-            kind_named(kind)?.delete(catalog, name)?;
-            catalog.revisions.remove(kind, name);
-            Ok((Response::Done, true))
-        }
+        Command::Delete { kind, name } => delete(catalog, kind, name),
         Command::AddModel { version, alias } => {
             models::add(catalog, version, alias.as_deref()).inspect(|(_, changed)| {
                 if *changed {
@@ -104,6 +100,16 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
     Ok(response)
 }
 
+/// Deletes a resource, unless another one refers to it.
+fn delete(catalog: &mut Catalog, kind: &str, name: &str) -> Change {
+    if let Some(referrer) = kinds().iter().find(|other| !other.referrers(catalog, kind, name).is_empty()) {
+        return Err(referenced(&format!("the {kind} `{name}`"), referrer.name()));
+    }
+    kind_named(kind)?.delete(catalog, name)?;
+    catalog.revisions.remove(kind, name);
+    Ok((Response::Done, true))
+}
+
 /// Increases the placement version, after a change of members, configurations or the supervisor's term.
 /// Any of these may be what a recovery has waited for.
 fn bump_placement(catalog: &mut Catalog) {
@@ -120,7 +126,7 @@ fn take(next: &mut u32, what: &str) -> Result<u32> {
 }
 
 /// Refuses to add another `what` beyond the limit.
-fn check_limit(what: &str, present: usize, max: usize) -> Result<()> {
+pub(super) fn check_limit(what: &str, present: usize, max: usize) -> Result<()> {
     if present < max {
         return Ok(());
     }

@@ -8,10 +8,10 @@ use std::{
 use super::{Change, check_limit, listing};
 use crate::catalog::{
     Binding, Catalog, MAX_ALIASES, MAX_MODEL_VERSIONS, MAX_MODELS, MAX_PORTS, Model, ModelVersion,
-    OutputSignature, Response, Target, check_name,
+    OutputSignature, Response, Target, check_name, name::referenced,
 };
 use embergrid_base::{
-    resource::model::check_alias,
+    resource::{Spec, binding::BindingSpec, model::check_alias},
     types::{Error, Result},
 };
 
@@ -126,9 +126,9 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
         ))
         .hint("move the alias first: `embergrid model alias`"));
     }
-    check_unbound(catalog, &shown, |binding| {
-        binding.spec.model.name == name && binding.model_version == version
-    })?;
+    if catalog.bindings().any(|binding| binding.spec.model.name == name && binding.model_version == version) {
+        return Err(referenced(&shown, BindingSpec::KIND));
+    }
     model.versions.remove(&version);
     model.retired.insert(version);
     catalog.stored.models.insert(name.to_owned(), Arc::new(model));
@@ -137,7 +137,6 @@ pub(super) fn remove(catalog: &mut Catalog, name: &str, version: u32) -> Change 
 
 pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> {
     catalog.model(name)?;
-    check_unbound(catalog, &format!("the model `{name}`"), |binding| binding.spec.model.name == name)?;
     catalog.stored.models.remove(name);
     // Another model may take the name and its version numbers, and has not computed the scores that rows still have.
     let bindings = catalog.stored.bindings.values_mut().filter(|binding| !binding.former.is_empty());
@@ -147,16 +146,6 @@ pub(in crate::catalog) fn drop(catalog: &mut Catalog, name: &str) -> Result<()> 
         }
     }
     Ok(())
-}
-
-/// Refuses to remove what a binding uses. The error names no binding: the model's owner may have no grant for its map.
-/// [`Catalog::disclose`] adds those that the user may see.
-fn check_unbound(catalog: &Catalog, shown: &str, uses: impl Fn(&Binding) -> bool) -> Result<()> {
-    if !catalog.bindings().any(|binding| uses(binding)) {
-        return Ok(());
-    }
-    Err(Error::conflict(format!("{shown} is named by a binding"))
-        .hint("delete the binding first: `embergrid binding list`, then `embergrid binding delete NAME`"))
 }
 
 fn check_version(version: &ModelVersion) -> Result<()> {

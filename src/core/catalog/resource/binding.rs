@@ -46,6 +46,10 @@ impl Kind for BindingSpec {
         BindingStatus { model_version: binding.model_version, outputs: outputs.collect() }
     }
 
+    fn references(binding: &Binding) -> Vec<(&'static str, &str)> {
+        vec![(MapSpec::KIND, binding.spec.map.as_str()), (ModelSpec::KIND, binding.spec.model.name.as_str())]
+    }
+
     fn to_see<'a>(_: &'a str, binding: Option<&'a Binding>) -> Need<'a> {
         Need::Indirect(binding.map_or(Action::Connect, |binding| Action::Describe(&binding.spec.map)))
     }

@@ -34,6 +34,11 @@ pub(super) trait Kind: Spec + 'static {
 
     fn status(catalog: &Catalog, entry: &Self::Entry, now: Timestamp) -> Self::Status;
 
+    /// The kind and name of each resource that the entry refers to. These cannot be deleted.
+    fn references(_entry: &Self::Entry) -> Vec<(&'static str, &str)> {
+        Vec::new()
+    }
+
     /// The grant to get the resource, or to find it in a list.
     fn to_see<'a>(name: &'a str, entry: Option<&'a Self::Entry>) -> Need<'a>;
 
@@ -146,6 +151,9 @@ pub trait ResourceKind: Sync {
     /// One resource, or `NotFound`.
     fn get(&self, catalog: &Catalog, name: &str, now: Timestamp) -> Result<Resource>;
 
+    /// The names of its resources that refer to the resource `name` of `kind`, sorted.
+    fn referrers<'a>(&self, catalog: &'a Catalog, kind: &str, name: &str) -> Vec<&'a str>;
+
     /// The grant to get a resource.
     fn to_see<'a>(&self, catalog: &'a Catalog, name: &'a str) -> Need<'a>;
 
@@ -208,6 +216,14 @@ impl<K: Kind> ResourceKind for Erased<K> {
         let entry = K::entry(catalog, name).ok_or_else(|| unknown(K::KIND, name))?;
         let (spec, status) = (Json::of(&K::spec(entry)), Json::of(&K::status(catalog, entry, now)));
         Ok(Resource { kind: K::KIND.to_owned(), name: name.to_owned(), spec, status })
+    }
+
+    fn referrers<'a>(&self, catalog: &'a Catalog, kind: &str, name: &str) -> Vec<&'a str> {
+        let mut names = K::names(catalog);
+        names.retain(|referrer| {
+            K::entry(catalog, referrer).is_some_and(|entry| K::references(entry).contains(&(kind, name)))
+        });
+        names
     }
 
     fn to_see<'a>(&self, catalog: &'a Catalog, name: &'a str) -> Need<'a> {

@@ -310,8 +310,8 @@ fn what_is_in_use_stays() {
     let mut catalog = toured();
     assert_eq!(
         refused(&mut catalog, &Command::delete("map", "screening")),
-        "conflict: the map `screening` is scored by `screen` (delete the bindings first: `embergrid binding delete \
-         NAME`)"
+        "conflict: the map `screening` is named by a binding (change or delete `screen` first: `embergrid delete \
+         binding NAME`)"
     );
     let fixed = Command::apply_binding(&binding("fixed", "benign", "cancer@1"));
     for command in [fixed, add(2, Some("champion"))] {
