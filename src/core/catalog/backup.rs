@@ -34,7 +34,7 @@ pub enum RestoreStep {
     },
     /// All rows are there.
     End,
-    /// Aborts the restore: its maps, models and bindings are dropped.
+    /// Aborts the restore: its resources are dropped.
     Abort,
 }
 

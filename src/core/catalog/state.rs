@@ -21,7 +21,7 @@ use embergrid_base::types::{
 /// The cluster's metadata. It is cheap to clone, because its parts are shared.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
-    /// Increases by one with every change of maps, models, bindings and users.
+    /// Increases by one with every change of resources.
     pub version: CatalogVersion,
     /// Increases by one with every change of members, configurations and the supervisor's term.
     pub placement: PlacementVersion,
