@@ -28,7 +28,7 @@ impl Write for Visible {
 pub(super) fn start_logging(options: &TelemetrySection) -> Result<()> {
     let filter = EnvFilter::try_new(&options.filter).map_err(|error| {
         Error::invalid(format!("log filter `{}`: {error}", options.filter))
-            .hint("for example `info` or `warn,embergrid_node=debug`")
+            .hint("for example `info` or `warn,embergrid=debug`")
     })?;
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Visible(io::stderr()));
     // The first caller wins: tests start several nodes in one process.

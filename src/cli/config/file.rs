@@ -237,7 +237,7 @@ pub enum LogFormat {
 pub struct TelemetrySection {
     /// Layout of log lines: `text`, or `json` with one object a line.
     pub format: LogFormat,
-    /// Levels, as `RUST_LOG` takes them: `info`, `warn,embergrid_node=debug`.
+    /// Levels, as `RUST_LOG` takes them: `info`, `warn,embergrid=debug`.
     pub filter: String,
 }
 
