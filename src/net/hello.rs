@@ -11,9 +11,9 @@ use embergrid_base::types::{Incarnation, NodeId};
 
 /// The version of the peer protocol. Every change increases it. Adjacent versions interoperate: a newer node
 /// uses new messages only once the cluster's format shows that all nodes understand them (protocol rule 44).
-pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 7 } else { 6 };
+pub(super) const VERSION: u16 = if cfg!(feature = "next-release") { 8 } else { 7 };
 /// The first version that supports rolling upgrades.
-const FIRST_COMPATIBLE: u16 = 6;
+const FIRST_COMPATIBLE: u16 = 7;
 /// The longest hello, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 10;
 /// The longest address, in bytes.
@@ -130,6 +130,7 @@ mod tests {
         let refusal = Hello::decode(&[7, 1, 0xff]).unwrap_err();
         assert_eq!(refusal.reason, Reason::Version);
         assert_eq!(refusal.text, format!("versions {VERSION} and 263 of the peer protocol are incompatible"));
+        assert_eq!(Hello::decode(&(FIRST_COMPATIBLE - 1).to_le_bytes()).unwrap_err().reason, Reason::Version);
         assert_eq!(Hello::decode(&[1]).unwrap_err().reason, Reason::Protocol);
         assert_eq!(Hello::decode(&[VERSION as u8, 0, 9]).unwrap_err().reason, Reason::Protocol);
     }

@@ -26,7 +26,7 @@ use super::{Caller, Service, access::Act, gather, stream};
 
 const METADATA: &str = "metadata.json";
 /// The format version of all these files.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 /// The content of `metadata.json`.
 #[derive(Serialize, Deserialize)]
