@@ -237,14 +237,13 @@ pub enum LogFormat {
 pub struct TelemetrySection {
     /// Layout of log lines: `text`, or `json` with one object a line.
     pub format: LogFormat,
-    /// Levels, as `RUST_LOG` takes them: `info`, `warn,embergrid=debug`.
+    /// A level and `TARGET=LEVEL` pairs, separated by commas: `info`, `warn,embergrid=debug`. `openraft` is off unless named. `RUST_LOG` is not read.
     pub filter: String,
 }
 
 impl Default for TelemetrySection {
     fn default() -> Self {
-        // At `info`, openraft logs only internals.
-        TelemetrySection { format: LogFormat::Text, filter: "info,openraft=off".to_owned() }
+        TelemetrySection { format: LogFormat::Text, filter: "info".to_owned() }
     }
 }
 
