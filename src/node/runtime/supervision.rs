@@ -45,10 +45,30 @@ pub(super) struct Supervision {
     under_way: JoinSet<()>,
     /// The catalog up to which changes have been logged.
     logged: Arc<Catalog>,
-    /// The last leader that was logged.
-    logged_leader: Option<NodeId>,
+    leader_log: LeaderLog,
     last_beacon_us: Option<u64>,
     effects: Vec<Effect>,
+}
+
+/// Decides when a change of the control leader is logged.
+#[derive(Default)]
+struct LeaderLog {
+    logged: Option<NodeId>,
+}
+
+impl LeaderLog {
+    /// The line to log, once for each new leader, as soon as its name is known. Periods without a leader are
+    /// not logged.
+    fn line(
+        &mut self,
+        leader: Option<NodeId>,
+        name_of: impl FnOnce(NodeId) -> Option<String>,
+    ) -> Option<String> {
+        let id = leader.filter(|id| self.logged != Some(*id))?;
+        let name = name_of(id)?;
+        self.logged = Some(id);
+        Some(format!("{name} ({id}) leads the control group"))
+    }
 }
 
 /// An event for the supervision task.
@@ -87,7 +107,7 @@ impl Supervision {
             inputs,
             under_way: JoinSet::new(),
             logged: Arc::default(),
-            logged_leader: None,
+            leader_log: LeaderLog::default(),
             last_beacon_us: None,
             effects: Vec::new(),
         }
@@ -114,6 +134,8 @@ impl Supervision {
                         return;
                     }
                     self.log_changes(&latest);
+                    let leader = leadership.borrow().leader;
+                    self.log_leader(leader);
                     self.handle(Input::Catalog(latest));
                 }
                 changed = leadership.changed() => {
@@ -150,13 +172,12 @@ impl Supervision {
         }
     }
 
-    /// Logs a change of leader. Periods without a leader are not logged.
+    /// Logs a change of leader. Called for each new catalog too, since Raft may report a leader before the
+    /// catalog lists it.
     fn log_leader(&mut self, leader: Option<NodeId>) {
-        if leader.is_some() && self.logged_leader != leader {
-            self.logged_leader = leader;
-            let node = leader.and_then(|leader| Some(&self.logged.member(leader)?.node));
-            let name = node.map_or("another node".to_owned(), |node| format!("{} ({})", node.name, node.id));
-            tracing::info!("{name} leads the control group");
+        let name_of = |id| Some(self.logged.member(id)?.node.name.clone());
+        if let Some(line) = self.leader_log.line(leader, name_of) {
+            tracing::info!("{line}");
         }
     }
 
@@ -279,5 +300,20 @@ impl Supervision {
             // Fails only during shutdown.
             let _ = back.send(Arrived::Input(doing.await));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_is_logged_once_when_its_name_is_known() {
+        let (mut log, id) = (LeaderLog::default(), NodeId(1));
+        let known = |_: NodeId| Some("a".to_owned());
+        assert_eq!(log.line(Some(id), |_| None), None);
+        assert_eq!(log.line(Some(id), known), Some(format!("a ({id}) leads the control group")));
+        assert_eq!(log.line(None, known), None);
+        assert_eq!(log.line(Some(id), known), None);
     }
 }
