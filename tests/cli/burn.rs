@@ -29,6 +29,13 @@ fn a_burn_model_is_deployed_and_survives_a_restart() {
     let again = Node::start(&["--data-dir", data]);
     let shown = again.run(&["model", "show", "digits-burn"]).json();
     assert!(shown["status"]["versions"][0]["execution"].as_str().unwrap().contains("ndarray"), "{shown}");
+    for reference in ["digits-burn@1", "digits-burn@champion"] {
+        assert_eq!(again.run(&["model", "show", reference]).json(), shown);
+    }
+    for reference in ["digits-burn@2", "digits-burn@challenger"] {
+        let refusal = again.run(&["model", "show", reference]).refusal(1);
+        assert_eq!(refusal["message"], format!("there is no model version `{reference}`"));
+    }
     let loaded = again.run(&["map", "load", "digits", DATA, "--key", "id"]).json();
     assert_eq!((&loaded["acknowledged"], &loaded["scored"]), (&json!(1797), &json!(1797)));
     let zero = again.run(&["map", "get", "digits", "1"]).json();

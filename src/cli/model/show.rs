@@ -11,8 +11,12 @@ use crate::{
     figures::count,
 };
 use embergrid_base::{
-    resource::{Typed, model::ModelSpec},
-    types::Error,
+    resource::{
+        Typed,
+        binding::{ModelReference, Target},
+        model::ModelSpec,
+    },
+    types::{self, Error},
 };
 
 /// Show a deployed model's versions, aliases, inputs, outputs and changes between versions, or the contents of a model file.
@@ -23,8 +27,8 @@ use embergrid_base::{
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid model show models/payments/1/model.onnx")]
 pub(super) struct Show {
-    /// The name of a deployed model, such as `breast-cancer`, or a model file or version directory. A value with `/` or `.` is a
-    /// path.
+    /// The name of a deployed model, such as `breast-cancer`, or a model file or version directory.
+    /// `NAME@VERSION` and `NAME@ALIAS` show one version. A value with `/` or `.` is a path.
     #[arg(value_name = "NAME|FILE")]
     model: String,
     #[command(flatten)]
@@ -44,9 +48,29 @@ impl Show {
                 error.hint("to change the backend, deploy a version whose manifest names it"),
             ));
         }
-        let model = context.connect().await?.model(&self.model).await?;
+        let reference = self.model.contains('@').then(|| self.model.parse::<ModelReference>()).transpose()?;
+        let name = reference.as_ref().map_or(&self.model, |reference| &reference.name);
+        let mut model = context.connect().await?.model(name).await?;
+        if let Some(reference) = &reference {
+            retain_version(&mut model, reference)?;
+        }
         Ok(context.output.answer(&model, text(&model))?)
     }
+}
+
+/// Keeps only the referenced version and its aliases. Fails if the model has no such version or alias.
+fn retain_version(model: &mut Typed<ModelSpec>, reference: &ModelReference) -> types::Result<()> {
+    let wanted = match &reference.target {
+        Target::Version(version) => Some(*version),
+        Target::Alias(alias) => model.spec.aliases.get(alias).copied(),
+    };
+    model.spec.aliases.retain(|_, version| Some(*version) == wanted);
+    model.status.versions.retain(|status| Some(status.version) == wanted);
+    if model.status.versions.is_empty() {
+        let hint = format!("`embergrid model show {}` lists its versions and aliases", reference.name);
+        return Err(Error::not_found(format!("there is no model version `{reference}`")).hint(hint));
+    }
+    Ok(())
 }
 
 fn text(model: &Typed<ModelSpec>) -> String {
