@@ -35,7 +35,7 @@ pub(super) struct Query {
     /// An SQL condition over the columns and `__key`.
     #[arg(long = "where", value_name = "EXPR")]
     predicate: String,
-    /// Print only these columns, in this order. The key is always printed.
+    /// Print only these columns, in this order. The key and its affinity column always come first.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     columns: Vec<String>,
     /// Stop after this many rows.
@@ -47,6 +47,8 @@ pub(super) struct Query {
 #[derive(Debug, PartialEq)]
 enum Field {
     Key,
+    /// The key's affinity, under the name of its column.
+    Affinity(String),
     /// Looked up by name in each row: the schema may gain columns during the query.
     Column(String),
     /// The bytes of a plain map.
@@ -69,7 +71,8 @@ impl Query {
             tcgetwinsize(io::stdout()).ok().map(|size| usize::from(size.ws_col)).filter(|width| *width > 0);
         // Columns that the user has named are never hidden.
         let max_width = terminal_width.filter(|_| selected.is_none()).unwrap_or(usize::MAX);
-        let fields = selected.unwrap_or_else(|| default_fields(description.schema.as_deref()));
+        let schema = description.schema.as_deref();
+        let fields = key_first(schema, selected.unwrap_or_else(|| default_fields(schema)));
         let heading = fields.iter().map(|field| field.heading(key_name(&description))).collect();
         print_table(context.output, rows, &fields, RowTable::new(heading, max_width)).await
     }
@@ -79,29 +82,34 @@ fn key_name(map: &Description) -> &str {
     map.key_name.as_deref().unwrap_or(KEY)
 }
 
-/// The key, the scores, and then the other columns.
-fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
-    let Some(schema) = schema else { return vec![Field::Key, Field::Value] };
-    let mut columns: Vec<_> = schema.columns().iter().collect();
-    columns.sort_by_key(|column| !column.is_score);
-    [Field::Key].into_iter().chain(columns.iter().map(|column| Field::Column(column.name.clone()))).collect()
+/// The columns of a table: the key and its affinity, which `map get` needs, and then the other `fields`.
+fn key_first(schema: Option<&Schema>, mut fields: Vec<Field>) -> Vec<Field> {
+    let affinity =
+        schema.and_then(|schema| schema.columns().get(schema.affinity()?)).map(|column| &column.name);
+    fields.retain(|field| !matches!(field, Field::Column(name) if Some(name) == affinity));
+    [Field::Key].into_iter().chain(affinity.cloned().map(Field::Affinity)).chain(fields).collect()
 }
 
-/// Resolves `--columns`. The key comes first unless it is named. Fails for an unknown column, with the nearest name.
+/// The scores, and then the other columns.
+fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
+    let Some(schema) = schema else { return vec![Field::Value] };
+    let mut columns: Vec<_> = schema.columns().iter().collect();
+    columns.sort_by_key(|column| !column.is_score);
+    columns.iter().map(|column| Field::Column(column.name.clone())).collect()
+}
+
+/// Resolves `--columns`. Skips the key, which is always printed. Fails for an unknown column, with the nearest name.
 fn select(schema: &Schema, key_name: &str, names: &[String]) -> types::Result<Vec<Field>> {
     let mut fields = Vec::new();
     for name in names {
         let field = match schema.require(name) {
             Ok(_) => Field::Column(name.clone()),
-            Err(_) if name == key_name || name == KEY => Field::Key,
+            Err(_) if name == key_name || name == KEY => continue,
             Err(unknown) => return Err(unknown.within("--columns")),
         };
         if !fields.contains(&field) {
             fields.push(field);
         }
-    }
-    if !fields.contains(&Field::Key) {
-        fields.insert(0, Field::Key);
     }
     Ok(fields)
 }
@@ -110,7 +118,7 @@ impl Field {
     fn heading(&self, key_name: &str) -> Cell {
         Cell::label(match self {
             Field::Key => key_name,
-            Field::Column(name) => name,
+            Field::Affinity(name) | Field::Column(name) => name,
             Field::Value => "value",
         })
     }
@@ -126,7 +134,7 @@ async fn print_json(mut rows: Rows, selected: Option<&[Field]>) -> Result {
         if let (Some(fields), &Contents::Columns(values)) = (selected, &stored.row) {
             let members = fields.iter().filter_map(|field| match field {
                 Field::Column(name) => Some((name.as_str(), column(values, name))),
-                Field::Key | Field::Value => None,
+                Field::Key | Field::Affinity(_) | Field::Value => None,
             });
             stored.row = Contents::Selected(Members(members.collect()));
         }
@@ -167,6 +175,7 @@ fn cells(fields: &[Field], key: &Key, row: &Row) -> Result<Vec<Cell>> {
     let values = (!row.is_plain()).then(|| row.columns()).transpose()?;
     let cells = fields.iter().map(|field| match field {
         Field::Key => Cell::label(&key.to_string()),
+        Field::Affinity(_) => Cell::label(&String::from_utf8_lossy(key.affinity().unwrap_or_default())),
         Field::Column(name) => Cell::value(values.map_or(Scalar::Null, |values| column(values, name))),
         Field::Value => Cell::value(Scalar::Bytes(row.bytes())),
     });
@@ -198,19 +207,30 @@ mod tests {
     #[test]
     fn the_key_and_the_scores_come_first() {
         assert_eq!(
-            default_fields(Some(&schema())),
+            key_first(Some(&schema()), default_fields(Some(&schema()))),
             [Field::Key, named("fraud"), named("amount"), named("city")]
         );
-        assert_eq!(default_fields(None), [Field::Key, Field::Value]);
+        assert_eq!(key_first(None, default_fields(None)), [Field::Key, Field::Value]);
     }
 
     #[test]
     fn columns_are_selected_in_the_given_order() {
         let chosen =
             |names: &str| select(&schema(), "id", &names.split(',').map(str::to_owned).collect::<Vec<_>>());
-        assert_eq!(chosen("city,amount,city").unwrap(), [Field::Key, named("city"), named("amount")]);
-        assert_eq!(chosen("fraud,id").unwrap(), [named("fraud"), Field::Key]);
+        assert_eq!(chosen("city,amount,city").unwrap(), [named("city"), named("amount")]);
+        assert_eq!(chosen("fraud,id").unwrap(), [named("fraud")]);
         let refusal = chosen("amuont").unwrap_err().to_string();
         assert_eq!(refusal, "--columns: there is no column `amuont` (did you mean `amount`?)");
+    }
+
+    #[test]
+    fn the_affinity_follows_the_key_whether_or_not_it_is_selected() {
+        let mut card = Column::new("card", Kind::Str);
+        card.is_affinity = true;
+        let schema = Schema::new(SchemaId(1), vec![Column::new("amount", Kind::F64), card]).unwrap();
+        let expected = [Field::Key, Field::Affinity("card".to_owned()), named("amount")];
+        for selected in [vec![named("amount")], vec![named("amount"), named("card")]] {
+            assert_eq!(key_first(Some(&schema), selected), expected);
+        }
     }
 }
