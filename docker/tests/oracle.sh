@@ -24,20 +24,30 @@ sent() { # every payment that was acknowledged, as CSV; and how many, as `acknow
   note refused "$skipped"
 }
 
-# Rows in a canonical form, one per line: the key, a tab, the columns in order. Adding zero normalises the
-# formatting of numbers.
-cells='def cell: if type == "number" then . + 0 else . end;'
+# Rows in a canonical form, one per line: the key, a tab, the columns in order. Adding zero normalises the formatting of numbers.
+# An f32 is rounded to its 24 bits, since it can have two shortest decimal forms: 128.01562 and 128.01563 are the same one.
+canonical() { # canonical FILTER [JQ_OPTION..]: FILTER makes `[key, [cells]]` of each input
+  local filter=$1
+  shift
+  jq --raw-output "$@" --arg header "$(cat "$work/header")" \
+    --arg singles "$(sed -n 's/.*name = "\(.*\)", type = "f32".*/\1/p' cluster/payments-precomputed.schema.toml)" '
+    ($header | split(",")[1:]) as $columns
+    | ($singles | split("\n")) as $singles
+    | def f32: frexp as [$fraction, $exponent] | ldexp($fraction * 16777216 | round; $exponent - 24);
+      def cell($column): if type != "number" then . elif $singles | index([$column]) then f32 else . + 0 end;
+    '"$filter"' | .[1] as $cells
+    | "\(.[0])\t\([$cells | keys[] as $at | .[$at] | cell($columns[$at])] | tojson)"' | sort
+}
 sent_rows() {
-  tail -n +2 "$1" | jq --raw-input --raw-output "$cells"'
+  tail -n +2 "$1" | canonical '
     def value: if . == "" then null elif . == "true" then true elif . == "false" then false else (tonumber? // .) end;
-    split(",") | "\(.[0])\t\(.[1:] | map(value | cell) | tojson)"' | sort
+    split(",") | [.[0], (.[1:] | map(value))]' --raw-input
 }
 stored_rows() {
-  jq --raw-output --arg header "$(cat "$work/header")" "$cells"'
+  # shellcheck disable=SC2016 # a variable of jq
+  canonical '
     def epoch_ms: (.[:19] + "Z" | fromdateiso8601) * 1000 + (.[19:] | rtrimstr("Z") | "0" + . | tonumber * 1000 | round);
-    ($header | split(",")[1:]) as $columns
-    | .row.time |= epoch_ms
-    | "\(.key)\t\(.row as $row | [$columns[] | $row[.] | cell] | tojson)"' "$1" | sort
+    .row.time |= epoch_ms | [.key, [.row[$columns[]]]]' <"$1"
 }
 
 check_rows() { # every acknowledged row is there, as it was sent, with the score that the model gives it here
