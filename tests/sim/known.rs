@@ -186,6 +186,10 @@ fn impossible() -> Vec<Story> {
 fn possible() -> Vec<Story> {
     vec![
         (
+            "many writes to a node that is cut off never happen",
+            (0..40).map(put_maybe).chain([read(Span(40, 41), None), put(Span(42, 43), 1)]).collect(),
+        ),
+        (
             "one after the other",
             vec![
                 read(Span(0, 1), None),

@@ -17,6 +17,8 @@ use embergrid_core::store::Record;
 
 /// Operations on one key that the search can hold.
 const MAX_OPERATIONS: usize = u128::BITS as usize;
+/// States after which the search gives up, which fails the check.
+const MAX_STATES: usize = 1 << 22;
 
 type Row = (MapId, Vec<u8>);
 
@@ -117,8 +119,12 @@ impl History {
             if operations.len() > MAX_OPERATIONS {
                 return Err(format!("{} operations on one key are too many to check", operations.len()));
             }
-            match Search::new(&operations).run(0, State::Missing) {
+            let mut search = Search::new(&operations);
+            match search.run(0, State::Missing) {
                 true => Ok(()),
+                false if search.tried.len() == MAX_STATES => {
+                    Err(format!("after {MAX_STATES} states of the search, {}", told(row, &operations)))
+                }
                 false => Err(told(row, &operations)),
             }
         })
@@ -159,20 +165,23 @@ impl<'a> Search<'a> {
         if left.iter().all(|at| self.operations[*at].answer == Answer::None) {
             return true;
         }
-        if !self.tried.insert((done, state)) {
+        if self.tried.len() == MAX_STATES || !self.tried.insert((done, state)) {
             return false;
         }
         let soonest = left.iter().map(|at| self.operations[*at].answered_us).min().unwrap_or(u64::MAX);
         let may_be_next = |at: &usize| self.operations[*at].asked_us <= soonest;
-        for at in left.into_iter().filter(may_be_next) {
+        // Most unanswered operations never happened, and are left over at the end. Tried first, a wrong one would be
+        // taken back only after all subsets of the others.
+        let (unanswered, answered): (Vec<usize>, Vec<usize>) =
+            left.into_iter().filter(may_be_next).partition(|at| self.operations[*at].answer == Answer::None);
+        for at in answered.into_iter().chain(unanswered) {
             let done = done | (1 << at);
             let before = match state {
                 State::Stored(Stored { may_expire: true, .. }) => vec![state, State::Missing],
                 _ => vec![state],
             };
-            let unhappened = (self.operations[at].answer == Answer::None).then_some(state);
             let after = before.into_iter().filter_map(|state| self.step(self.operations[at], state));
-            if after.chain(unhappened).collect::<Vec<_>>().into_iter().any(|state| self.run(done, state)) {
+            if after.collect::<Vec<_>>().into_iter().any(|state| self.run(done, state)) {
                 return true;
             }
         }
