@@ -77,8 +77,8 @@ pub(super) struct Deploys {
     uploads: Uploads,
 }
 
-/// Identifies a deploy: the coordinating node, its incarnation, and a counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Identifies a deploy: the coordinating node, its incarnation, and a counter. Later deploys of a node are greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DeployId {
     node: NodeId,
     incarnation: Incarnation,
@@ -157,7 +157,7 @@ impl Grid {
             .map_err(|error| Error::internal(format!("failed to load the model: {error}")))??;
         let trial::Prepared { version, loaded, bytes } = prepared;
         self.inner.control.blobs().put(bytes).await?;
-        deploys.uploads.hold(deploy, version.load_key());
+        deploys.uploads.hold(deploy, version.load_key())?;
         self.inner.shared.models.insert(version.load_key(), loaded);
         Ok(version)
     }

@@ -21,7 +21,8 @@ use embergrid_net::Raw;
 /// An upload that is idle for this long is abandoned: the sender's timeout for a part is shorter.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2 * PART_WITHIN.as_secs());
 
-/// One upload per node at a time: its next upload replaces any remains of the previous one.
+/// The latest upload of each node. A deploy that fails on one node does not wait for its calls to the others, so these may arrive
+/// after its end, or during the next deploy: they are refused.
 #[derive(Debug, Default)]
 pub(super) struct Uploads(Mutex<HashMap<NodeId, Upload>>);
 
@@ -36,6 +37,7 @@ struct Upload {
     since_us: u64,
     /// A model that was loaded, and that the catalog may not know yet.
     held: Option<LoadKey>,
+    ended: bool,
 }
 
 /// The limits of an upload.
@@ -46,7 +48,11 @@ pub(super) struct Bounds<'a> {
 
 impl Upload {
     fn new(deploy: DeployId) -> Self {
-        Upload { deploy, files: None, share: None, since_us: 0, held: None }
+        Upload { deploy, files: None, share: None, since_us: 0, held: None, ended: false }
+    }
+
+    fn end(&mut self) {
+        *self = Upload { ended: true, ..Upload::new(self.deploy) };
     }
 
     fn take(&mut self, part: Part, bounds: &Bounds<'_>, now_us: u64) -> Result<()> {
@@ -73,11 +79,8 @@ impl Uploads {
     /// Adds the next part of a file. An error discards the whole upload.
     pub(super) fn take(&self, deploy: DeployId, part: Part, bounds: &Bounds<'_>, now_us: u64) -> Result<()> {
         let mut uploads = self.0.lock();
-        let taken = of(&mut uploads, deploy).take(part, bounds, now_us);
-        if taken.is_err() {
-            uploads.remove(&deploy.node);
-        }
-        taken
+        let upload = open(&mut uploads, deploy)?;
+        upload.take(part, bounds, now_us).inspect_err(|_| upload.end())
     }
 
     /// Hands over the files of an upload.
@@ -99,11 +102,12 @@ impl Uploads {
     }
 
     /// Notes that a model was loaded for this deploy. Its files are not in memory any more.
-    pub(super) fn hold(&self, deploy: DeployId, key: LoadKey) {
+    pub(super) fn hold(&self, deploy: DeployId, key: LoadKey) -> Result<()> {
         let mut uploads = self.0.lock();
-        let upload = of(&mut uploads, deploy);
+        let upload = open(&mut uploads, deploy)?;
         upload.held = Some(key);
         upload.share = None;
+        Ok(())
     }
 
     /// Whether an unfinished deploy holds a matching model.
@@ -111,22 +115,24 @@ impl Uploads {
         self.0.lock().values().any(|upload| upload.held.is_some_and(&is_match))
     }
 
-    /// Forgets a deploy.
+    /// Releases the files and the model of a deploy.
     pub(super) fn end(&self, deploy: DeployId) {
-        let mut uploads = self.0.lock();
-        if uploads.get(&deploy.node).is_some_and(|upload| upload.deploy == deploy) {
-            uploads.remove(&deploy.node);
+        if let Ok(upload) = open(&mut self.0.lock(), deploy) {
+            upload.end();
         }
     }
 }
 
-/// The upload of this deploy, created if it is new.
-fn of(uploads: &mut HashMap<NodeId, Upload>, deploy: DeployId) -> &mut Upload {
+/// The upload of this deploy, created if it is new. Fails if the deploy has ended, or a later one has begun.
+fn open(uploads: &mut HashMap<NodeId, Upload>, deploy: DeployId) -> Result<&mut Upload> {
     let upload = uploads.entry(deploy.node).or_insert_with(|| Upload::new(deploy));
-    if upload.deploy != deploy {
+    if upload.deploy < deploy {
         *upload = Upload::new(deploy);
     }
-    upload
+    if upload.deploy != deploy || upload.ended {
+        return Err(Error::conflict("the deploy has already ended").hint("deploy again"));
+    }
+    Ok(upload)
 }
 
 #[cfg(test)]
@@ -183,12 +189,29 @@ mod tests {
         let uploads = Uploads::default();
         take(&uploads, 1, part("a", 0, b"1"), 9).unwrap();
         let key = LoadKey { digest: Digest([7; 32]), backend: None };
-        uploads.hold(deploy(1), key);
+        uploads.hold(deploy(1), key).unwrap();
         assert!(uploads.holds(|held| held == key));
         take(&uploads, 2, part("b", 0, b"1"), 9).unwrap();
         assert!(!uploads.holds(|held| held == key));
         uploads.end(deploy(1));
         assert_eq!(uploads.files(deploy(2)).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn late_calls_of_a_failed_deploy_change_nothing() {
+        let uploads = Uploads::default();
+        let key = LoadKey { digest: Digest([7; 32]), backend: None };
+        let assert_refused = || {
+            assert_eq!(take(&uploads, 1, part("old", 0, b"1"), 9).unwrap_err().class, Class::Conflict);
+            assert_eq!(uploads.hold(deploy(1), key).unwrap_err().class, Class::Conflict);
+            assert!(!uploads.holds(|_| true));
+        };
+        uploads.end(deploy(1));
+        assert_refused();
+        take(&uploads, 2, part("a", 0, b"1"), 9).unwrap();
+        assert_refused();
+        take(&uploads, 2, part("b", 0, b"1"), 9).unwrap();
+        assert_eq!(uploads.files(deploy(2)).unwrap().into_keys().collect::<Vec<_>>(), ["a", "b"]);
     }
 
     #[test]
