@@ -36,13 +36,13 @@ const BINDING: &str = r#"
 /// A node with a map of payments.
 pub(crate) struct Grid {
     node: Server,
-    is_rolling: bool,
+    is_derived: bool,
 }
 
 impl Grid {
     /// With these definitions of rolling features; without any, the client writes the 12 features.
     pub(crate) fn start(samples: &Samples, rolling: Option<&str>) -> Self {
-        let grid = Self { node: Server::node(), is_rolling: rolling.is_some() };
+        let grid = Self { node: Server::node(), is_derived: rolling.is_some() };
         let schema = schema(samples, rolling);
         on_one_thread(async { grid.client().await.create_map(MAP, Some(&schema)).await.expect("a schema") });
         grid
@@ -85,7 +85,7 @@ impl Grid {
     /// In the order of the columns of [`schema`].
     fn pack(&self, payment: &Payment, schema: &Schema) -> Result<(Key, Bytes)> {
         let Payment { id, card, event, device, others, features } = payment;
-        let brought = features.iter().filter(|_| !self.is_rolling);
+        let brought = features.iter().filter(|_| !self.is_derived);
         let values = [Scalar::Str(card), Scalar::Timestamp(Timestamp(event.time)), Scalar::F64(event.amount)]
             .into_iter()
             .chain([event.merchant, event.country, *device].map(Scalar::I32))

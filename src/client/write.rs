@@ -69,7 +69,7 @@ fn pack_whole(map: &Description, value: &impl Serialize, omitted: &mut BTreeSet<
     let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
     let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
     for (at, column) in schema.columns().iter().enumerate() {
-        if !column.is_computed() && row.is_null(at) && !omitted.contains(&at) && !is_named(&column.name) {
+        if !column.is_generated() && row.is_null(at) && !omitted.contains(&at) && !is_named(&column.name) {
             omitted.insert(at);
         }
     }

@@ -154,7 +154,7 @@ impl MapSpec {
         let time = |ms: u64| duration::format(ms.cast_signed());
         MapSpec {
             kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
-            columns: columns().filter(|column| !column.is_computed()).map(data).collect(),
+            columns: columns().filter(|column| !column.is_generated()).map(data).collect(),
             scores: columns().filter(|column| column.is_score).map(score).collect(),
             when_full: file.when_full,
             ttl: file.expiry.ttl_ms.map(time),

@@ -19,7 +19,7 @@ pub enum Writer {
 pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     let is_older = row.schema_id() != schema.id();
     if is_older
-        && schema.columns().iter().any(|column| column.since > row.schema_id() && !column.is_computed())
+        && schema.columns().iter().any(|column| column.since > row.schema_id() && !column.is_generated())
     {
         return Err(Error::invalid(format!(
             "the row is for schema {}; the map has schema {}",
@@ -31,12 +31,12 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     if schema.required().meets(row.nulls()) {
         return Err(first(schema, |i| row.is_null(i) && !schema.columns()[i].nullable, convert::missing));
     }
-    let is_forged = |i: usize| !row.is_null(i) && schema.columns()[i].is_computed();
+    let is_forged = |i: usize| !row.is_null(i) && schema.columns()[i].is_generated();
     if writer == Writer::Client
-        && (is_older || !schema.computed().is_within(row.nulls()))
+        && (is_older || !schema.generated().is_within(row.nulls()))
         && (0..schema.columns().len()).any(is_forged)
     {
-        return Err(first(schema, is_forged, convert::computed_written));
+        return Err(first(schema, is_forged, convert::generated_written));
     }
     schema.ranged().try_for_each(|i| match row.f64(i) {
         Some(number) if !schema.columns()[i].admits(number) => {

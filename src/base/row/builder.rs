@@ -70,7 +70,7 @@ impl<'s> Builder<'s> {
             return Err(Error::invalid(format!("there is no column {i} in {}", schema.columns().len())));
         };
         if let (Scalar::F64(number), Kind::F64, Span::Fixed { at, .. }) = (value, column.kind, slot.span())
-            && !column.is_computed()
+            && !column.is_generated()
             && column.admits(number)
         {
             // Fast path for the most common type of feature.
@@ -80,8 +80,8 @@ impl<'s> Builder<'s> {
             return Ok(());
         }
         let value = convert::fit(column, value, self.time_unit)?;
-        if column.is_computed() && self.writer == Writer::Client && !value.is_null() {
-            return Err(convert::computed_written(column));
+        if column.is_generated() && self.writer == Writer::Client && !value.is_null() {
+            return Err(convert::generated_written(column));
         }
         match slot.span() {
             Span::Fixed { at, len } => {

@@ -21,8 +21,8 @@ pub struct Column {
     pub max: Option<f64>,
     /// Whether it holds a score: nullable, null until scored, not writable by clients.
     pub is_score: bool,
-    /// Whether the grid fills it when the row is created: a rolling feature, or [`CREATED`](super::CREATED).
-    pub is_rolling: bool,
+    /// Whether the grid fills it before the row is scored: a rolling feature, context, a computed column, or a hidden one.
+    pub is_derived: bool,
     /// Whether its value is the affinity of the row's key.
     pub is_affinity: bool,
     /// The schema that introduced it. Set by [`Schema`](super::Schema).
@@ -39,7 +39,7 @@ impl Column {
             min: None,
             max: None,
             is_score: false,
-            is_rolling: false,
+            is_derived: false,
             is_affinity: false,
             since: SchemaId::default(),
         }
@@ -50,14 +50,14 @@ impl Column {
         Column { is_score: true, nullable: true, ..Column::new(name, kind) }
     }
 
-    /// A column that the grid fills when the row is created.
-    pub fn rolling(name: impl Into<String>, kind: Kind) -> Self {
-        Column { is_rolling: true, nullable: true, ..Column::new(name, kind) }
+    /// A column that the grid fills before the row is scored.
+    pub fn derived(name: impl Into<String>, kind: Kind) -> Self {
+        Column { is_derived: true, nullable: true, ..Column::new(name, kind) }
     }
 
     /// Whether the grid fills it, and clients cannot.
-    pub fn is_computed(&self) -> bool {
-        self.is_score || self.is_rolling
+    pub fn is_generated(&self) -> bool {
+        self.is_score || self.is_derived
     }
 
     /// Lets it be null.

@@ -105,8 +105,8 @@ pub(super) fn missing(column: &Column) -> Error {
         .hint(format!("it is {} and not nullable", column.kind))
 }
 
-pub(super) fn computed_written(column: &Column) -> Error {
-    if column.is_rolling {
+pub(super) fn generated_written(column: &Column) -> Error {
+    if column.is_derived {
         return Error::invalid(format!(
             "the column `{}` is computed by the grid, and clients cannot write it",
             column.name

@@ -113,7 +113,7 @@ impl<'a> RowRef<'a> {
     pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
         let columns = self.schema.columns().iter().zip(self.values());
         columns
-            .filter(|(column, _)| column.is_rolling && column.name != CREATED)
+            .filter(|(column, _)| column.is_derived && column.name != CREATED)
             .map(|(column, value)| (column.name.as_str(), value))
     }
 

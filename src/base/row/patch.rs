@@ -66,8 +66,8 @@ impl Patch {
 }
 
 fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
-    if column.is_computed() {
-        return Err(convert::computed_written(column));
+    if column.is_generated() {
+        return Err(convert::generated_written(column));
     }
     if column.is_affinity {
         return Err(Error::invalid(format!(

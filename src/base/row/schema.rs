@@ -28,7 +28,7 @@ pub struct Schema {
     /// Columns that are not nullable.
     required: SlotSet,
     /// Columns that the grid fills.
-    computed: SlotSet,
+    generated: SlotSet,
     affinity: Option<usize>,
     /// Columns with a range.
     ranged: Vec<u16>,
@@ -130,7 +130,7 @@ impl Schema {
 
     /// The number of columns that clients write. They come before those that the grid fills.
     pub fn data_columns(&self) -> usize {
-        self.columns.iter().take_while(|column| !column.is_computed()).count()
+        self.columns.iter().take_while(|column| !column.is_generated()).count()
     }
 
     /// Whether rows written under the schema `id` can be read.
@@ -162,8 +162,8 @@ impl Schema {
     }
 
     /// The columns that the grid fills.
-    pub(super) fn computed(&self) -> &SlotSet {
-        &self.computed
+    pub(super) fn generated(&self) -> &SlotSet {
+        &self.generated
     }
 
     /// The columns with a range.
@@ -197,7 +197,8 @@ impl Schema {
             )));
         }
         columns.iter().try_for_each(validate)?;
-        if let Some(pair) = columns.windows(2).find(|pair| pair[0].is_computed() && !pair[1].is_computed()) {
+        if let Some(pair) = columns.windows(2).find(|pair| pair[0].is_generated() && !pair[1].is_generated())
+        {
             return Err(Error::invalid(format!("the column `{}` comes after a score", pair[1].name)));
         }
         if columns.iter().map(|column| column.since).max() != Some(id) {
@@ -209,7 +210,7 @@ impl Schema {
             let members = columns.iter().zip(&slots).filter(|(column, _)| member(column));
             SlotSet::of(slots.len(), members.map(|(_, slot)| slot.rank()))
         };
-        let (required, computed) = (set(|column| !column.nullable), set(Column::is_computed));
+        let (required, generated) = (set(|column| !column.nullable), set(Column::is_generated));
         let affinity = columns.iter().position(|column| column.is_affinity);
         let ranged = listed(&columns, |column| column.min.is_some() || column.max.is_some());
         let fallible = listed(&columns, |column| matches!(column.kind, Kind::Bool | Kind::Str));
@@ -221,7 +222,7 @@ impl Schema {
             by_slot,
             layouts,
             required,
-            computed,
+            generated,
             affinity,
             ranged,
             fallible,
@@ -244,7 +245,7 @@ fn validate(column: &Column) -> Result<()> {
             name.len()
         )));
     }
-    let is_reserved = (name.starts_with("__") || name == "this") && !(column.is_rolling && name == CREATED);
+    let is_reserved = (name.starts_with("__") || name == "this") && !(column.is_derived && name == CREATED);
     // Schema files refuse more characters. What was stored before they did is read all the same.
     if name.trim() != name || name.contains(char::is_control) || is_reserved {
         return Err(Error::invalid(format!("`{}` cannot name a column", shown_name(name))).hint(

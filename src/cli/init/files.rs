@@ -59,7 +59,7 @@ impl Sketch<'_> {
     fn existing_columns(&self, text: &mut String, are_scores: bool) {
         let columns =
             self.existing.map.iter().flat_map(|map| &map.schema).flat_map(|schema| schema.columns());
-        for column in columns.filter(|column| column.is_score == are_scores && !column.is_rolling) {
+        for column in columns.filter(|column| column.is_score == are_scores && !column.is_derived) {
             let nullable = if column.nullable && !are_scores { ", nullable = true" } else { "" };
             let bounds = [("min", column.min), ("max", column.max)].into_iter();
             let bounds: String =

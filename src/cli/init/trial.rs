@@ -156,8 +156,8 @@ impl Trial {
     }
 
     fn computed(&self, table: &Table) -> Vec<String> {
-        let is_computed = |name: &&String| self.shape.schema.named(name).is_some_and(Column::is_computed);
-        let names = table.columns.iter().map(|column| &column.name).filter(is_computed).chain(&table.scores);
+        let is_generated = |name: &&String| self.shape.schema.named(name).is_some_and(Column::is_generated);
+        let names = table.columns.iter().map(|column| &column.name).filter(is_generated).chain(&table.scores);
         names.filter(|_| !table.is_export()).cloned().collect()
     }
 

@@ -139,7 +139,7 @@ impl Load {
         let mut sending = Sending {
             map: RetryingWriter::new(map, BATCH),
             skip_errors: self.skip_errors,
-            is_rolling: description.event_order.is_some(),
+            is_derived: description.event_order.is_some(),
             output: context.output,
             progress: context.output.progress(total, "rows"),
             loaded: Loaded::default(),
@@ -224,7 +224,7 @@ impl<T: Send + 'static> Batches<T> {
 struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
-    is_rolling: bool,
+    is_derived: bool,
     output: Output,
     progress: ProgressBar,
     loaded: Loaded,
@@ -309,7 +309,7 @@ impl Sending {
     /// Adds the warning that a row is missing from the rolling features of later rows. A transient error needs
     /// none, because the later rows of its entity are then withheld too.
     fn note_left_out(&mut self, error: &Error) {
-        if self.is_rolling && !error.is_transient() {
+        if self.is_derived && !error.is_transient() {
             self.loaded.left_out_note = Some(LEFT_OUT);
         }
     }

@@ -59,7 +59,7 @@ impl From<&Column> for v1::Column {
             kind: kind.into(),
             nullable: column.nullable,
             score: column.is_score,
-            rolling: column.is_rolling,
+            rolling: column.is_derived,
             affinity: column.is_affinity,
             elements,
             min: column.min,
@@ -114,7 +114,7 @@ fn column(wire: &v1::Column) -> Result<Column> {
         false => Column::new(wire.name.clone(), kind),
     };
     let mut column = if wire.nullable { column.nullable() } else { column };
-    (column.is_rolling, column.is_affinity) = (wire.rolling, wire.affinity);
+    (column.is_derived, column.is_affinity) = (wire.rolling, wire.affinity);
     Ok(column.range(wire.min, wire.max))
 }
 

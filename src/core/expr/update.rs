@@ -97,7 +97,7 @@ fn assignable(column: &Column, value: Type, at: &str) -> Result<()> {
             column.name
         )));
     }
-    if column.is_rolling {
+    if column.is_derived {
         return Err(Error::invalid(format!(
             "the column `{}` is computed by the grid, and clients cannot write it{at}",
             column.name

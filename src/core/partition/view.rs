@@ -81,7 +81,7 @@ impl MapView {
         let read = self.bindings.iter().flat_map(|binding| binding.input_columns());
         let with_sources =
             |column| self.rolling.iter().flat_map(move |plan| plan.sources(column)).chain([column]);
-        let is_written = |at: &usize| schema.columns().get(*at).is_some_and(|column| !column.is_computed());
+        let is_written = |at: &usize| schema.columns().get(*at).is_some_and(|column| !column.is_generated());
         read.flat_map(with_sources).filter(is_written).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }

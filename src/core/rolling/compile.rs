@@ -28,9 +28,9 @@ pub fn with_features(schema: &Schema, key: Option<KeyKind>, rolling: &Rolling) -
         let kind =
             expressions(feature, schema, key).and_then(|(of, _)| column_kind(feature.aggregate, of.as_ref()));
         let kind = kind.map_err(|error| error.within(format_args!("rolling feature `{}`", feature.name)))?;
-        columns.push(Column::rolling(&feature.name, kind));
+        columns.push(Column::derived(&feature.name, kind));
     }
-    columns.push(Column::rolling(CREATED, Kind::I64));
+    columns.push(Column::derived(CREATED, Kind::I64));
     columns.extend_from_slice(scores);
     Schema::new(schema.id(), columns)
 }

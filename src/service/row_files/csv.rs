@@ -168,7 +168,7 @@ impl Plan {
         let schema = &shape.schema;
         if let Some(column) = schema.column(name) {
             return match &schema.columns()[column] {
-                described if described.is_computed() && shape.writer == Writer::Client => {
+                described if described.is_generated() && shape.writer == Writer::Client => {
                     let what = if described.is_score { "a score" } else { "a rolling feature" };
                     Err(Error::invalid(format!("the column `{name}` is {what}: only the grid writes it"))
                         .hint(format!("leave it out with `--ignore-columns {name}`")))

@@ -90,7 +90,7 @@ impl Shape {
             || export::is_metadata(name)
             || (is_export
                 && self.writer == Writer::Client
-                && self.schema.named(name).is_some_and(Column::is_computed))
+                && self.schema.named(name).is_some_and(Column::is_generated))
     }
 }
 

@@ -21,7 +21,7 @@ pub(in crate::catalog) fn describe(before: &Map, after: &Map) -> Vec<String> {
 
 fn columns(before: &Map, after: &Map) -> Option<String> {
     let (old, new) = (before.schema()?, after.schema()?);
-    let is_added = |column: &&Column| !column.is_rolling && old.column(&column.name).is_none();
+    let is_added = |column: &&Column| !column.is_derived && old.column(&column.name).is_none();
     let names = names(new.columns().iter().filter(is_added).map(|column| &column.name))?;
     Some(format!("added {names}: stored rows have null there"))
 }

@@ -56,12 +56,12 @@ fn redefined(known: &Feature) -> Error {
 }
 
 /// The columns of a file, with the features and scores that the grid has filled and the file lacks.
-pub(super) fn with_computed_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
+pub(super) fn with_generated_columns(asked: &Schema, present: &Schema) -> Result<Schema> {
     let omitted = present
         .columns()
         .iter()
-        .filter(|column| column.is_computed() && asked.column(&column.name).is_none());
+        .filter(|column| column.is_generated() && asked.column(&column.name).is_none());
     let mut columns: Vec<_> = asked.columns().iter().chain(omitted).cloned().collect();
-    cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_rolling));
+    cold_sort_by_key(&mut columns, |column| (column.is_score, column.is_derived));
     Schema::new(asked.id(), columns)
 }

@@ -94,7 +94,7 @@ fn evolve(catalog: &mut Catalog, map: &Map, file: &MapFile) -> Result<()> {
     let id = SchemaId(catalog.next.schema);
     let rolling = features::evolve(map.rolling.as_ref(), file.rolling.as_ref(), id)
         .map_err(|error| error.within(&place))?;
-    let asked = &features::with_computed_columns(asked, present)?;
+    let asked = &features::with_generated_columns(asked, present)?;
     let added = difference(present, asked).map_err(|error| error.within(&place))?;
     if added == 0 {
         let count = |rolling: &Option<Rolling>| rolling.as_ref().map(|rolling| rolling.features.len());
@@ -186,8 +186,8 @@ fn changed(old: &Column, new: &Column) -> Option<String> {
     if old.is_score != new.is_score {
         return Some(if old.is_score { "is a score".into() } else { "is not a score".into() });
     }
-    if old.is_rolling != new.is_rolling {
-        return Some(format!("is {}a rolling feature", if old.is_rolling { "" } else { "not " }));
+    if old.is_derived != new.is_derived {
+        return Some(format!("is {}a rolling feature", if old.is_derived { "" } else { "not " }));
     }
     if old.is_affinity != new.is_affinity {
         return Some(format!("is {}the affinity of the key", if old.is_affinity { "" } else { "not " }));

@@ -52,7 +52,7 @@ impl Kind for MapSpec {
 
     fn status(catalog: &Catalog, map: &Map, _: Timestamp) -> MapStatus {
         let columns = map.schema().into_iter().flat_map(|schema| schema.columns());
-        let rolling = columns.filter(|column| column.is_rolling);
+        let rolling = columns.filter(|column| column.is_derived);
         MapStatus {
             rolling_columns: rolling.map(|column| (column.name.clone(), column.kind)).collect(),
             bindings: catalog.bindings_of(map.id).map(|binding| binding.name.clone()).collect(),
