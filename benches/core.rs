@@ -184,6 +184,7 @@ fn now(number: u64) -> Now {
 fn core(partition: usize, view: &Arc<View>, effects: &mut Vec<Effect>) -> Core {
     let replica = Replica { join: JoinId(1), node: NodeId(1) };
     let mut core = Core::new(Setup {
+        partitions: 1,
         partition: PartitionId(partition as u16),
         configuration: Arc::new(Configuration::sole(Generation(1), Epoch(1), replica)),
         me: JoinId(1),

@@ -17,12 +17,13 @@
 //! | `core` | `expr` | SQL scalar expressions over rows | types, row |
 //! | | `store` | a partition's rows: one writer, many readers | types, row, mutant |
 //! | | `rolling` | PURE: aggregates over the earlier events of an entity | types, row, expr |
-//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, rolling |
+//! | | `enrich` | PURE: labels, context from other partitions, computed columns | types, row, topology, mutant, expr, rolling |
+//! | | `catalog` | PURE: the cluster's metadata as a state machine | types, row, resource, topology, mutant, rolling, enrich |
 //! | | `binding` | PURE: a binding compiled for one catalog version | types, row, expr, catalog |
-//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, catalog, binding |
+//! | | `partition` | PURE: one replica of one partition | base, expr, store, rolling, enrich, catalog, binding |
 //! | | `filter` | PURE: the rows of a map that satisfy a SQL condition | types, row, expr, store, catalog |
 //! | | `feed` | PURE: subscriptions over committed entries | base, expr, store, catalog, partition, filter |
-//! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, binding, store, catalog, partition, filter, feed |
+//! | | `worker` | PURE: a node's workers: which replicas it holds, and what becomes of each message for them | base, expr, rolling, enrich, binding, store, catalog, partition, filter, feed |
 //! | | `storage` | PURE: write-ahead log, snapshots and their replay, over a disk that is given | base, catalog, partition, worker |
 //! | `engine` | `engine` | a trained model: formats, graph, plan, execution | types |
 //! | `client` | `wire` | generated protobuf; the one codec | types, row, resource |

@@ -285,6 +285,25 @@ mutants! {
     /// Rule 49: a node whose disk stays full or hangs stays in sync.
     KeepsFaultyDisk,
 
+    // Context.
+    /// Rule 60: a read that is missed gives the values of an entity without events.
+    ZeroForMissedRead,
+    /// Rule 63: a delivery does not begin with the oldest event that is unacknowledged.
+    DeliveriesOvertake,
+    /// Rule 63: the reply to a write does not wait for the delivery of its events.
+    RepliesBeforeDelivery,
+    /// Rule 64: a delivery is acknowledged before its entry commits.
+    AcknowledgesBeforeCommit,
+    /// Rule 64: a mark holds only the seq of the last event.
+    MarksWithoutGeneration,
+    /// Rule 64: of the events of one entity in one entry, only the first is folded.
+    FoldsOneEventPerEntry,
+    /// Rule 65: a delivery is admitted like a write, and so refused at the memory limit.
+    RefusesDeliveriesWhenFull,
+    /// Rule 66: every write of a row with a true label counts that label.
+    CountsLabelsTwice,
+
+    // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.
     TrustsOwnClock,
     /// Rule 55: a starting node trusts its own wall clock until it hears a majority.

@@ -197,6 +197,7 @@ impl MapSpec {
             schema,
             when_full: self.when_full,
             rolling,
+            enrichment: Default::default(),
             expiry: self.expiry()?,
         })
     }

@@ -12,6 +12,7 @@ mod column;
 mod convert;
 mod de;
 pub mod duration;
+pub mod enrichment;
 mod event_order;
 mod expiry;
 mod inference;
@@ -60,6 +61,10 @@ pub use shallow::Shallow;
 
 /// The column of a map with rolling features that holds the version of a row's first write.
 pub const CREATED: &str = "__created";
+/// The column of a map with context that holds the [status](enrichment::ContextStatus) of a row's context.
+pub const CONTEXT: &str = "__context";
+/// The column of a map with context that tells a backfill which sections a row has been counted in, and which it has read.
+pub const BACKFILL: &str = "__backfill";
 /// The longest packed row, in bytes.
 pub const MAX_ROW_BYTES: usize = 1 << 20;
 /// The most columns of a schema, scores included.

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use super::{
-    CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
+    BACKFILL, CREATED, Kind, MAX_ROW_BYTES, Scalar, Schema, VectorRef,
     layout::{HEADER_BYTES, Layout, Slot, Span, set_bits, slot_bit},
 };
 use crate::types::{Error, Result, SchemaId, Timestamp};
@@ -109,11 +109,11 @@ impl<'a> RowRef<'a> {
         (0..row.schema.columns().len()).map(move |i| row.value(i))
     }
 
-    /// The rolling features with their names.
+    /// The rolling features, the context with its status, and the computed columns, with their names.
     pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
         let columns = self.schema.columns().iter().zip(self.values());
         columns
-            .filter(|(column, _)| column.is_derived && column.name != CREATED)
+            .filter(|(column, _)| column.is_derived && column.name != CREATED && column.name != BACKFILL)
             .map(|(column, value)| (column.name.as_str(), value))
     }
 

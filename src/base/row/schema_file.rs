@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Column, Expiry, Schema, rolling_file::Rolling};
+use super::{Column, Expiry, Schema, enrichment::Enrichment, rolling_file::Rolling};
 use crate::types::{Error, KeyKind, Result, SchemaId, is_deceptive, shown_name};
 
 /// The definition of a map, as its spec or its schema file gives it.
@@ -23,6 +23,9 @@ pub struct MapFile {
     /// The rolling features. The catalog adds their columns to the schema.
     #[serde(default)]
     pub rolling: Option<Rolling>,
+    /// The labels, the context and the computed columns. The catalog adds their columns to the schema.
+    #[serde(default)]
+    pub enrichment: Enrichment,
     /// When rows expire.
     #[serde(default)]
     pub expiry: Expiry,
@@ -49,6 +52,7 @@ impl MapFile {
             schema: None,
             when_full: WhenFull::default(),
             rolling: None,
+            enrichment: Enrichment::default(),
             expiry: Expiry::default(),
         }
     }

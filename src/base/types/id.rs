@@ -155,12 +155,48 @@ impl fmt::Debug for Digest {
     }
 }
 
+/// The id of a map has 24 bits. The next 7 name a part of the map, and the highest marks a hidden table.
 impl MapId {
-    /// The ids from this one on are not given to maps: they name the tables of their histories.
-    pub const HISTORIES: MapId = MapId(1 << 31);
+    /// The most maps that a cluster ever creates.
+    pub const MAX_MAPS: u32 = 1 << 24;
+    /// The most sections of context that a map ever has.
+    pub const MAX_SECTIONS: usize = 125;
+    /// The ids from this one on name hidden tables: histories, outboxes and marks.
+    pub const HIDDEN: MapId = MapId(1 << 31);
+    const MARKS: u8 = 126;
+    const OUTBOX: u8 = 127;
 
-    /// The table in which a store keeps the histories of this map's entities.
+    /// The table in which a store keeps the histories of this map's entities, or of this section's.
     pub fn histories(self) -> MapId {
-        MapId(self.0 | Self::HISTORIES.0)
+        MapId(self.0 | Self::HIDDEN.0)
+    }
+
+    /// The id under which the histories of a section of this map's context are defined and changed.
+    pub fn section(self, number: u8) -> MapId {
+        self.part(number.min(Self::MAX_SECTIONS as u8 - 1) + 1)
+    }
+
+    /// The table of this map's events that wait for their delivery to other partitions.
+    pub fn outbox(self) -> MapId {
+        self.part(Self::OUTBOX).histories()
+    }
+
+    /// The table that holds, for each partition, the number of the last event of this map that was delivered from there.
+    pub fn marks(self) -> MapId {
+        self.part(Self::MARKS).histories()
+    }
+
+    /// Whether this is the [outbox](MapId::outbox) of a map.
+    pub fn is_outbox(self) -> bool {
+        self == self.outbox()
+    }
+
+    /// The map that this table or section belongs to.
+    pub fn owner(self) -> MapId {
+        MapId(self.0 % Self::MAX_MAPS)
+    }
+
+    fn part(self, part: u8) -> MapId {
+        MapId(self.owner().0 + u32::from(part) * Self::MAX_MAPS)
     }
 }

@@ -36,6 +36,7 @@ fn map() -> Map {
         kind: MapKind::Feature { schemas: vec![schema.into()] },
         when_full: WhenFull::Refuse,
         rolling: None,
+        enrichment: Default::default(),
         expiry: Default::default(),
     }
 }

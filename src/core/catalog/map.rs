@@ -5,9 +5,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::WhenFull;
+use crate::enrich::MapShape;
 use embergrid_base::{
     row::{
         Expiry, Schema,
+        enrichment::Enrichment,
         rolling_file::{Feature, Rolling},
     },
     types::{KeyKind, MapId},
@@ -30,6 +32,8 @@ pub struct Map {
     pub when_full: WhenFull,
     /// Its rolling features.
     pub rolling: Option<Rolling>,
+    /// Its labels, context and computed columns.
+    pub enrichment: Enrichment,
     /// When its rows expire.
     pub expiry: Expiry,
 }
@@ -66,6 +70,12 @@ impl Map {
             .filter(is_added)
             .map(|feature| feature.name.clone())
             .collect()
+    }
+
+    /// The map as far as enrichment depends on it.
+    pub fn shape(&self) -> MapShape<'_> {
+        let (schema, rolling) = (self.schema(), self.rolling.as_ref());
+        MapShape { id: self.id, key: self.key_kind, schema, rolling, enrichment: &self.enrichment }
     }
 
     /// The present schema, under which rows are written; none for a plain map.

@@ -20,6 +20,8 @@ use crate::catalog::{Configuration, Replica, WhenFull};
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) partition: PartitionId,
+    /// The number of partitions of the cluster.
+    pub(super) partitions: u16,
     pub(super) me: JoinId,
     pub(super) configuration: Arc<Configuration>,
     pub(super) limits: Limits,
@@ -32,6 +34,8 @@ pub(super) struct Context {
     pub(super) control_lease_us: u64,
     /// The nodes that have reached their memory limit, and whether caches are evicted to free memory on them.
     pub(super) full: Arc<BTreeMap<NodeId, WhenFull>>,
+    /// The partitions that such a node keeps, unless it evicts.
+    pub(super) full_partitions: Arc<BTreeMap<PartitionId, NodeId>>,
     /// The nodes whose disks are full.
     pub(super) full_disks: Arc<BTreeSet<NodeId>>,
     /// Frames that were dropped because they were of another epoch, or of an unknown replica.

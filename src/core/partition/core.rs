@@ -8,7 +8,7 @@ use std::sync::Arc;
 use embergrid_base::types::{JoinId, Now, PartitionId, Position};
 
 use super::{
-    Effect, Evicted, Eviction, Input, Limits, Log, View,
+    Backlog, Effect, Evicted, Eviction, Input, Limits, Log, View,
     context::Context,
     primary::{Primary, PrimaryState},
     replication::{Body, Follower, Frame, Learner, Phase, Role, RoleKind, Timing, not_primary},
@@ -24,6 +24,8 @@ use crate::{
 pub struct Setup {
     /// The partition.
     pub partition: PartitionId,
+    /// The number of partitions of the cluster.
+    pub partitions: u16,
     /// Its present configuration.
     pub configuration: Arc<Configuration>,
     /// The join id of this replica.
@@ -69,10 +71,11 @@ impl Core {
     }
 
     fn with_state(setup: Setup, mut state: ReplicaState, granted_until_us: u64) -> Self {
-        let Setup { partition, configuration, me, limits, timing, .. } = setup;
+        let Setup { partition, partitions, configuration, me, limits, timing, .. } = setup;
         let role_kind = RoleKind::of(&configuration, me);
         let context = Context {
             partition,
+            partitions,
             me,
             configuration,
             limits,
@@ -81,6 +84,7 @@ impl Core {
             granted_until_us,
             control_lease_us: 0,
             full: Arc::default(),
+            full_partitions: Arc::default(),
             full_disks: Arc::default(),
             fenced: 0,
             now: Now::default(),
@@ -102,6 +106,10 @@ impl Core {
             Input::Configuration(configuration) => return self.configure(configuration, effects),
             Input::Full(nodes) => {
                 self.context.full = nodes;
+                return;
+            }
+            Input::FullPartitions(partitions) => {
+                self.context.full_partitions = partitions;
                 return;
             }
             Input::FullDisks(nodes) => {
@@ -152,7 +160,7 @@ impl Core {
     /// Whether [`Core::flush`] could have an effect.
     pub fn is_to_flush(&self) -> bool {
         match &self.role {
-            Role::Primary(primary) => !primary.peers.all.is_empty(),
+            Role::Primary(primary) => !primary.peers.all.is_empty() || primary.has_deliveries(),
             Role::Backup(follower) => follower.has_to_flush(),
             Role::Learner(learner) => learner.has_to_flush(),
             Role::Outside => false,
@@ -286,6 +294,14 @@ impl Core {
         match &self.role {
             Role::Primary(primary) => primary.unscored(),
             _ => 0,
+        }
+    }
+
+    /// The committed events that wait for their delivery to other partitions. None unless this replica is the primary.
+    pub fn backlog(&self) -> Backlog {
+        match &self.role {
+            Role::Primary(primary) => primary.backlog(self.context.now.mono_us),
+            _ => Backlog::default(),
         }
     }
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
+use super::{Entry, Exchange, FillKind, Frame, LogRange, MapView, Origin, Proposal, Request};
 use crate::{
     binding::Compiled,
     catalog::{Map, Replica},
+    enrich::Incident,
     rolling::Untimely,
     store::Record,
 };
@@ -47,6 +48,13 @@ pub enum Effect {
         /// The frame.
         frame: Frame,
     },
+    /// Send a message to the primary of a partition, which may be this one. Messages may be lost.
+    Exchange {
+        /// The partition.
+        to: PartitionId,
+        /// The message.
+        message: Exchange,
+    },
     /// Propose a change of the configuration to the control group, as a compare-and-set on the epoch. A lost
     /// proposal is made again.
     Propose {
@@ -70,6 +78,8 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
+    /// Count an irregularity in the enrichment of this map.
+    Incident(Arc<Map>, Incident),
     /// Count a fill of this replica that begins.
     Fill(FillKind),
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Entry;
 use crate::{
-    rolling::{Event, History, Layout},
+    rolling::{Event, Events, History, Layout},
     store::{Parts, Record, Writer},
 };
 
@@ -26,7 +26,7 @@ pub struct Definition {
     pub ready: usize,
 }
 
-/// The definitions of all maps with rolling features.
+/// The definitions of all maps with rolling features, and of their [sections](MapId::section).
 pub type Definitions = BTreeMap<MapId, Arc<Definition>>;
 
 /// A change of one entity's history. The key of its record is the entity.
@@ -34,6 +34,8 @@ pub type Definitions = BTreeMap<MapId, Arc<Definition>>;
 pub enum HistoryChange {
     /// This event is folded in.
     Event(Record),
+    /// These [`Events`] from other partitions are folded in.
+    Events(Record),
     /// The series that are not ready are replaced by those of this history.
     Backfill(Record),
     /// The history is dropped.
@@ -46,6 +48,7 @@ impl HistoryChange {
     /// The entity, and what it gets.
     pub fn record(&self) -> &Record {
         let (HistoryChange::Event(record)
+        | HistoryChange::Events(record)
         | HistoryChange::Backfill(record)
         | HistoryChange::Drop(record)
         | HistoryChange::Restore(record)) = self;
@@ -57,6 +60,7 @@ impl HistoryChange {
         let Definition { layout, ready } = definition;
         match self {
             HistoryChange::Event(event) => history.fold(layout, Event(event.value())),
+            HistoryChange::Events(events) => history.fold_all(layout, Events(events.value())),
             HistoryChange::Backfill(rebuilt) => history.backfill(layout, *ready, History(rebuilt.value())),
             HistoryChange::Drop(_) => Vec::new(),
             HistoryChange::Restore(history) => history.value().to_vec(),
@@ -108,12 +112,18 @@ impl Histories {
 
     pub(super) fn define(&mut self, map: MapId, definition: &Arc<Definition>, store: &mut Writer) {
         store.change_maps(&[map.histories()], &[]);
+        if map != map.owner() {
+            store.change_maps(&[map.outbox(), map.marks()], &[]);
+        }
         self.definitions.insert(map, definition.clone());
     }
 
     pub(super) fn drop_maps(&mut self, dropped: &[MapId], store: &mut Writer) {
-        for map in dropped.iter().filter(|map| self.definitions.remove(map).is_some()) {
-            store.change_maps(&[], &[map.histories()]);
+        if dropped.is_empty() {
+            return;
+        }
+        for (map, _) in self.definitions.extract_if(.., |map, _| dropped.contains(&map.owner())) {
+            store.change_maps(&[], &[map.histories(), map.outbox(), map.marks()]);
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Frame, JobBatch, Receipt, Ticket, View};
+use super::{Entry, Exchange, Frame, JobBatch, Receipt, Ticket, View};
 use crate::{
     binding::Scores,
     catalog::{Configuration, WhenFull},
@@ -17,7 +17,8 @@ use crate::{
 use embergrid_base::{
     row::Patch,
     types::{
-        Epoch, Error, JoinId, Key, MapId, NodeId, Precedence, RequestId, RowVersion, SessionId, Timestamp,
+        Epoch, Error, JoinId, Key, MapId, NodeId, PartitionId, Precedence, RequestId, RowVersion, SessionId,
+        Timestamp,
     },
 };
 
@@ -49,6 +50,9 @@ pub enum Input {
     /// The set of all nodes that have reached their memory limit. A primary refuses writes that add bytes on one of
     /// them, unless caches are evicted there.
     Full(Arc<BTreeMap<NodeId, WhenFull>>),
+    /// The partitions that a node keeps which refuses writes at its memory limit, each with that node. A primary refuses writes
+    /// that have events for one of them.
+    FullPartitions(Arc<BTreeMap<PartitionId, NodeId>>),
     /// The disks of these nodes are full. A primary refuses writes of rows that one of them has to log.
     FullDisks(Arc<BTreeSet<NodeId>>),
     /// A [`super::DiskWrite`] is done.
@@ -68,6 +72,8 @@ pub enum Input {
     Configuration(Arc<Configuration>),
     /// A frame from another replica.
     Frame(Frame),
+    /// A message from the primary of this partition or of another.
+    Exchange(PartitionId, Exchange),
     /// One copy of a [`super::Proposal::Admit`] or [`super::Proposal::HandOver`] will never take effect. Hand
     /// this in at most once for each [`super::Effect::Propose`], and only if the proposal was sent once. If
     /// its outcome is unknown, hand in nothing.
@@ -176,6 +182,8 @@ pub enum PutMode {
     Rescore,
     /// Never: the reply has the row with the features and scores that it would get.
     DryRun,
+    /// Unconditional. A row that it creates in a map with context is history: it gets its context and its scores from a replay.
+    History,
 }
 
 /// A time to live.

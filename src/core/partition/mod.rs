@@ -5,10 +5,12 @@
 //!
 //! 1. admission: the lease is valid, the limits are kept, and the request is no duplicate;
 //! 2. key locks: one operation at a time on each key, in order of arrival;
-//! 3. decision over the latest version of the row, committed or not; rolling features, if the map has any;
+//! 3. decision over the latest version of the row, committed or not; rolling features, if the map has any; reads of
+//!    its context from other partitions: [`Exchange`];
 //! 4. scores, if the map has bindings: [`Effect::Score`] out, [`Input::Scored`] in;
 //! 5. a log entry: appended, replicated to every in-sync replica, committed, applied, published;
-//! 6. the reply. The entry carries it too, so that every replica can answer a retry.
+//! 6. the reply. The entry carries it too, so that every replica can answer a retry. It waits for the delivery of
+//!    the events that the entry has put into the outbox.
 //!
 //! Architecture invariants:
 //! - The store holds committed rows only. Uncommitted ones are visible to decisions, and to nobody else.
@@ -25,6 +27,7 @@ mod core;
 mod dormant;
 mod effect;
 mod entry;
+mod exchange;
 mod expiry;
 mod histories;
 mod input;
@@ -56,13 +59,14 @@ pub use core::{Core, Setup};
 pub use dormant::Dormant;
 pub use effect::{Difference, Effect, Outcome, ScoreTask, Ticket};
 pub use entry::{Answer, Answered, Change, Entry, EvictedSession};
+pub use exchange::{Delivery, Exchange, OutboxEvent, Read, ReadId};
 pub use histories::{Definition, Definitions, HistoryChange};
 pub use input::{Input, Op, Origin, PutMode, Request, Ttl};
 pub use job::{JobBatch, JobWork, ScoredRow};
 pub use limits::Limits;
 pub use log::{Gone, Log, LogRange};
 pub use persistence::{DiskWrite, Receipt};
-pub use primary::{Evicted, Eviction};
+pub use primary::{Backlog, Evicted, Eviction};
 pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
 pub use sessions::SessionCopy;
 pub use unscored::{Cause, Unscored};

@@ -7,8 +7,10 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl, kept::KeptScores,
-    primary::AdmittedEvent, score_requests::ScoreSet,
+    Answer, Change, MapView, Op, Origin, Outcome, PutMode, Request, Ttl,
+    kept::KeptScores,
+    primary::{AdmittedEvent, WriteContext},
+    score_requests::ScoreSet,
 };
 use crate::{
     expr::Update,
@@ -64,6 +66,8 @@ pub(super) struct Write {
     pub(super) lifetime: Lifetime,
     /// The event that it is, in a map with rolling features.
     pub(super) event: Option<Box<AdmittedEvent>>,
+    /// Its reads and its events for other partitions, in a map with enrichment.
+    pub(super) context: Option<Box<WriteContext>>,
 }
 
 /// The time to live of a written row.
@@ -149,7 +153,7 @@ enum Condition {
 
 fn condition(mode: PutMode, current: Option<&Record>) -> Condition {
     let met = match mode {
-        PutMode::Always | PutMode::Rescore | PutMode::DryRun => true,
+        PutMode::Always | PutMode::Rescore | PutMode::DryRun | PutMode::History => true,
         PutMode::IfAbsent => current.is_none(),
         PutMode::IfPresent => current.is_some(),
         PutMode::IfVersion(expected) => {
@@ -197,7 +201,7 @@ pub(super) fn updated(update: &Update, map: &MapView, key: &Key, old: &Record) -
     }
     let row = RowRef::trusted(schema, old.value())?;
     let value = update.apply(row, key.payload())?.into();
-    Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()), event: None })
+    Ok(Write { value, lifetime: Lifetime::Kept(old.expires_at()), event: None, context: None })
 }
 
 /// The row that a patch makes of the current one.

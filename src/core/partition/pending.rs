@@ -30,6 +30,8 @@ pub(super) struct OnCommit {
     pub(super) replies: SmallVec<[PendingReply; 1]>,
     /// Given back to the admission limits.
     pub(super) cost: Option<Cost>,
+    /// The longest wait of the replies for the delivery of the entry's events, in microseconds.
+    pub(super) delivery_wait_us: u64,
 }
 
 /// One item for each entry of a [`Tail`], which the caller keeps in step.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     binding::{Compiled, compile},
     catalog::{Catalog, Map, RESTORING, WHILE_RESTORING, WhenFull},
+    enrich::{Enricher, Section},
     rolling::{Layout, Plan},
 };
 use embergrid_base::types::{BindingId, CatalogVersion, Error, MapId, Result, cold_sort_by_key};
@@ -22,7 +23,7 @@ pub struct View {
     pub version: CatalogVersion,
     /// The maps.
     pub maps: BTreeMap<MapId, Arc<MapView>>,
-    /// The layouts of the maps with rolling features, so that a cut-over need not look at the others.
+    /// The layouts of the maps with rolling features, and of their sections, so that a cut-over need not look at the others.
     pub layouts: BTreeMap<MapId, Arc<Layout>>,
     /// The `max_idle` of the maps that have one, for the same reason.
     pub max_idle_ms: BTreeMap<MapId, u64>,
@@ -59,6 +60,10 @@ pub struct MapView {
     pub bindings: Vec<Arc<Compiled>>,
     /// Its rolling features.
     pub rolling: Option<Arc<Plan>>,
+    /// Its labels, context and computed columns.
+    pub enricher: Option<Arc<Enricher>>,
+    /// The nullable columns that windows aggregate or select by, of its own entity or of others, in ascending order.
+    pub window_inputs: Vec<usize>,
 }
 
 impl MapView {
@@ -72,7 +77,21 @@ impl MapView {
         cold_sort_by_key(&mut bindings, |binding| binding.id);
         let plan = |(schema, rolling)| Plan::compile(schema, map.key_kind, rolling).map(Arc::new);
         let rolling = map.schema().zip(map.rolling.as_ref()).map(plan).transpose()?;
-        Ok(MapView { map: map.clone(), bindings, rolling })
+        let other = |name: &str| Ok(catalog.map(name)?.shape());
+        let enricher = Enricher::compile(map.shape(), catalog.partition_count, &other)?.map(Arc::new);
+        let mut view = MapView { map: map.clone(), bindings, rolling, enricher, window_inputs: Vec::new() };
+        let is_nullable = |at: &usize| map.schema().is_some_and(|schema| schema.columns()[*at].nullable);
+        let inputs: BTreeSet<_> =
+            view.plans().flat_map(|(_, plan)| plan.inputs()).filter(is_nullable).collect();
+        view.window_inputs = inputs.into_iter().collect();
+        Ok(view)
+    }
+
+    /// The plans of its own entity and of its sections of windows, each with the id of its histories.
+    pub fn plans(&self) -> impl Iterator<Item = (MapId, &Arc<Plan>)> {
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        let others = sections.filter_map(Section::windows).map(|windows| (windows.id, &windows.plan));
+        self.rolling.iter().map(|plan| (self.map.id, plan)).chain(others)
     }
 
     /// The columns that clients write and models read, directly or through a rolling feature, in ascending order.
@@ -93,7 +112,7 @@ impl View {
         let view = |map: &Arc<Map>| Ok((map.id, Arc::new(MapView::compile(catalog, map)?)));
         let maps: BTreeMap<_, _> = catalog.maps().map(view).collect::<Result<_>>()?;
         let layouts =
-            maps.iter().filter_map(|(id, map)| Some((*id, map.rolling.as_ref()?.layout.clone()))).collect();
+            maps.values().flat_map(|map| map.plans()).map(|(id, plan)| (id, plan.layout.clone())).collect();
         let max_idle_ms = catalog.maps().filter_map(|map| Some((map.id, map.expiry.max_idle_ms?))).collect();
 
         Ok(View {
@@ -141,9 +160,9 @@ impl View {
 }
 
 impl Cutover {
-    /// Whether the partition loses a map.
+    /// Whether the partition loses a map, or the map of this section.
     pub fn drops(&self, map: MapId) -> bool {
-        self.dropped.binary_search(&map).is_ok()
+        self.dropped.binary_search(&map.owner()).is_ok()
     }
 
     /// About how many bytes it takes.
@@ -161,6 +180,11 @@ impl MapView {
     /// The binding that has this id, or had it in a former definition.
     pub fn owner(&self, id: BindingId) -> Option<&Arc<Compiled>> {
         self.bindings.iter().find(|binding| binding.has_had(id))
+    }
+
+    /// Whether both read the same context, and compute the same columns.
+    pub(super) fn enriches_like(&self, other: &MapView) -> bool {
+        other.enricher.is_none() || self.map == other.map
     }
 
     /// Whether both score rows with the same bindings and models.

@@ -124,6 +124,7 @@ impl Plan {
         for mut group in group(schema, rolling)? {
             let (kind, (of, condition)) =
                 (series_kind(group[0].feature), expressions(group[0].feature, schema, key)?);
+            let since = group[0].since;
             cold_sort_by_key(&mut group, |located| located.feature.window_ms);
             let mut windows_ms: Vec<i64> = group.iter().map(|located| located.feature.window_ms).collect();
             windows_ms.dedup();
@@ -142,7 +143,7 @@ impl Plan {
                 aggregate: feature.of.is_some().then_some(feature.aggregate),
                 window_ms: feature.window_ms,
             });
-            series.push(SeriesPlan { kind, of, condition, features: features.collect() });
+            series.push(SeriesPlan { since, kind, of, condition, features: features.collect() });
         }
         let columns = schema.columns().iter().enumerate();
         Ok(Plan {

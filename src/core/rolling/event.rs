@@ -6,6 +6,8 @@
 //! for each series   0 if it skips the event; else 1 + the length of the sample, and the sample
 //! ```
 
+use super::timeline::{push_section, take_section};
+
 /// The longest sample, in bytes.
 pub(super) const MAX_SAMPLE_BYTES: usize = u8::MAX as usize - 1;
 
@@ -39,4 +41,23 @@ impl<'a> Event<'a> {
 pub(super) fn push_sample(event: &mut Vec<u8>, sample: Option<&[u8]>) {
     event.push(sample.map_or(0, |sample| sample.len() as u8 + 1));
     event.extend_from_slice(sample.unwrap_or_default());
+}
+
+/// Several packed events, each behind its length (LEB128).
+#[derive(Clone, Copy, Debug)]
+pub struct Events<'a>(pub &'a [u8]);
+
+impl Events<'_> {
+    /// Appends an event to packed ones.
+    pub fn push(packed: &mut Vec<u8>, event: &[u8]) {
+        push_section(packed, |packed| packed.extend_from_slice(event));
+    }
+}
+
+impl<'a> Iterator for Events<'a> {
+    type Item = Event<'a>;
+
+    fn next(&mut self) -> Option<Event<'a>> {
+        Some(Event(take_section(&mut self.0))).filter(|event| !event.0.is_empty())
+    }
 }

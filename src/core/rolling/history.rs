@@ -16,7 +16,7 @@
 //! lateness grows no faster than its newest time: the earliest time that gets features never moves back (protocol rule 34).
 
 use super::{
-    Event, Layout,
+    Event, Events, Layout,
     layout::SeriesKind,
     numbers, set,
     timeline::{Sample, Timeline, push_section, take_section},
@@ -164,6 +164,14 @@ impl<'a> History<'a> {
             _ => None,
         };
         self.with_event(layout, event, fallback)
+    }
+
+    /// The history with more events, in their order.
+    pub fn fold_all(self, layout: &Layout, events: Events<'_>) -> Vec<u8> {
+        let fold = |before: Option<Vec<u8>>, event| {
+            Some(before.as_deref().map_or(self, History).fold(layout, event))
+        };
+        events.fold(None, fold).unwrap_or_else(|| self.0.to_vec())
     }
 
     fn without_fallback(self) -> Vec<u8> {

@@ -7,7 +7,7 @@ const WINDOW_STEPS: i64 = 48;
 /// Tiles may always be as wide as this part of their age, so that a lateness of many windows does not take as many times the tiles.
 const AGE_STEPS: i64 = 4 * WINDOW_STEPS;
 /// The longest time by which an event may be ahead of partition time, in milliseconds.
-pub(super) const MAX_AHEAD_MS: i64 = 60_000;
+pub const MAX_AHEAD_MS: i64 = 60_000;
 
 /// The series of a map's histories. A later layout of the map appends series, retires them, or has another lateness or `keep`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,7 +30,7 @@ mod values;
 
 pub use bound::MAX_HISTORY_BYTES;
 pub use compile::with_features;
-pub use event::Event;
+pub use event::{Event, Events};
 pub use history::History;
-pub use layout::Layout;
+pub use layout::{Layout, MAX_AHEAD_MS};
 pub use plan::{Features, Plan, Untimely};

@@ -1,18 +1,18 @@
 //! The compiled rolling features of a map: from a row to its event, and from a history to the row's features.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use embergrid_base::{
     row::{
         Kind, RowRef, Scalar, Schema,
         rolling_file::{Aggregate, FutureEvents},
     },
-    types::{Error, Result, Timestamp},
+    types::{Error, Result, SchemaId, Timestamp},
 };
 use smallvec::SmallVec;
 
 use super::{
-    History, Layout,
+    Event, History, Layout,
     event::{MAX_SAMPLE_BYTES, push_sample},
     layout::{MAX_AHEAD_MS, SeriesKind},
     numbers::Scan,
@@ -47,6 +47,8 @@ pub struct Plan {
 
 #[derive(Debug)]
 pub(super) struct SeriesPlan {
+    /// The schema that added it. Series are in this order.
+    pub(super) since: SchemaId,
     pub(super) kind: SeriesKind,
     pub(super) of: Option<Expr>,
     pub(super) condition: Option<Predicate>,
@@ -136,16 +138,39 @@ impl Plan {
         history.newest().map_or(now, |newest| now.max(Timestamp(newest)))
     }
 
-    /// Packs the [`Event`](super::Event) of a row, at its [event time](Plan::event_time). `is_replaced` says that
+    /// Packs the [`Event`] of a row, at its [event time](Plan::event_time). `is_replaced` says that
     /// this is not the time that the writer stated.
     ///
     /// # Errors
     /// `invalid` if an expression fails on the row, or a value for `first` or `last` is too long.
     pub fn event(&self, row: &Source<'_>, time: Timestamp, is_replaced: bool) -> Result<Vec<u8>> {
+        self.pack_event(row, time, is_replaced, 0..self.series.len())
+    }
+
+    /// Packs an event that the series outside of `series` skip; none if all skip it. The errors are those of [`Plan::event`].
+    pub fn partial_event(
+        &self,
+        row: &Source<'_>,
+        time: Timestamp,
+        series: Range<usize>,
+    ) -> Result<Option<Vec<u8>>> {
+        let event = self.pack_event(row, time, false, series.clone())?;
+        let is_taken = Event(&event).samples().take(series.end).any(|sample| sample.is_some());
+        Ok(is_taken.then_some(event))
+    }
+
+    fn pack_event(
+        &self,
+        row: &Source<'_>,
+        time: Timestamp,
+        is_replaced: bool,
+        taken: Range<usize>,
+    ) -> Result<Vec<u8>> {
         let mut event = Vec::with_capacity(9 + 10 * self.series.len());
         event.extend_from_slice(&time.0.to_le_bytes());
         event.push(u8::from(is_replaced));
-        for series in &self.series {
+        (0..taken.start).for_each(|_| push_sample(&mut event, None));
+        for series in self.series.get(taken).unwrap_or_default() {
             series.sample(row, &mut event).map_err(|error| {
                 let of_values = series.features.iter().find(|feature| feature.aggregate.is_some());
                 let column = of_values.unwrap_or(&series.features[0]).column;
@@ -199,6 +224,22 @@ impl Plan {
                 .flat_map(Expr::columns)
                 .chain(series.condition.iter().flat_map(Predicate::columns))
         })
+    }
+
+    /// The columns that any feature is computed from, beside entity and time.
+    pub fn inputs(&self) -> impl Iterator<Item = usize> + '_ {
+        self.columns().flat_map(|column| self.sources(column))
+    }
+
+    /// The number of series that were added up to this schema.
+    pub fn series_upto(&self, schema: SchemaId) -> usize {
+        self.series.partition_point(|series| series.since <= schema)
+    }
+
+    /// Whether [`Plan::features`] compares the values of a row with those of the history.
+    pub fn needs_row(&self) -> bool {
+        let mut features = self.series.iter().flat_map(|series| &series.features);
+        features.any(|feature| feature.aggregate == Some(Aggregate::Unseen))
     }
 
     /// Whether all features are retired: then a write is no event.

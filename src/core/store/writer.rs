@@ -111,7 +111,7 @@ impl Writer {
 
     /// The maps that the store holds, by id.
     pub fn maps(&self) -> impl DoubleEndedIterator<Item = MapId> + ExactSizeIterator + Clone + '_ {
-        self.tables().take(self.tables.len() - self.tables.range(MapId::HISTORIES..).count())
+        self.tables().take(self.tables.len() - self.tables.range(MapId::HIDDEN..).count())
     }
 
     /// The maps, and then the tables of their [histories](MapId::histories).
@@ -121,7 +121,7 @@ impl Writer {
 
     /// Visits every row, one shard at a time.
     pub fn for_each(&self, mut visit: impl FnMut(MapId, &Record)) {
-        for (map, table) in self.tables.range(..MapId::HISTORIES) {
+        for (map, table) in self.tables.range(..MapId::HIDDEN) {
             table.for_each(|record| visit(*map, record));
         }
     }

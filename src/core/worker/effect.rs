@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{LogRead, Proposed};
 use crate::{
     catalog::Map,
+    enrich::Incident,
     feed,
     partition::{Difference, Dormant, Entry, FillKind, Origin, Outcome, Request, ScoreTask},
     rolling::Untimely,
@@ -43,6 +44,8 @@ pub enum Effect {
     Differ(Difference),
     /// Count an event of this map that is out of order.
     Untimely(Arc<Map>, Untimely),
+    /// Count an irregularity in the enrichment of this map.
+    Incident(Arc<Map>, Incident),
     /// Count a fill of a replica on this node that begins.
     Fill(FillKind),
 }

@@ -6,8 +6,11 @@ use std::{
 };
 
 use super::{Effect, Worker};
-use crate::{catalog::WhenFull, partition};
-use embergrid_base::types::{NodeId, Now};
+use crate::{
+    catalog::{Configuration, WhenFull},
+    partition,
+};
+use embergrid_base::types::{NodeId, Now, PartitionId};
 
 /// The nodes that have reached their memory limit.
 #[derive(Debug, Default)]
@@ -16,6 +19,8 @@ pub(super) struct FullNodes {
     reached: Option<u64>,
     /// The set that was last sent to the cores.
     nodes: Arc<BTreeMap<NodeId, WhenFull>>,
+    /// Whether the cores were last told of any partition on a node that refuses writes.
+    has_partitions: bool,
     /// Those whose disks are full.
     pub(super) disks: Arc<BTreeSet<NodeId>>,
 }
@@ -56,6 +61,22 @@ impl Worker {
             let nodes: Arc<BTreeMap<_, _>> = Arc::new(self.balances.policies().collect());
             self.full.nodes = nodes.clone();
             self.tell_all(now, || partition::Input::Full(nodes.clone()), effects);
+            self.tell_full_partitions(now, effects);
         }
+    }
+
+    /// Tells the cores which partitions are kept by a node that refuses writes.
+    pub(super) fn tell_full_partitions(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.full.nodes.is_empty() && !self.full.has_partitions {
+            return;
+        }
+        let is_full = |node: &NodeId| self.full.nodes.get(node) == Some(&WhenFull::Refuse);
+        let full_holder = |(partition, held): (PartitionId, &Configuration)| {
+            Some((partition, held.in_sync.iter().map(|replica| replica.node).find(is_full)?))
+        };
+        let configurations = (0..).map(PartitionId).zip(self.placement.configurations());
+        let partitions: Arc<BTreeMap<_, _>> = Arc::new(configurations.filter_map(full_holder).collect());
+        self.full.has_partitions = !partitions.is_empty();
+        self.tell_all(now, || partition::Input::FullPartitions(partitions.clone()), effects);
     }
 }

@@ -20,7 +20,7 @@ pub enum Input {
     Job(PartitionId, JobBatch),
     /// The result of an [`Effect::Score`](super::Effect::Score), under the ticket that came with it.
     Scored(PartitionId, Ticket, Result<Scores>),
-    /// A frame from a replica on another node.
+    /// A frame from a replica on another node, or from the primary of a partition on any node.
     Frame(Frame),
     /// A proposed configuration change will never take effect.
     Refused(Refused),

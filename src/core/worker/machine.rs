@@ -18,7 +18,9 @@ use crate::{
     catalog::{Catalog, Configuration},
     expr::StepBudget,
     feed,
-    partition::{self, Account, Core, DiskWrite, Frame, Limits, Origin, Request, Timing, View},
+    partition::{
+        self, Account, Body, Core, DiskWrite, Exchange, Frame, Limits, Origin, Request, Timing, View,
+    },
     store::PrefetchGuard,
 };
 use embergrid_base::types::{Error, JoinId, NodeId, Now, PartitionId};
@@ -118,6 +120,9 @@ impl Worker {
             Input::Scored(partition, ticket, result) => {
                 self.tell(now, partition, partition::Input::Scored { ticket, result }, effects);
             }
+            Input::Frame(Frame { partition, body: Body::Exchange { from, message }, .. }) => {
+                self.tell(now, partition, partition::Input::Exchange(from, message), effects);
+            }
             Input::Frame(frame) if frame.to == JoinId::NOBODY => self.answer_survey(&frame),
             Input::Frame(frame) => {
                 self.tell(now, frame.partition, partition::Input::Frame(frame), effects);
@@ -125,7 +130,10 @@ impl Worker {
             Input::Refused(Refused { partition, epoch, join }) => {
                 self.tell(now, partition, partition::Input::Refused { epoch, join }, effects);
             }
-            Input::Placement(catalog) => self.follow_placement(now, catalog, effects),
+            Input::Placement(catalog) => {
+                self.follow_placement(now, catalog, effects);
+                self.tell_full_partitions(now, effects);
+            }
             Input::View(view) => self.cut_over(now, view, effects),
             Input::Lease { until_us } => {
                 self.tell_all(now, || partition::Input::Lease { until_us }, effects);
@@ -174,8 +182,8 @@ impl Worker {
         self.touched = touched;
     }
 
-    /// Hands out the frames for other nodes, coalesced into messages. The caller may drop messages when its queues are
-    /// full; the cores retransmit.
+    /// Hands out the frames for each node, coalesced into messages. Those between partitions may be for this node. The caller
+    /// may drop messages when its queues are full; the cores retransmit.
     pub fn send_frames(&mut self, send: impl FnMut(NodeId, Traffic, std::vec::Drain<'_, Frame>)) {
         self.frames.send(send);
     }
@@ -352,6 +360,20 @@ impl Worker {
                     self.frames.push(to.node, frame);
                     continue;
                 }
+                partition::Effect::Exchange { to, message } => {
+                    match (primary_of(&self.placement, to), message) {
+                        (Some(node), message) => {
+                            self.frames.push(node, Frame::exchange(partition, to, message))
+                        }
+                        // A read of a lost partition fails at once. A delivery waits for the reset.
+                        (None, Exchange::Read(read)) => {
+                            let missed = Exchange::Values { id: read.id, row: None };
+                            self.frames.push(self.setup.me, Frame::exchange(to, partition, missed));
+                        }
+                        (None, _) => {}
+                    }
+                    continue;
+                }
                 partition::Effect::Propose { partition, generation, epoch, change } => {
                     Effect::Propose(Proposed { partition, generation, epoch, change })
                 }
@@ -360,6 +382,7 @@ impl Worker {
                 }
                 partition::Effect::Differ(difference) => Effect::Differ(difference),
                 partition::Effect::Fill(kind) => Effect::Fill(kind),
+                partition::Effect::Incident(map, incident) => Effect::Incident(map, incident),
                 partition::Effect::Untimely(map, how) => Effect::Untimely(map, how),
             });
         }

@@ -60,6 +60,7 @@ impl Worker {
     ) {
         let partition = self.units[unit].partition;
         let setup = Setup {
+            partitions: self.setup.partitions,
             partition,
             configuration,
             me: join,

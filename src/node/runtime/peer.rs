@@ -1,6 +1,6 @@
 //! Replication frames between nodes, and their dispatch to workers.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +20,16 @@ struct Arrived(Vec<Frame>);
 pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
     for lane in [Lane::Data, Lane::Bulk] {
         let shared = Arc::downgrade(shared);
-        net.receive(lane, move |_, Arrived(frames)| deliver(&shared, frames));
+        net.receive(lane, move |_, Arrived(frames)| {
+            if let Some(shared) = shared.upgrade() {
+                deliver(&shared, frames);
+            }
+        });
     }
 }
 
 /// Routes frames to workers. The partitions check the sending replica themselves, by its unique join id.
-fn deliver(shared: &Weak<Shared>, frames: Vec<Frame>) {
-    let Some(shared) = shared.upgrade() else { return };
+pub(super) fn deliver(shared: &Shared, frames: Vec<Frame>) {
     let partitions = shared.readers.len();
     let mut by_worker: Vec<Vec<Frame>> = (0..shared.status.len()).map(|_| Vec::new()).collect();
     for frame in frames.into_iter().filter(|frame| usize::from(frame.partition.0) < partitions) {

@@ -208,7 +208,7 @@ impl Restore {
         let partitions: BTreeSet<_> =
             block.rows.iter().map(|row| partition_of_packed(row.key(), count)).collect();
         self.records += block.rows.len() as u64;
-        if block.table < MapId::HISTORIES {
+        if block.table < MapId::HIDDEN {
             let now = self.grid.time_of_day();
             let expired = block.rows.iter().filter(|row| row.expires_at().is_some_and(|at| at <= now));
             self.reply.rows += block.rows.len() as u64;

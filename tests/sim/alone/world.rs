@@ -127,6 +127,7 @@ impl<'p> World<'p> {
             ..Limits::default()
         };
         let setup = Setup {
+            partitions: 1,
             partition: PartitionId(0),
             configuration: Arc::new(grid::configuration()),
             me: JoinId(1),

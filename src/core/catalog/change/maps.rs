@@ -26,7 +26,7 @@ pub(in crate::catalog) fn apply(catalog: &mut Catalog, mut file: MapFile) -> Res
 
 fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
     check_limit("maps", catalog.stored.maps.len(), MAX_MAPS)?;
-    check_limit("map ids", catalog.next.map as usize, MapId::HISTORIES.0 as usize)?;
+    check_limit("map ids", catalog.next.map as usize, MapId::MAX_MAPS as usize)?;
     if file.key_name.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
         return Err(Error::invalid(format!("the key's name has 1 to {MAX_NAME_BYTES} bytes")));
     }
@@ -49,6 +49,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         kind,
         when_full: file.when_full,
         rolling: file.rolling.clone(),
+        enrichment: file.enrichment.clone(),
         expiry: file.expiry,
     };
     catalog.stored.map_ids.insert(map.name.clone(), id);

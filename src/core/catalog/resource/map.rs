@@ -46,6 +46,7 @@ impl Kind for MapSpec {
             schema: map.schema().map(|schema| schema.as_ref().clone()),
             when_full: map.when_full,
             rolling: map.rolling.clone(),
+            enrichment: map.enrichment.clone(),
             expiry: map.expiry,
         })
     }

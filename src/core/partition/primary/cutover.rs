@@ -59,7 +59,16 @@ impl Primary<'_> {
         }
         let waiting = &self.primary.operations.waiting;
         let scoring = waiting.iter().filter(|(_, waiting)| waiting.scoring.is_some());
-        let affected = scoring.filter(|(_, waiting)| is_changed(waiting.op.request.map));
+        let is_enriched_otherwise = |map: &MapId| {
+            before
+                .maps
+                .get(map)
+                .zip(view.maps.get(map))
+                .is_some_and(|(before, after)| !before.enriches_like(after))
+        };
+        let affected = scoring.filter(|(_, waiting)| {
+            is_changed(waiting.op.request.map) || is_enriched_otherwise(&waiting.op.request.map)
+        });
         let affected = affected.filter(|_| !Mutant::KeepsScoresAtCutover.is_on());
         let mut affected: Vec<OpId> = affected.map(|(id, _)| *id).collect();
         affected.sort_unstable();
@@ -92,6 +101,8 @@ impl Primary<'_> {
         let define = |(&map, layout): (&MapId, &Arc<Layout>)| {
             let ready = match self.primary.head.definitions.get(&map) {
                 Some(present) if present.layout == *layout => return None,
+                // The catalog says which series of a section are ready (rule 67).
+                _ if map != map.owner() => layout.series(),
                 Some(present) => present.ready,
                 None if cutover.created.binary_search(&map).is_ok() => view
                     .restored_series

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use embergrid_base::types::Error;
 
 use super::Primary;
-use crate::partition::{Effect, Input, Request, admission::Cost};
+use crate::partition::{Effect, Exchange, Input, Request, admission::Cost};
 
 /// The inputs that wait, oldest first.
 #[derive(Debug, Default)]
@@ -30,7 +30,9 @@ impl Primary<'_> {
     pub(super) fn defer(&mut self, input: Input, effects: &mut Vec<Effect>) {
         match input {
             Input::Request(request) => self.defer_request(request, effects),
-            Input::Scored { .. } | Input::Job(_) => self.primary.deferred.inputs.push_back(input),
+            Input::Scored { .. } | Input::Job(_) | Input::Exchange(_, Exchange::Values { .. }) => {
+                self.primary.deferred.inputs.push_back(input)
+            }
             Input::Tick => self.time_out_deferred(effects),
             input => self.dispatch(input, effects),
         }

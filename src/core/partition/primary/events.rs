@@ -49,7 +49,7 @@ impl<'a, 'b> Events<'a, 'b> {
     ) -> Result<Write> {
         match replaced.filter(|_| !Mutant::CountsOverwrites.is_on()) {
             Some(old) => self.inherit(write, old),
-            None if self.plan.is_retired() => Ok(write),
+            None if self.view.plans().all(|(_, plan)| plan.is_retired()) => Ok(write),
             None => self.admit(request, write, false, effects),
         }
     }
@@ -63,7 +63,7 @@ impl<'a, 'b> Events<'a, 'b> {
         features.push((plan.created, Scalar::I64(created(plan, old))));
         let (stored, stated) =
             (plan.stated_time(row), plan.stated_time(RowRef::trusted(&plan.schema, &write.value)?));
-        if stated != stored && !plan.is_retired() {
+        if stated != stored && !self.view.plans().all(|(_, plan)| plan.is_retired()) {
             self.log.context.now.wall.known()?;
             if plan.event_time(stated, self.log.partition_time())? != stated {
                 features.push((plan.time, Scalar::Timestamp(stored)));

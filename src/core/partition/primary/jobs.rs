@@ -4,7 +4,11 @@ use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    backfills::Backfill, events::no_features, forget::forget, log_writer::NewEntry, operations::Operations,
+    backfills::Backfill,
+    events::no_features,
+    forget::forget,
+    log_writer::{NewEntry, memory_limit_error},
+    operations::Operations,
 };
 use crate::partition::{
     Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow, View,
@@ -66,7 +70,7 @@ impl JobResults<'_> {
             return Ok(());
         }
         // Each row grows, and moves to other memory.
-        log.full_node(None, &[]).map_or(Ok(()), |node| Err(log.memory_limit_error(node)))
+        log.full_node(None, &[]).map_or(Ok(()), |node| Err(memory_limit_error(node, log.context.partition)))
     }
 
     fn decide(&mut self, view: &MapView, work: JobWork) -> Result<Stored> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{CatalogVersion, Error, MapId, NodeId, Position, Seq, SessionId, Timestamp},
+    types::{CatalogVersion, Error, MapId, NodeId, PartitionId, Position, Seq, SessionId, Timestamp},
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -61,6 +61,8 @@ pub(in crate::partition) struct NewEntry {
     pub(in crate::partition) replies: SmallVec<[PendingReply; 1]>,
     /// The share of the admission limits that its operation takes until then.
     pub(in crate::partition) cost: Option<Cost>,
+    /// The longest wait of the replies for the delivery of its events, in microseconds.
+    pub(in crate::partition) delivery_wait_us: u64,
 }
 
 impl NewEntry {
@@ -74,6 +76,12 @@ impl LogWriter<'_> {
     /// The seq of the next entry.
     pub(in crate::partition) fn next_seq(&self) -> Seq {
         Seq(self.head.seq.0 + 1)
+    }
+
+    /// The position of the next entry.
+    pub(super) fn next_position(&self) -> Position {
+        let Configuration { generation, epoch, .. } = *self.context.configuration;
+        Position { generation, epoch, seq: self.next_seq() }
     }
 
     /// Partition time if an entry were appended now.
@@ -157,40 +165,22 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// The error for a write that is refused because a node has reached its memory limit.
-    #[cold]
-    pub(in crate::partition) fn memory_limit_error(&self, node: NodeId) -> Error {
-        let partition = self.context.partition;
-        Error::overloaded(format!(
-            "node {node}, which keeps partition {partition}, has reached its memory limit"
-        ))
-        .hint(
-            "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \
-                   `node.memory_limit`; reads, removals and writes that add no bytes go on",
-        )
-    }
-
     /// Appends an entry under the next seq. It commits at once if neither a disk nor another replica has to have it.
     pub(in crate::partition) fn append(&mut self, entry: NewEntry, effects: &mut Vec<Effect>) {
-        self.head.seq = self.next_seq();
+        let position = self.next_position();
+        self.head.seq = position.seq;
         self.head.time = self.partition_time();
-        let NewEntry { answered, changes, replies, cost } = entry;
+        let NewEntry { answered, changes, replies, cost, delivery_wait_us } = entry;
         for change in &changes {
             self.note_appended(change);
         }
-        let seq = self.head.seq;
-        let Configuration { generation, epoch, .. } = *self.context.configuration;
-        let entry = Arc::new(Entry {
-            position: Position { generation, epoch, seq },
-            time: self.head.time,
-            view: self.head.catalog,
-            answered,
-            changes,
-        });
+        let seq = position.seq;
+        let entry =
+            Arc::new(Entry { position, time: self.head.time, view: self.head.catalog, answered, changes });
         let committed = self.state.committed().seq;
         self.state.persistence.append(&entry, committed);
         if self.state.tail.is_empty() && self.commit_point() >= Some(seq) {
-            return self.commit(&entry, OnCommit { replies, cost: None }, effects);
+            return self.commit(&entry, OnCommit { replies, cost: None, delivery_wait_us }, effects);
         }
         if let Some(answered) = &entry.answered {
             self.state.sessions.append(answered.id, seq);
@@ -199,7 +189,7 @@ impl LogWriter<'_> {
             self.admission.enter(cost);
         }
         let store = &self.state.store;
-        self.head.pending.push(&entry, OnCommit { replies, cost }, |key| store.hash(key));
+        self.head.pending.push(&entry, OnCommit { replies, cost, delivery_wait_us }, |key| store.hash(key));
         self.state.tail.push(entry);
     }
 
@@ -255,7 +245,12 @@ impl LogWriter<'_> {
         if let Some(cost) = on_commit.cost {
             self.admission.leave(cost);
         }
-        on_commit.replies.into_iter().for_each(|reply| reply.send(effects));
+        self.deliver_committed(entry, effects);
+        let (seq, until_us) = (entry.position.seq, self.context.now.mono_us + on_commit.delivery_wait_us);
+        for reply in on_commit.replies {
+            self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
+        }
+        self.maintenance.inbox.acknowledge(seq, effects);
         effects.push(Effect::Publish(entry.clone()));
     }
 
@@ -306,4 +301,14 @@ impl LogWriter<'_> {
     pub(in crate::partition) fn lease(&mut self) -> Lease<'_> {
         Lease { context: self.context, phase: self.phase, peers: self.peers, store: &mut self.state.store }
     }
+}
+
+/// The error for a write that is refused because a node has reached its memory limit.
+#[cold]
+pub(super) fn memory_limit_error(node: NodeId, partition: PartitionId) -> Error {
+    Error::overloaded(format!("node {node}, which keeps partition {partition}, has reached its memory limit"))
+        .hint(
+            "remove rows, drop the histories of idle entities (`embergrid map forget`), add a node or raise \
+         `node.memory_limit`; reads, removals and writes that add no bytes go on",
+        )
 }

@@ -1,4 +1,5 @@
-//! Background work on stored rows: scores that are missing, rows that expire, entities that are idle.
+//! Background work on stored rows: scores that are missing, rows that expire, entities that are idle, events that
+//! are not delivered.
 //!
 //! The queues follow from the rows themselves, so they are not replicated: a new primary rebuilds them (rule
 //! 23).
@@ -8,7 +9,7 @@ use embergrid_base::{
     types::{Key, MapId, Timestamp},
 };
 
-use super::{backfills::Journals, idle_entities::Sweeps, idle_rows::IdleRows};
+use super::{backfills::Journals, idle_entities::Sweeps, idle_rows::IdleRows, inbox::Inbox, outbox::Outbox};
 use crate::{
     partition::{
         Change,
@@ -29,6 +30,8 @@ pub(in crate::partition) struct Maintenance {
     pub(super) idle_rows: IdleRows,
     pub(super) sweeps: Sweeps,
     pub(super) journals: Journals,
+    pub(in crate::partition) outbox: Outbox,
+    pub(super) inbox: Inbox,
 }
 
 impl Maintenance {
@@ -41,6 +44,8 @@ impl Maintenance {
             idle_rows: IdleRows::default(),
             sweeps: Sweeps::default(),
             journals: Journals::default(),
+            outbox: Outbox::rebuild(&state.store, context),
+            inbox: Inbox::default(),
         };
         for (map, definition) in &state.histories.definitions {
             queues.sweeps.begin(*map, definition, context);

@@ -4,7 +4,7 @@
 //! four of them, each of which holds the next:
 //!
 //! 1. [`Requests`]: admission, duplicates, key locks, the decision over the current row, rolling features;
-//! 2. [`Scoring`]: scores that a write waits for;
+//! 2. [`Scoring`]: context and scores that a write waits for;
 //! 3. [`Operations`]: parked operations, and how each of them ends;
 //! 4. [`LogWriter`]: append, commit, apply, reply.
 //!
@@ -15,6 +15,7 @@
 mod backfills;
 mod cutover;
 mod deferred;
+mod enrichment;
 mod entities;
 mod events;
 mod eviction;
@@ -22,11 +23,14 @@ mod expiration;
 mod forget;
 mod idle_entities;
 mod idle_rows;
+mod inbox;
 mod jobs;
 mod log_writer;
 mod maintenance;
 mod operations;
+mod outbox;
 mod predecessors;
+mod reads;
 mod requests;
 mod rescoring;
 mod scoring;
@@ -35,22 +39,26 @@ use std::sync::Arc;
 
 use embergrid_base::{
     mutant::Mutant,
-    types::{Epoch, JoinId},
+    types::{Epoch, JoinId, PartitionId},
 };
 
-pub use self::eviction::{Evicted, Eviction};
 use self::{
     deferred::DeferredInputs, entities::PendingEntities, expiration::Expiration, jobs::JobResults,
     log_writer::LogHead, maintenance::Maintenance, operations::Operations, requests::Requests,
     rescoring::Rescoring, scoring::Scoring,
 };
 pub(super) use self::{
+    enrichment::WriteContext,
     entities::AdmittedEvent,
     log_writer::LogWriter,
     operations::{OperationTable, WaitingOperation},
 };
+pub use self::{
+    eviction::{Evicted, Eviction},
+    outbox::Backlog,
+};
 use super::{
-    Effect, Input, View,
+    Effect, Exchange, Input, View,
     admission::Admission,
     context::Context,
     pending::PendingCommits,
@@ -78,7 +86,7 @@ pub(super) struct PrimaryState {
     pub(super) operations: OperationTable,
     pub(super) deferred: DeferredInputs,
     score_requests: ScoreRequests,
-    maintenance: Maintenance,
+    pub(super) maintenance: Maintenance,
 }
 
 impl PrimaryState {
@@ -128,6 +136,16 @@ impl PrimaryState {
         self.maintenance.rescoring.len()
     }
 
+    /// Whether deliveries from other partitions wait for the end of the tick.
+    pub(super) fn has_deliveries(&self) -> bool {
+        self.maintenance.inbox.has_arrivals()
+    }
+
+    /// The committed events that wait for their delivery.
+    pub(super) fn backlog(&self, now_us: u64) -> Backlog {
+        self.maintenance.outbox.backlog(now_us)
+    }
+
     /// When the primary needs a tick at the latest.
     pub(super) fn next_deadline(&self, context: &Context, state: &ReplicaState) -> Option<u64> {
         let now_us = context.now.mono_us;
@@ -152,6 +170,7 @@ impl PrimaryState {
         [expiry, operation, self.maintenance.rescoring.next_due_us(), self.maintenance.sweeps.next_due_us()]
             .into_iter()
             .flatten()
+            .chain(self.maintenance.outbox.next_due_us())
             .chain(self.maintenance.idle_rows.next_due_us(context.now.mono_us))
             .min()
     }
@@ -203,7 +222,10 @@ impl Primary<'_> {
                 self.expiration().expire_due(effects);
                 idle_rows::IdleRows::sweep(&mut self.operations(), effects);
                 idle_entities::sweep(&mut self.log(), effects);
+                let Requests { mut scoring, view } = self.requests();
+                scoring.operations.log.tend_outbox(view, effects);
             }
+            Input::Exchange(from, message) => self.handle_exchange(from, message, effects),
             Input::Written(_) => self.log().advance(effects),
             Input::LogRead { learner, entries } => self.replication().handle_read(learner, &entries),
             Input::View(_) => self.cut_over(effects),
@@ -214,9 +236,21 @@ impl Primary<'_> {
             | Input::Configuration(_)
             | Input::Frame(_)
             | Input::Full(_)
+            | Input::FullPartitions(_)
             | Input::FullDisks(_) => {}
         }
         self.requests().run_ready(effects);
+    }
+
+    fn handle_exchange(&mut self, from: PartitionId, message: Exchange, effects: &mut Vec<Effect>) {
+        let Requests { mut scoring, view } = self.requests();
+        let log = &mut scoring.operations.log;
+        match message {
+            Exchange::Read(read) => log.answer_read(view, from, &read, effects),
+            Exchange::Values { id, row } => scoring.handle_values(id, row.as_deref(), effects),
+            Exchange::Deliver(delivery) => log.handle_delivery(from, delivery),
+            Exchange::Delivered { map, upto } => log.handle_delivered(from, map, upto, effects),
+        }
     }
 
     /// Takes a frame of another replica.
@@ -256,6 +290,10 @@ impl Primary<'_> {
 
     /// Ends a tick: sends what the other replicas need, and proposes what is due.
     pub(super) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        if self.primary.has_deliveries() {
+            let Requests { mut scoring, view } = self.requests();
+            scoring.operations.log.fold_deliveries(view, effects);
+        }
         if self.primary.peers.all.is_empty() {
             return;
         }

@@ -11,6 +11,7 @@ use smallvec::{SmallVec, smallvec};
 use super::{
     entities::AdmittedEvent,
     log_writer::{LogWriter, NewEntry},
+    outbox::Outgoing,
     predecessors::Predecessors,
 };
 use crate::{
@@ -146,8 +147,20 @@ impl Operations<'_> {
         completion: Completion,
         effects: &mut Vec<Effect>,
     ) {
+        self.complete_with(op, held, completion, Outgoing::default(), effects);
+    }
+
+    /// The same for a write with events for other partitions. They commit with its row, or not at all.
+    pub(super) fn complete_with(
+        &mut self,
+        op: Operation,
+        held: Option<OpId>,
+        completion: Completion,
+        outgoing: Outgoing,
+        effects: &mut Vec<Effect>,
+    ) {
         let answer_to = |change: &Change, show_record| Ok(outcome(&op.request.op, change, show_record));
-        let (answer, changes): (Answer, SmallVec<[Change; 1]>) = match completion {
+        let (answer, mut changes): (Answer, SmallVec<[Change; 1]>) = match completion {
             Completion::Answer(answer) => (answer, SmallVec::new()),
             Completion::Change(change) => (answer_to(&change, false), smallvec![change]),
             Completion::Scored(change) => (answer_to(&change, true), smallvec![change]),
@@ -164,6 +177,9 @@ impl Operations<'_> {
                 )
             }
         };
+        if !outgoing.events.is_empty() && !changes.is_empty() {
+            changes.extend(self.log.enqueue(op.request.map, &outgoing.events));
+        }
         let cost = Cost::of(&op.request);
         let Request { origin, id, acknowledged_below, .. } = *op.request;
         let recorded = match id {
@@ -190,7 +206,10 @@ impl Operations<'_> {
                 }
             }
         } else {
-            self.log.append(NewEntry { answered, changes, replies, cost: Some(cost) }, effects);
+            self.log.append(
+                NewEntry { answered, changes, replies, cost: Some(cost), delivery_wait_us: outgoing.wait_us },
+                effects,
+            );
         }
         if let Some(id) = held {
             self.table.locks.release(id, &mut self.table.runnable);

@@ -10,8 +10,9 @@ use embergrid_base::{
 use smallvec::{SmallVec, smallvec};
 
 use super::{
+    enrichment::Enrichment,
     events::{Events, no_features},
-    log_writer::LogWriter,
+    log_writer::{LogWriter, memory_limit_error},
     operations::{Completion, Operations, WaitingOperation},
     scoring::Scoring,
 };
@@ -20,7 +21,7 @@ use crate::{
         Change, Effect, MapView, Op, Origin, Request, View,
         admission::Cost,
         key_locks::{MapKeyHash, OpId},
-        operation::{Decision, Lifetime, Operation, Write, decide, patched, updated},
+        operation::{Decision, Lifetime, Operation, UnscoredWrite, Write, decide, patched, updated},
         pending::PendingReply,
         sessions::{EvictionGoal, RequestStatus},
     },
@@ -107,10 +108,21 @@ impl<'a> Requests<'a> {
             }
             RequestStatus::Appended(seq) => self.reply_when_committed(seq, request.origin),
             RequestStatus::Answered(answer) => {
-                PendingReply { origin: request.origin, answer: answer.clone() }.send(effects)
+                let reply = PendingReply { origin: request.origin, answer: answer.clone() };
+                self.reply_when_delivered(request, reply, effects);
             }
             RequestStatus::New | RequestStatus::Forgotten | RequestStatus::Evicted => {}
         }
+    }
+
+    /// Sends the answer to a committed write. Its events may still wait for their delivery, as after a failover (rule 63).
+    fn reply_when_delivered(&mut self, request: &Request, reply: PendingReply, effects: &mut Vec<Effect>) {
+        let enricher = self.view.maps.get(&request.map).and_then(|map| map.enricher.as_ref());
+        let version = reply.answer.as_ref().ok().and_then(|outcome| outcome.version);
+        let Some((enricher, version)) = enricher.zip(version) else { return reply.send(effects) };
+        let log = &mut self.scoring.operations.log;
+        let until_us = log.context.now.mono_us + enricher.deadline_us;
+        log.maintenance.outbox.reply_after(Seq(version.0), reply, until_us, effects);
     }
 
     /// Sends the answer that an uncommitted entry holds as soon as the entry commits.
@@ -166,11 +178,7 @@ impl<'a> Requests<'a> {
         let completion = match self.resolve(&op) {
             Step::Complete(completion) => completion,
             Step::Compute(write, map, replaced) => {
-                let write = match Events::of(&mut self.operations().log, &map) {
-                    Some(mut events) => events.add_features(&op.request, write, replaced.as_ref(), effects),
-                    None => Ok(write),
-                };
-                match write {
+                match self.admit(&op.request, write, replaced.as_ref(), &map, effects) {
                     Ok(write) => {
                         self.operations().table.predecessors.decided(precedence);
                         return self.scoring.begin(op, held, write, replaced.as_ref(), map, effects);
@@ -187,6 +195,27 @@ impl<'a> Requests<'a> {
             self.operations().table.predecessors.decided(precedence);
         }
         self.operations().complete(op, held, completion, effects);
+    }
+
+    /// Gives a write its labels and its rolling features. An event is admitted last, when nothing can refuse it any more.
+    fn admit(
+        &mut self,
+        request: &Request,
+        mut write: Write,
+        replaced: Option<&Record>,
+        map: &MapView,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Write, Error> {
+        if let Some(enrichment) = Enrichment::of(self.log(), map) {
+            write = enrichment.prepare(request, write, replaced)?;
+        }
+        if let Some(old) = replaced.filter(|_| !request.op.is_read()) {
+            map.report_late_inputs(old, &write.value, effects)?;
+        }
+        match Events::of(&mut self.operations().log, map) {
+            Some(mut events) => events.add_features(request, write, replaced, effects),
+            None => Ok(write),
+        }
     }
 
     /// Decides an operation over the latest version of its row.
@@ -240,11 +269,14 @@ impl<'a> Requests<'a> {
     ) -> Step {
         let is_dry_run = op.request.op.is_read();
         if let Some(node) = self.log().full_node(current.as_ref(), value).filter(|_| !is_dry_run) {
-            return Step::Complete(Completion::refusal(self.log().memory_limit_error(node)));
+            return Step::Complete(Completion::refusal(memory_limit_error(
+                node,
+                self.log().context.partition,
+            )));
         }
-        if !view.bindings.is_empty() || view.rolling.is_some() || is_dry_run {
+        if !view.bindings.is_empty() || view.rolling.is_some() || view.enricher.is_some() || is_dry_run {
             return Step::Compute(
-                Write { value: value.clone(), lifetime, event: None },
+                Write { value: value.clone(), lifetime, event: None, context: None },
                 view.clone(),
                 current,
             );
@@ -271,6 +303,9 @@ impl<'a> Requests<'a> {
             }
             let Some(WaitingOperation { op, scoring, .. }) = self.operations().unpark(id) else { return };
             match scoring {
+                Some(UnscoredWrite { write, map, .. }) if write.reads().is_some() => {
+                    self.scoring.read_context(op, Some(id), write, map, effects);
+                }
                 Some(scoring) => self.scoring.complete(op, Some(id), scoring, effects),
                 None => {
                     let error = Error::deadline("the request's deadline passed while its key was busy");

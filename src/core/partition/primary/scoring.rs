@@ -29,30 +29,40 @@ pub(in crate::partition) struct Scoring<'a> {
 
 impl Scoring<'_> {
     /// Requests the scores that a write waits for: those that it does not keep of the row that it replaces. It holds its key
-    /// lock meanwhile.
+    /// lock meanwhile. Its context is read and its columns are computed before.
     pub(super) fn begin(
         &mut self,
         op: Operation,
         held: Option<OpId>,
-        write: Write,
+        mut write: Write,
         replaced: Option<&Record>,
         map: Arc<MapView>,
         effects: &mut Vec<Effect>,
     ) {
+        if write.reads().is_some() {
+            return self.read_context(op, held, write, map, effects);
+        }
+        let report = |incident| effects.push(Effect::Incident(map.map.clone(), incident));
+        if let Some(value) = map.with_computed(&op.request.key, &write.value, report) {
+            write.value = value.into();
+        }
+        let is_pending = write.is_pending();
         let (kept, is_dry_run) = (op.kept_scores(&map, replaced, &write.value), op.request.op.is_read());
         let is_awaited = |binding: &&Arc<Compiled>| {
-            (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id)
+            (binding.mode == Mode::Sync || is_dry_run) && !kept.contains(binding.id) && !is_pending
         };
         let sync_bindings = || map.bindings.iter().filter(is_awaited);
         let deadline = |binding: &Arc<Compiled>| op.admitted_us.saturating_add(binding.deadline_us);
         let deadlines = sync_bindings().map(deadline).chain(op.request.deadline_us);
         let deadline_us = deadlines.min().filter(|_| sync_bindings().next().is_some());
         if deadline_us.is_none() && write.event.is_none() {
+            let outgoing = write.take_outgoing();
             let completion = self.assemble(&op, write, &map, ScoreSet::default(), replaced, &kept);
-            return self.operations.complete(
+            return self.operations.complete_with(
                 op,
                 held,
                 completion.unwrap_or_else(Completion::refusal),
+                outgoing,
                 effects,
             );
         }
@@ -148,7 +158,7 @@ impl Scoring<'_> {
     }
 
     /// Prepares a write to wait: it holds the lock of its key and, if it is an event, its position in its entity's queue.
-    fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
+    pub(super) fn hold(&mut self, op: &Operation, held: Option<OpId>, write: &mut Write) -> OpId {
         let table = &mut self.operations.table;
         let id = held.unwrap_or_else(|| table.new_id());
         if op.request.op.is_read() {
@@ -170,17 +180,18 @@ impl Scoring<'_> {
         self.operations.log.head.entities.queue(map, entity.packed())
     }
 
-    /// The first write in an entity's queue, if it waits for no score.
+    /// The first write in an entity's queue, if it waits for no read and no score.
     fn next_scored(&mut self, map: MapId, entity: &Key) -> Option<OpId> {
         let id = *self.queue(map, entity)?.front()?;
-        self.operations.table.waiting.get(&id)?.scoring.as_ref()?.scores.is_complete().then_some(id)
+        let UnscoredWrite { write, scores, .. } = self.operations.table.waiting.get(&id)?.scoring.as_ref()?;
+        (write.reads().is_none() && scores.is_complete()).then_some(id)
     }
 
     fn store(
         &mut self,
         op: Operation,
         held: Option<OpId>,
-        unscored: UnscoredWrite,
+        mut unscored: UnscoredWrite,
         effects: &mut Vec<Effect>,
     ) {
         if let Some(queue) =
@@ -189,8 +200,9 @@ impl Scoring<'_> {
         {
             queue.remove(index);
         }
+        let outgoing = unscored.write.take_outgoing();
         let completion = self.completion(&op, unscored).unwrap_or_else(Completion::refusal);
-        self.operations.complete(op, held, completion, effects);
+        self.operations.complete_with(op, held, completion, outgoing, effects);
     }
 
     /// Decides again which scores a write keeps: a missing score of the old row may have arrived while the write waited.
@@ -240,7 +252,7 @@ impl Scoring<'_> {
             return Ok(Completion::Answer(Ok(Outcome { record: Some(record), ..Outcome::default() })));
         }
         let decided = kept.bindings.len() + scores.lineage().count();
-        let unscored = decided < map.bindings.len() && !Mutant::StoresUnmarked.is_on();
+        let unscored = decided < map.bindings.len() && !write.is_pending() && !Mutant::StoresUnmarked.is_on();
         let new = self.operations.new_record(op, &value, write.lifetime, unscored, lineage);
         let overwritten = map.rolling.as_ref().zip(old).filter(|_| matches!(op.request.op, Op::Put { .. }));
         let was_too_late =

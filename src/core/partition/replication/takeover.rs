@@ -119,6 +119,7 @@ impl PrimaryState {
                 _ => {}
             }
         }
+        self.maintenance.outbox.into_replies().for_each(|reply| reply.send(effects));
         // Not `not_primary`, which says that nothing was done.
         let unknown = Error::unavailable(UNKNOWN);
         for reply in self.head.pending.into_replies() {

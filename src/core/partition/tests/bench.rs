@@ -53,6 +53,7 @@ impl Bench {
             ..Configuration::sole(Generation(1), Epoch(1), replica(1))
         };
         let setup = Setup {
+            partitions: 1,
             partition: PartitionId(0),
             configuration: Arc::new(configuration),
             me: JoinId(1),

@@ -50,7 +50,15 @@ impl Restarted {
             }));
         }
         let (configuration, timing) = (Arc::new(configuration), Timing::default());
-        let setup = Setup { partition: PartitionId(0), configuration, me: me.join, limits, timing, seed: 7 };
+        let setup = Setup {
+            partition: PartitionId(0),
+            partitions: 1,
+            configuration,
+            me: me.join,
+            limits,
+            timing,
+            seed: 7,
+        };
         Restarted { core: Core::durable(setup, Some(Dormant { state }), 0), now_us: 0 }
     }
 

@@ -200,6 +200,7 @@ impl Driver {
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
+            Effect::Incident(..) => {}
             Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);
@@ -228,7 +229,9 @@ impl Driver {
             // Fails only during shutdown.
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));
         }
-        if self.worker.has_feeds_left() {
+        // The flush may have appended deliveries, which the next tick writes to the log.
+        let has_writes = self.journal.is_some() && self.worker.next_deadline() == 0;
+        if self.worker.has_feeds_left() || has_writes {
             // Continue in another tick, after the messages that have arrived meanwhile.
             shared.defer_to(self.number, Input::Tick.into());
         }
@@ -243,7 +246,9 @@ impl Driver {
                 Traffic::Replication => Lane::Data,
                 Traffic::Fill => Lane::Bulk,
             };
-            if let Some(net) = &shared.net {
+            if to == shared.me {
+                peer::deliver(shared, frames.collect());
+            } else if let Some(net) = &shared.net {
                 net.send(to, lane, stream, &peer::Frames(frames.as_slice()));
             }
         });

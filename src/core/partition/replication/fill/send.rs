@@ -197,7 +197,7 @@ impl Sender {
                 self.stage = Stage::Rows(Rows::new(state));
                 false
             }
-            Some(Part::Rows { map, rows }) if map < MapId::HISTORIES => {
+            Some(Part::Rows { map, rows }) if map < MapId::HIDDEN => {
                 self.copied += rows.len() as u64;
                 false
             }

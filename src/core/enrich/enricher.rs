@@ -1,0 +1,134 @@
+//! The compiled enrichment of a map, and the hidden columns that say how far it has got with a row.
+
+use std::{ops::Range, sync::Arc};
+
+use embergrid_base::{
+    row::{RowRef, Scalar, Schema, enrichment::ContextStatus},
+    topology::partition_of,
+    types::{Key, MapId, PartitionId, Result, SchemaId, Timestamp},
+};
+
+use super::{ComputedColumns, Labels, Section, SectionEvent, Windows};
+use crate::expr::Source;
+
+/// The labels, the context and the computed columns of a map, compiled for one schema.
+#[derive(Debug)]
+pub struct Enricher {
+    /// The map.
+    pub map: MapId,
+    /// The schema that reads the rows.
+    pub schema: Arc<Schema>,
+    /// The labels.
+    pub labels: Labels,
+    /// The sections, by number. Retired lookups are left out; retired windows stay for their layouts.
+    pub sections: Vec<Section>,
+    /// The computed columns.
+    pub computed: ComputedColumns,
+    /// The hidden columns; none if the map has never had a section.
+    pub context: Option<ContextColumns>,
+    /// The longest wait of a write for its reads, and again for the delivery of its events, in microseconds.
+    pub deadline_us: u64,
+    /// The progress of a row that is written now.
+    pub progress: Progress,
+    /// The number of partitions of the cluster.
+    pub(super) partitions: u16,
+}
+
+/// The hidden columns of a map with context.
+#[derive(Clone, Copy, Debug)]
+pub struct ContextColumns {
+    /// The column of the [`ContextStatus`].
+    pub status: usize,
+    /// The column of the [`Progress`].
+    pub progress: usize,
+}
+
+/// The parts of a context that a row has, each as the id of the schema that added the last of them (protocol rule 67). A
+/// backfill adds the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Its events were sent with the series that were added up to here.
+    pub sent: SchemaId,
+    /// It has the features that were added up to here.
+    pub filled: SchemaId,
+}
+
+impl Progress {
+    /// The value of its column.
+    pub fn scalar(self) -> Scalar<'static> {
+        Scalar::I64((u64::from(self.sent.0) << 32 | u64::from(self.filled.0)).cast_signed())
+    }
+}
+
+/// An irregularity of enrichment, which metrics count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Incident {
+    /// The section of this name could not be read for a write.
+    MissedRead(String),
+    /// A write was acknowledged before its events were delivered.
+    LateDelivery,
+    /// The expression of this computed column has failed on a row.
+    ComputeError(String),
+    /// An overwrite has filled this column, which was null and which a window reads: it may be a label.
+    UndeclaredLabel(String),
+}
+
+impl Enricher {
+    /// The section of this number.
+    pub fn section(&self, number: u8) -> Option<&Section> {
+        self.sections.iter().find(|section| section.number == number)
+    }
+
+    /// The sections that a write reads.
+    pub fn active(&self) -> impl Iterator<Item = &Section> {
+        self.sections
+            .iter()
+            .filter(|section| section.windows().is_none_or(|windows| !windows.plan.is_retired()))
+    }
+
+    /// The sections of windows that are not retired.
+    pub fn windows(&self) -> impl Iterator<Item = (&Section, &Windows)> {
+        self.active().filter_map(|section| Some((section, section.windows()?)))
+    }
+
+    /// The partition of a history, or of a row of another map.
+    pub fn partition_of(&self, key: &Key) -> PartitionId {
+        partition_of(key, self.partitions)
+    }
+
+    /// The status of a row's context; none if the row is older than the context.
+    pub fn status<'a>(&self, row: RowRef<'a>) -> Option<ContextStatus<'a>> {
+        ContextStatus::parse(row.value(self.context?.status).as_str()?)
+    }
+
+    /// The parts of the context that a row has.
+    pub fn progress_of(&self, row: RowRef<'_>) -> Progress {
+        let packed = self.context.and_then(|context| row.i64(context.progress)).unwrap_or(0).cast_unsigned();
+        Progress { sent: SchemaId((packed >> 32) as u32), filled: SchemaId(packed as u32) }
+    }
+
+    /// The events of a row, with the series that were added after `added.start` and up to `added.end`. `time_of` gives the time
+    /// of the row's event in a section, or none if it has none there. An event that no series takes is left out.
+    ///
+    /// # Errors
+    /// `invalid` if an expression fails on the row.
+    pub fn events(
+        &self,
+        row: &Source<'_>,
+        added: Range<SchemaId>,
+        time_of: impl Fn(&Windows) -> Option<Timestamp>,
+    ) -> Result<Vec<SectionEvent>> {
+        let mut events = Vec::new();
+        for (section, windows) in self.windows() {
+            let Some(time) = time_of(windows) else { continue };
+            let plan = &windows.plan;
+            let series = plan.series_upto(added.start)..plan.series_upto(added.end);
+            if let Some(entity) = section.key(row)?
+                && let Some(event) = plan.partial_event(row, time, series)?
+            {
+                events.push(SectionEvent { section: section.number, entity, event });
+            }
+        }
+        Ok(events)
+    }
+}

@@ -1,0 +1,149 @@
+//! Labels: columns whose values become known after the row was scored (protocol rule 66).
+
+use embergrid_base::{
+    mutant::Mutant,
+    row::{RowRef, Scalar},
+    types::{Error, Result, Timestamp},
+};
+use smallvec::SmallVec;
+
+use crate::rolling::{Features, MAX_AHEAD_MS};
+
+/// A label column.
+#[derive(Clone, Copy, Debug)]
+pub struct Label {
+    /// The column of its value.
+    pub column: usize,
+    /// The column of the time at which it became true; none unless it is a `bool`.
+    pub time: Option<usize>,
+}
+
+/// The labels of a map.
+#[derive(Debug, Default)]
+pub struct Labels(pub(super) Vec<Label>);
+
+/// A write, as far as labels depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Rewrite<'a> {
+    /// The row that is written.
+    pub new: RowRef<'a>,
+    /// The row that it replaces.
+    pub old: Option<RowRef<'a>>,
+    /// Whether the client has sent a whole row, in which a null label is one that it does not know.
+    pub is_put: bool,
+    /// Whether the row is loaded as history, so that the present is not when its labels became known.
+    pub is_history: bool,
+    /// The event time of the row; none in a map without rolling features.
+    pub time: Option<Timestamp>,
+    /// Partition time.
+    pub now: Timestamp,
+}
+
+/// The effect of a write on the labels of its row.
+#[derive(Debug, Default)]
+pub struct Labelled<'a> {
+    /// The labels and times that the row gets in place of those that were written.
+    pub values: Features<'a>,
+    /// The time columns of the labels that turn true for the first time.
+    pub turned_true: SmallVec<[usize; 2]>,
+}
+
+impl Labels {
+    /// The labels.
+    pub fn iter(&self) -> impl Iterator<Item = Label> + '_ {
+        self.0.iter().copied()
+    }
+
+    /// Whether a column is a label, or the time of one.
+    pub fn contains(&self, column: usize) -> bool {
+        self.iter().any(|label| label.column == column || label.time == Some(column))
+    }
+
+    /// Keeps the labels that a put omits and the times that are set, and dates the labels that turn true.
+    ///
+    /// # Errors
+    /// `invalid` if a time is not after the row's own, is in the future, belongs to a label that is not true, or is missing in a
+    /// row of history.
+    pub fn apply<'a>(&self, write: &Rewrite<'a>) -> Result<Labelled<'a>> {
+        let mut labelled = Labelled::default();
+        for Label { column, time } in self.iter() {
+            let mut value = write.new.value(column);
+            if let Some(old) = write.old.filter(|_| write.is_put && value.is_null()) {
+                value = old.value(column);
+                labelled.values.push((column, value));
+            }
+            let Some(time) = time else { continue };
+            let known = write.old.and_then(|old| old.i64(time)).map(Timestamp);
+            let is_true = value == Scalar::Bool(true);
+            let at = match known {
+                Some(known) => Some(known),
+                None => write.first_time(column, time, is_true)?,
+            };
+            let Some(at) = at else { continue };
+            write.check_order(time, at)?;
+            labelled.values.push((time, Scalar::Timestamp(at)));
+            if known.is_none() || Mutant::CountsLabelsTwice.is_on() {
+                labelled.turned_true.push(time);
+            }
+        }
+        Ok(labelled)
+    }
+
+    /// Whether a write over a row only labels it: no other column changes, and it is more than a repeated put.
+    pub fn is_labelling(&self, old: RowRef<'_>, new: RowRef<'_>, is_put: bool) -> bool {
+        let mut changed =
+            (0..new.schema().data_columns()).filter(|at| old.value(*at) != new.value(*at)).peekable();
+        (changed.peek().is_some() || !is_put) && changed.all(|column| self.contains(column))
+    }
+}
+
+impl Rewrite<'_> {
+    fn name(&self, column: usize) -> &str {
+        &self.new.schema().columns()[column].name
+    }
+
+    /// The time of a label that has none so far; none unless this write dates it.
+    fn first_time(&self, label: usize, time: usize, is_true: bool) -> Result<Option<Timestamp>> {
+        let (label_name, time_name) = (self.name(label), self.name(time));
+        // The column became a label after it was set, so nobody knows when that was.
+        let was_true = self.old.is_some_and(|old| old.value(label) == Scalar::Bool(true));
+        match self.new.i64(time).map(Timestamp) {
+            Some(_) if !is_true => {
+                Err(Error::invalid(format!("`{time_name}` is set, but the label `{label_name}` is not true"))
+                    .hint("only a label that is true has a time: write null there"))
+            }
+            Some(stated) if stated.0.saturating_sub(self.now.known()?.0) > MAX_AHEAD_MS => {
+                Err(Error::invalid(format!(
+                    "`{time_name}` is {stated}, in the future: the cluster's clock says {}",
+                    self.now
+                ))
+                .hint("state when the label became known; check the writer's clock and time zone"))
+            }
+            Some(stated) => Ok(Some(stated)),
+            None if !is_true || was_true => Ok(None),
+            None if self.is_history => Err(Error::invalid(format!(
+                "the label `{label_name}` is true, but `{time_name}` is missing"
+            ))
+            .hint(
+                "history needs the time at which a label became known: add the column, or give a label delay",
+            )),
+            // The row's own time may be a little ahead of the clock.
+            None => {
+                let after_row = self.time.map(|time| Timestamp(time.0.saturating_add(1)));
+                Ok(after_row.max(Some(self.now.known()?)))
+            }
+        }
+    }
+
+    /// Refuses a label that is not later than its row: the row's own windows would count it.
+    fn check_order(&self, column: usize, at: Timestamp) -> Result<()> {
+        match self.time {
+            Some(time) if at <= time => Err(Error::invalid(format!(
+                "`{}` is {at}, not after the row's own time, {time}",
+                self.name(column)
+            ))
+            .hint("a label becomes known after its event: check the unit and the time zone of both")),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! PURE: enrichment: the labels, the context and the computed columns of a row (protocol rules 59 to 68).
+//!
+//! An [`Enricher`] is the compiled form of all three for one schema. It only transforms rows: the partitions exchange the reads
+//! and the events of its [`Section`]s.
+//!
+//! A write passes it in this order:
+//!
+//! 1. [`Labels::apply`] keeps the labels of the row that is replaced, and dates those that turn true;
+//! 2. [`Enricher::events`] and [`Section::key`] say which histories count the row, and which records it reads;
+//! 3. [`Section::read`], at the partition of each record, turns it into values;
+//! 4. [`ComputedColumns::apply`] evaluates the computed columns over all of that.
+
+mod compile;
+mod computed;
+mod enricher;
+mod labels;
+mod section;
+
+pub use compile::{MapShape, with_columns};
+pub use computed::ComputedColumns;
+pub use enricher::{ContextColumns, Enricher, Incident, Progress};
+pub use labels::{Label, Labelled, Labels, Rewrite};
+pub use section::{Lookup, Section, SectionEvent, SectionKind, Windows};

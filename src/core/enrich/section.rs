@@ -1,0 +1,152 @@
+//! The sections of a context: each reads one record of another partition.
+
+use std::sync::Arc;
+
+use embergrid_base::{
+    row::{RowRef, Scalar, Schema},
+    types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
+};
+
+use crate::{
+    expr::{Expr, Source, Value},
+    rolling::{Features, History, Plan, Untimely},
+};
+
+/// A compiled section.
+#[derive(Debug)]
+pub struct Section {
+    /// Its index among all sections that the map has had.
+    pub number: u8,
+    /// Its name in a row's status and in metrics: the entity of windows, or the name of a lookup.
+    pub name: String,
+    /// The expression of the entity, or of the key in the other map.
+    pub(super) key: Expr,
+    /// What it reads.
+    pub kind: SectionKind,
+}
+
+/// The two kinds of sections.
+#[derive(Debug)]
+pub enum SectionKind {
+    /// The history of an entity.
+    Windows(Windows),
+    /// A row of another map.
+    Lookup(Lookup),
+}
+
+/// The windows of another entity.
+#[derive(Debug)]
+pub struct Windows {
+    /// The id under which partitions define and change its histories: see [`MapId::section`].
+    pub id: MapId,
+    /// The features.
+    pub plan: Arc<Plan>,
+    /// The time column of the label whose turning true is the event; none if the event is the creation of the row.
+    pub on: Option<usize>,
+}
+
+/// A lookup in another map.
+#[derive(Debug)]
+pub struct Lookup {
+    /// The other map.
+    pub map: MapId,
+    /// Its schema; none for a plain map.
+    pub schema: Option<Arc<Schema>>,
+    /// The column that says whether the row was found.
+    pub found: usize,
+    /// Columns of the other map, each with the column of its copy.
+    pub columns: Vec<(usize, usize)>,
+    /// Whether old rows may take its values.
+    pub is_static: bool,
+}
+
+/// An event for the history of another entity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SectionEvent {
+    /// The [number](Section::number) of the section.
+    pub section: u8,
+    /// The key of the history.
+    pub entity: Key,
+    /// The packed [`Event`](crate::rolling::Event).
+    pub event: Vec<u8>,
+}
+
+impl Section {
+    /// Its windows; none for a lookup.
+    pub fn windows(&self) -> Option<&Windows> {
+        match &self.kind {
+            SectionKind::Windows(windows) => Some(windows),
+            SectionKind::Lookup(_) => None,
+        }
+    }
+
+    /// The table that holds the records that it reads.
+    pub fn table(&self) -> MapId {
+        match &self.kind {
+            SectionKind::Windows(windows) => windows.id.histories(),
+            SectionKind::Lookup(lookup) => lookup.map,
+        }
+    }
+
+    /// The columns that it fills.
+    pub fn columns(&self) -> impl Iterator<Item = usize> + '_ {
+        let (windows, lookup) = match &self.kind {
+            SectionKind::Windows(windows) => (Some(windows), None),
+            SectionKind::Lookup(lookup) => (None, Some(lookup)),
+        };
+        let copies = lookup.into_iter().flat_map(|lookup| lookup.columns.iter().map(|(_, copy)| *copy));
+        let features = windows.into_iter().flat_map(|windows| windows.plan.columns());
+        features.chain(lookup.map(|lookup| lookup.found)).chain(copies)
+    }
+
+    /// The key of the record that a row reads; none if its expression is null. An integer entity is spelled as an affinity is.
+    ///
+    /// # Errors
+    /// `invalid` if the expression fails on the row, or the key is too long.
+    pub fn key(&self, row: &Source<'_>) -> Result<Option<Key>> {
+        let within = |error: Error| error.within(format_args!("context `{}`", self.name));
+        let key = match (self.key.eval(row).map_err(within)?, &self.kind) {
+            (Value::Int(number), SectionKind::Lookup(_)) => Key::new(KeyRef::I64(number), None),
+            (Value::Str(text), SectionKind::Lookup(_)) => Key::new(KeyRef::Str(&text), None),
+            (Value::Int(number), _) => Key::new(KeyRef::Bytes(number.to_string().as_bytes()), None),
+            (Value::Str(text), _) => Key::new(KeyRef::Bytes(text.as_bytes()), None),
+            (Value::Bytes(bytes), _) => Key::new(KeyRef::Bytes(&bytes), None),
+            _ => return Ok(None),
+        };
+        key.map(Some).map_err(|error| within(error.into()))
+    }
+
+    /// The values that are not null for an event at time `at`, given the value of the record under its key. Window features that
+    /// were added after `ready` are left out, and `unseen` needs the row.
+    ///
+    /// None if the event is too late for the entity (protocol rule 31), or the record cannot be read.
+    pub fn read<'a>(
+        &'a self,
+        record: Option<&'a [u8]>,
+        at: Timestamp,
+        ready: SchemaId,
+        row: Option<&Source<'_>>,
+    ) -> Option<Features<'a>> {
+        match &self.kind {
+            SectionKind::Windows(Windows { plan, .. }) => {
+                let history = History(record.unwrap_or_default());
+                let is_in_time = plan.untimely(history, at, at) != Some(Untimely::TooLate);
+                is_in_time.then(|| plan.features(history, plan.series_upto(ready), at, row))
+            }
+            SectionKind::Lookup(lookup) => lookup.read(record),
+        }
+    }
+}
+
+impl Lookup {
+    fn read<'a>(&'a self, record: Option<&'a [u8]>) -> Option<Features<'a>> {
+        let mut values = Features::new();
+        values.push((self.found, Scalar::Bool(record.is_some())));
+        if let Some((schema, record)) = self.schema.as_ref().zip(record) {
+            let row = RowRef::trusted(schema, record).ok()?;
+            let copies = self.columns.iter().map(|&(column, copy)| (copy, row.value(column)));
+            values.extend(copies.filter(|(_, value)| !value.is_null()));
+        }
+        Some(values)
+    }
+}

@@ -1,0 +1,192 @@
+//! Enrichment on the write path: everything that can refuse a write, before its event is admitted (protocol rules 59, 62 and
+//! 66).
+
+use embergrid_base::{
+    row::{RowRef, Scalar, enrichment::ContextStatus, with_scores},
+    types::{Key, Result, SchemaId, Timestamp},
+};
+
+use super::{LogWriter, log_writer::memory_limit_error, outbox::Outgoing, reads::Reads};
+use crate::{
+    enrich::{Enricher, Incident, Progress, Rewrite, SectionEvent, Windows},
+    expr::{Source, StepBudget},
+    partition::{Effect, MapView, Op, PutMode, Request, operation::Write},
+    rolling::Features,
+    store::Record,
+};
+
+/// The reply to a row of history waits at least this many microseconds for its delivery, which slows a load down to the pace of
+/// its targets.
+const HISTORY_WAIT_US: u64 = 1_000_000;
+
+/// The part of a write that concerns other partitions.
+#[derive(Debug)]
+pub(in crate::partition) struct WriteContext {
+    /// None once all sections are read or missed.
+    pub(super) reads: Option<Reads>,
+    pub(super) outgoing: Outgoing,
+    /// Whether the row is history that awaits its replay, and is not scored before.
+    pub(super) is_pending: bool,
+}
+
+impl Write {
+    /// Its reads, while it waits for any.
+    pub(super) fn reads(&self) -> Option<&Reads> {
+        self.context.as_ref()?.reads.as_ref()
+    }
+
+    /// Whether its row awaits a replay.
+    pub(super) fn is_pending(&self) -> bool {
+        self.context.as_ref().is_some_and(|context| context.is_pending)
+    }
+
+    /// Takes out its events for other partitions.
+    pub(super) fn take_outgoing(&mut self) -> Outgoing {
+        self.context.as_mut().map(|context| std::mem::take(&mut context.outgoing)).unwrap_or_default()
+    }
+}
+
+/// Prepares the writes of one map.
+pub(super) struct Enrichment<'a, 'b> {
+    log: &'a LogWriter<'b>,
+    view: &'a MapView,
+    enricher: &'a Enricher,
+}
+
+impl<'a, 'b> Enrichment<'a, 'b> {
+    /// None for a map without labels, context and computed columns.
+    pub(super) fn of(log: &'a LogWriter<'b>, view: &'a MapView) -> Option<Self> {
+        Some(Enrichment { log, view, enricher: view.enricher.as_ref()? })
+    }
+
+    /// Settles the labels of a write, and finds its reads and its events. Nothing is changed yet.
+    pub(super) fn prepare(
+        &self,
+        request: &Request,
+        write: Write,
+        replaced: Option<&Record>,
+    ) -> Result<Write> {
+        let (enricher, schema) = (self.enricher, &*self.enricher.schema);
+        let rewrite = self.rewrite(request, &write.value, replaced)?;
+        let labelled = enricher.labels.apply(&rewrite)?;
+        let kept = rewrite.old.filter(|old| self.keeps_context(*old, &rewrite));
+        let status = self.first_status(&rewrite).text();
+        let mut values: Features<'_> = labelled.values.iter().copied().collect();
+        match (kept, enricher.context) {
+            (Some(old), _) => values.extend(derived_values(old)),
+            (None, Some(context)) if enricher.active().next().is_some() => values.extend([
+                (context.status, Scalar::Str(&status)),
+                (context.progress, self.first_progress(&rewrite).scalar()),
+            ]),
+            (None, _) => {}
+        }
+        let value = with_scores(schema, &write.value, &values)?;
+        let (row, steps) = (RowRef::trusted(schema, &value)?, StepBudget::for_row());
+        let source = Source::row(row, request.key.payload(), &steps);
+        let time_of = |windows: &Windows| match windows.on {
+            None => rewrite.time.filter(|_| replaced.is_none()),
+            Some(label) => row.i64(label).filter(|_| labelled.turned_true.contains(&label)).map(Timestamp),
+        };
+        // The series that the row has not been sent with are left to the backfill, for its labels too.
+        let mut events = enricher.events(&source, SchemaId(0)..enricher.progress_of(row).sent, time_of)?;
+        if request.op.is_read() {
+            events.clear();
+        }
+        self.check_memory(&events)?;
+        let is_pending = enricher.status(row) == Some(ContextStatus::Pending);
+        let reads = match kept.is_none() && !is_pending {
+            true => Reads::of(enricher, &source, rewrite.time, self.log.context, request.deadline_us)?,
+            false => None,
+        };
+        let wait_us = enricher.deadline_us.max(if rewrite.is_history { HISTORY_WAIT_US } else { 0 });
+        let context = WriteContext { reads, outgoing: Outgoing { events, wait_us }, is_pending };
+        Ok(Write { value: value.into(), context: Some(Box::new(context)), ..write })
+    }
+
+    fn rewrite<'r>(
+        &self,
+        request: &Request,
+        value: &'r [u8],
+        replaced: Option<&'r Record>,
+    ) -> Result<Rewrite<'r>>
+    where
+        'a: 'r,
+    {
+        let (schema, now) = (&*self.enricher.schema, self.log.context.now.wall);
+        let now = if now == Timestamp::UNKNOWN { now } else { self.log.partition_time() };
+        let new = RowRef::trusted(schema, value)?;
+        let old = replaced.map(|old| RowRef::trusted(schema, old.value())).transpose()?;
+        // As the rolling features will take it. A time that they refuse stays, for them to say so.
+        let time = self.view.rolling.as_ref().map(|plan| {
+            let stated = plan.stated_time(new);
+            match plan.event_time(stated, self.log.partition_time()) {
+                Ok(time) if time != stated => old.map_or(time, |old| plan.stated_time(old)),
+                _ => stated,
+            }
+        });
+        let is_history = matches!(request.op, Op::Put { mode: PutMode::History, .. });
+        Ok(Rewrite { new, old, is_put: matches!(request.op, Op::Put { .. }), is_history, time, now })
+    }
+
+    /// Whether a write keeps the context of the row that it replaces. Without events, only a label does.
+    fn keeps_context(&self, old: RowRef<'_>, rewrite: &Rewrite<'_>) -> bool {
+        self.view.rolling.is_some()
+            || rewrite.is_history
+            || self.enricher.labels.is_labelling(old, rewrite.new, rewrite.is_put)
+    }
+
+    fn first_status(&self, rewrite: &Rewrite<'_>) -> ContextStatus<'static> {
+        if rewrite.is_history { ContextStatus::Pending } else { ContextStatus::Served }
+    }
+
+    fn first_progress(&self, rewrite: &Rewrite<'_>) -> Progress {
+        let progress = self.enricher.progress;
+        if rewrite.is_history { Progress { filled: SchemaId(0), ..progress } } else { progress }
+    }
+
+    /// Refuses events for a partition on a node that is full. Once admitted, they are folded there in any case (rule 65).
+    fn check_memory(&self, events: &[SectionEvent]) -> Result<()> {
+        let full = &self.log.context.full_partitions;
+        if full.is_empty() {
+            return Ok(());
+        }
+        let targets = events.iter().map(|event| self.enricher.partition_of(&event.entity));
+        match targets.filter_map(|target| full.get_key_value(&target)).next() {
+            Some((partition, node)) => Err(memory_limit_error(*node, *partition)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The values that the grid has derived for a row.
+fn derived_values(row: RowRef<'_>) -> Features<'_> {
+    let columns = row.schema().columns().iter().enumerate().filter(|(_, column)| column.is_derived);
+    columns.map(|(at, _)| (at, row.value(at))).filter(|(_, value)| !value.is_null()).collect()
+}
+
+impl MapView {
+    /// The packed row with its computed columns, which follow all of its other columns; none if the map has none.
+    pub fn with_computed(&self, key: &Key, row: &[u8], mut report: impl FnMut(Incident)) -> Option<Vec<u8>> {
+        let Enricher { schema, computed, .. } = &**self.enricher.as_ref()?;
+        let failed = |column: usize| report(Incident::ComputeError(schema.columns()[column].name.clone()));
+        (!computed.is_empty()).then(|| computed.apply(schema, key.payload(), row, failed).ok())?
+    }
+
+    /// Reports the columns that windows read, and that an overwrite fills: they may be labels that nobody has declared.
+    pub(super) fn report_late_inputs(
+        &self,
+        old: &Record,
+        new: &[u8],
+        effects: &mut Vec<Effect>,
+    ) -> Result<()> {
+        let Some(schema) = self.map.schema().filter(|_| !self.window_inputs.is_empty()) else {
+            return Ok(());
+        };
+        let (old, new) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, new)?);
+        for &column in self.window_inputs.iter().filter(|at| old.is_null(**at) && !new.is_null(**at)) {
+            let name = schema.columns()[column].name.clone();
+            effects.push(Effect::Incident(self.map.clone(), Incident::UndeclaredLabel(name)));
+        }
+        Ok(())
+    }
+}
