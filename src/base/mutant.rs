@@ -302,6 +302,8 @@ mutants! {
     RefusesDeliveriesWhenFull,
     /// Rule 66: every write of a row with a true label counts that label.
     CountsLabelsTwice,
+    /// Rule 67: the seed does not mark a row, so a repeated step sends its events again.
+    SeedsTwice,
 
     // Time.
     /// Rule 55: a node trusts its own wall clock, even if the others disagree.

@@ -38,6 +38,7 @@ fn map() -> Map {
         rolling: None,
         enrichment: Default::default(),
         expiry: Default::default(),
+        had_expiry: false,
     }
 }
 

@@ -135,12 +135,15 @@ pub enum Command {
         /// The present time.
         at: Timestamp,
     },
-    /// Starts a job that computes rolling features for the stored rows of a map. It takes over from one that is not done.
+    /// Starts a job that computes added features for the stored rows of a map, and replays its pending rows. One that is not done
+    /// is returned if it does all of that, and else taken over.
     StartBackfill {
         /// The map's name.
         map: String,
         /// The names of the features.
         features: Vec<String>,
+        /// Whether the replay replaces the windows of all rows.
+        recompute: bool,
         /// The number of rows in the map.
         rows: u64,
         /// The present time.
@@ -171,6 +174,8 @@ pub enum Command {
     JobProgress {
         /// The job.
         job: JobId,
+        /// The job's [round](super::Job::round) in which they were finished.
+        round: u32,
         /// The partitions, with the results of their rows.
         finished: Vec<JobPart>,
         /// The present time.

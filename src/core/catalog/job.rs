@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, Timestamp};
+use embergrid_base::types::{BindingId, JobId, MapId, PartitionId, SchemaId, Timestamp};
 
 /// Works through the stored rows of a map, partition by partition, at the primaries.
 ///
@@ -33,7 +33,9 @@ pub struct Job {
     pub tally: JobTally,
     /// The first reported reason for refusing a row.
     pub refusal: Option<String>,
-    /// The finished partitions. Cleared when the job ends.
+    /// How often its partitions have started over: for its next stage, or to replay rows that were loaded meanwhile.
+    pub round: u32,
+    /// The partitions that are finished in this round. Cleared when the job ends.
     pub(super) finished: BTreeSet<PartitionId>,
     /// Its running time up to the last pause, in milliseconds.
     pub(super) ran_ms: u64,
@@ -54,11 +56,44 @@ pub enum JobTask {
         /// A SQL condition that selects rows; all rows if none.
         condition: Option<String>,
     },
-    /// Rolling features that were added after the rows.
+    /// Features that were added after the rows, and the context of rows that were loaded as history.
     Backfill {
-        /// Their names.
+        /// The names of the added columns.
         features: Vec<String>,
+        /// The second stage; none if the map has no context and nothing is recomputed.
+        replay: Option<JobReplay>,
     },
+}
+
+/// The replay of a backfill (protocol rule 67).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobReplay {
+    /// The map's level when the job was started. Its features up to here are ready once the replay begins.
+    pub level: SchemaId,
+    /// Whether it replaces the windows of all rows.
+    pub recompute: bool,
+    /// The current stage of the job.
+    pub stage: JobStage,
+}
+
+/// The stage of a backfill that has a replay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStage {
+    /// Each partition brings the live histories up to the added features.
+    Seed,
+    /// Each node computes the context of its rows from the events of all partitions.
+    Replay,
+}
+
+impl JobStage {
+    /// The name in messages and in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            JobStage::Seed => "seed",
+            JobStage::Replay => "replay",
+        }
+    }
 }
 
 /// The state of a job.
@@ -73,7 +108,8 @@ pub enum JobState {
     Done,
     /// It was cancelled. Scores that it has stored stay.
     Cancelled,
-    /// Its binding or its map was changed or deleted, or it is a backfill that has refused every row. Scores that it has stored stay.
+    /// Its binding or its map was changed or deleted, or it is a backfill that has refused every row or must not
+    /// recompute. Scores that it has stored stay.
     Failed,
 }
 
@@ -97,6 +133,8 @@ pub struct JobPart {
     pub tally: JobTally,
     /// The reason for refusing a row, if any was refused.
     pub refusal: Option<String>,
+    /// The reason why the whole job must fail, if the partition has found one.
+    pub failure: Option<String>,
 }
 
 impl JobPart {
@@ -110,6 +148,14 @@ impl Job {
         match self.task {
             JobTask::Score { binding, .. } => Some(binding),
             JobTask::Backfill { .. } => None,
+        }
+    }
+
+    /// The replay of a backfill that has one.
+    pub fn replay(&self) -> Option<JobReplay> {
+        match self.task {
+            JobTask::Score { .. } => None,
+            JobTask::Backfill { replay, .. } => replay,
         }
     }
 

@@ -36,6 +36,8 @@ pub struct Map {
     pub enrichment: Enrichment,
     /// When its rows expire.
     pub expiry: Expiry,
+    /// Whether an earlier definition had a `ttl` or a `max_idle`.
+    pub had_expiry: bool,
 }
 
 /// The type of a map's values.
@@ -76,6 +78,11 @@ impl Map {
     pub fn shape(&self) -> MapShape<'_> {
         let (schema, rolling) = (self.schema(), self.rolling.as_ref());
         MapShape { id: self.id, key: self.key_kind, schema, rolling, enrichment: &self.enrichment }
+    }
+
+    /// Whether its settings may have removed rows, whose events a recompute would miss.
+    pub fn may_have_lost_rows(&self) -> bool {
+        self.had_expiry || self.expiry != Expiry::default() || self.when_full == WhenFull::Evict
     }
 
     /// The present schema, under which rows are written; none for a plain map.

@@ -56,7 +56,7 @@ pub use embergrid_base::types::{MAX_NAME_CHARS, check_name};
 pub use format::Format;
 pub use founding::{DEFAULT_BACKUP_COUNT, DEFAULT_MIN_IN_SYNC, Founding};
 pub use health::Health;
-pub use job::{Job, JobPart, JobState, JobTally, JobTask};
+pub use job::{Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask};
 pub use key::ClusterKey;
 pub use manifest::{GoldenFile, InputFile, Manifest, OutputFile, TrainingFile};
 pub use map::{Map, MapKind};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::{
-    BackfillStep, MapView, Origin,
+    BackfillStep, MapView, Origin, ReviseStep,
     kept::{is_blank, is_settled},
 };
 use crate::{
@@ -50,6 +50,8 @@ pub enum JobWork {
     },
     /// A step of a backfill.
     Backfill(BackfillStep),
+    /// A step of a seed or of a replay.
+    Revise(ReviseStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
     /// Histories of a backup.

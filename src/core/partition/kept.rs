@@ -7,12 +7,13 @@ use smallvec::SmallVec;
 use super::MapView;
 use crate::{
     binding::{Compiled, Mode},
+    enrich::Incident,
     store::{Lineage, Parts, Record},
 };
 use embergrid_base::{
     mutant::Mutant,
     row::{RowRef, Scalar, with_scores},
-    types::{BindingId, Result},
+    types::{BindingId, Key, Result},
 };
 
 /// The scores that a write takes over from the row that it replaces.
@@ -103,9 +104,18 @@ fn still_holds(binding: &Compiled, from: Lineage<'_>, before: RowRef<'_>, after:
         && former.is_none_or(|former| former.reads_same(from.model_version, before, after))
 }
 
-/// The record with features that a backfill has computed. Scores that were computed without them are void, and owed again.
-pub(super) fn with_features(map: &MapView, old: &Record, filled: &[u8]) -> Result<Record> {
+/// The record with features that a backfill has computed. Computed columns follow them, and their errors go to `incidents`.
+/// Scores that were computed from other values are void, and owed again.
+pub(super) fn with_features(
+    map: &MapView,
+    old: &Record,
+    filled: &[u8],
+    incidents: &mut Vec<Incident>,
+) -> Result<Record> {
     let Some(schema) = map.map.schema() else { return Ok(old.clone()) };
+    let computed =
+        map.with_computed(&Key::from_packed(old.key())?, filled, |incident| incidents.push(incident));
+    let filled = computed.as_deref().unwrap_or(filled);
     let (before, after) = (RowRef::trusted(schema, old.value())?, RowRef::trusted(schema, filled)?);
     let is_void = |from: &Lineage<'_>| {
         let Some(binding) = map.owner(from.binding) else { return false };

@@ -43,6 +43,7 @@ mod persistence;
 mod primary;
 mod replication;
 mod rescore_queue;
+mod revise;
 mod score_requests;
 mod sessions;
 mod state;
@@ -68,6 +69,10 @@ pub use log::{Gone, Log, LogRange};
 pub use persistence::{DiskWrite, Receipt};
 pub use primary::{Backlog, Evicted, Eviction};
 pub use replication::{Body, FillKind, Frame, Part, Proposal, RoleKind, Snapshot, Standing, Timing, Verdict};
+pub use revise::{
+    EventPage, EventQuery, ReplayMode, ReplayResults, ReplayStatus, ReviseStep, Revision, RowCounts, Seed,
+    WindowReplay,
+};
 pub use sessions::SessionCopy;
 pub use unscored::{Cause, Unscored};
 pub use view::{Cutover, MapView, View};

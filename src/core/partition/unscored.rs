@@ -1,6 +1,6 @@
 //! The reasons why the scores of a row are null.
 
-use embergrid_base::row::RowRef;
+use embergrid_base::row::{RowRef, enrichment::ContextStatus};
 
 use super::{MapView, kept::is_settled};
 use crate::{binding::Compiled, store::Record};
@@ -23,6 +23,8 @@ pub enum Cause<'a> {
     Refused(&'a str),
     /// The row was written before the binding was applied.
     BeforeBinding,
+    /// The row was loaded as history, and is scored after its replay (protocol rule 67).
+    AwaitingBackfill,
 }
 
 impl<'a> Cause<'a> {
@@ -32,6 +34,7 @@ impl<'a> Cause<'a> {
             Cause::Pending => "pending",
             Cause::Refused(_) => "refused",
             Cause::BeforeBinding => "before_binding",
+            Cause::AwaitingBackfill => "awaiting_backfill",
         }
     }
 
@@ -41,6 +44,9 @@ impl<'a> Cause<'a> {
             Cause::Pending => "the score is not ready yet: it will be stored when the model has computed it",
             Cause::Refused(reason) => reason,
             Cause::BeforeBinding => "the row is older than the binding: `embergrid job score` scores it",
+            Cause::AwaitingBackfill => {
+                "the row was loaded as history: `embergrid job backfill` computes its context and scores it"
+            }
         }
     }
 }
@@ -51,6 +57,14 @@ impl MapView {
         self.bindings
             .iter()
             .filter_map(|binding| Some(Unscored { binding, cause: self.cause(binding, record)? }))
+    }
+
+    /// Whether a row was loaded as history and awaits its replay. Nothing scores it before.
+    pub fn is_pending(&self, record: &Record) -> bool {
+        self.enricher.as_ref().is_some_and(|enricher| {
+            let row = RowRef::trusted(&enricher.schema, record.value());
+            row.is_ok_and(|row| enricher.status(row) == Some(ContextStatus::Pending))
+        })
     }
 
     /// The names of a binding's columns that are null in a row. The others hold scores of a former definition.
@@ -69,6 +83,9 @@ impl MapView {
     fn cause<'a>(&self, binding: &Compiled, record: &'a Record) -> Option<Cause<'a>> {
         if let Some(from) = record.lineage_of(binding.id) {
             return from.refusal.map(Cause::Refused);
+        }
+        if self.is_pending(record) {
+            return Some(Cause::AwaitingBackfill);
         }
         // The columns may hold the scores of a binding that this one has replaced.
         let row = RowRef::trusted(self.map.schema()?, record.value()).ok()?;

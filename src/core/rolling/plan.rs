@@ -213,6 +213,12 @@ impl Plan {
         active.chain(self.retired.iter().copied())
     }
 
+    /// The columns of the features of these series, without retired ones.
+    pub fn columns_of(&self, series: Range<usize>) -> impl Iterator<Item = usize> + '_ {
+        let series = self.series.get(series).unwrap_or_default();
+        series.iter().flat_map(|series| &series.features).map(|feature| feature.column)
+    }
+
     /// The columns that the feature in `column` is computed from, beside entity and time. None for any other column.
     pub fn sources(&self, column: usize) -> impl Iterator<Item = usize> + '_ {
         let computes =

@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Change, check_limit, take};
 use crate::catalog::{
-    Catalog, Job, JobPart, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS, MAX_RUNNING_JOBS, Map,
-    Response,
+    Catalog, Job, JobPart, JobReplay, JobStage, JobState, JobTally, JobTask, MAX_CONDITION_BYTES, MAX_JOBS,
+    MAX_RUNNING_JOBS, Map, Response,
 };
-use embergrid_base::types::{Error, JobId, JobsVersion, Result, Timestamp};
+use embergrid_base::types::{Error, JobId, JobsVersion, MapId, Result, SchemaId, Timestamp};
 
 /// The parameters of a new job.
 pub(super) struct Start<'a> {
@@ -52,30 +52,74 @@ pub(in crate::catalog) fn start_backfill(
     catalog: &mut Catalog,
     map: &str,
     features: &[String],
+    recompute: bool,
     rows: u64,
     at: Timestamp,
 ) -> Change {
     let map = catalog.map(map)?.clone();
-    let mut asked: BTreeSet<&String> = features.iter().collect();
-    let mut earlier = None;
-    for job in active(catalog).filter(|job| job.map == map.id) {
-        if let JobTask::Backfill { features } = &job.task {
-            asked.extend(features);
-            earlier = Some(job.id);
-        }
+    if recompute {
+        check_recompute(&map)?;
     }
-    let known = map.rolling.iter().flat_map(|rolling| rolling.active()).map(|feature| &feature.name);
-    let features: Vec<String> = known.filter(|name| asked.contains(name)).cloned().collect();
-    if features.is_empty() {
+    let earlier = active(catalog).find(|job| job.map == map.id && job.binding().is_none()).cloned();
+    let (begun, begun_replay) = match earlier.as_ref().map(|job| &job.task) {
+        Some(JobTask::Backfill { features, replay }) => (&features[..], *replay),
+        _ => (&[][..], None),
+    };
+    let mut added = map.features_added(None);
+    added.retain(|name| features.contains(name) || begun.contains(name));
+    let recompute = recompute || begun_replay.is_some_and(|replay| replay.recompute);
+    let replay = (recompute || !map.enrichment.sections.is_empty()).then(|| JobReplay {
+        level: map.level(),
+        recompute,
+        stage: JobStage::Seed,
+    });
+    if added.is_empty() && replay.is_none() {
         return Err(Error::invalid(format!(
-            "the map `{}` has no rolling features that were added after it",
+            "the map `{}` has no rolling features or computed columns that were added after it, and no context",
             map.name
         ))
-        .hint("add them under [rolling] in its schema, and run `embergrid map create` again"));
+        .hint("add them to its schema, and run `embergrid map create` again"));
     }
-    let started = add(catalog, &map, JobTask::Backfill { features }, rows, at)?;
+    // Features that are asked for may have been retired and added again, so they need a job of their own.
+    let is_covered = features.is_empty()
+        && replay == begun_replay.map(|begun| JobReplay { stage: JobStage::Seed, ..begun });
+    if let Some(job) = earlier.as_ref().filter(|_| is_covered) {
+        return join(catalog, job, rows);
+    }
+    let started = add(catalog, &map, JobTask::Backfill { features: added, replay }, rows, at)?;
+    let earlier = earlier.map(|job| job.id);
     fail(catalog, |job| Some(job.id) == earlier, "a later backfill has taken over");
     Ok(started)
+}
+
+fn check_recompute(map: &Map) -> Result<()> {
+    if map.rolling.is_none() {
+        return Err(Error::invalid(format!("the map `{}` has no windows to recompute", map.name)));
+    }
+    if map.may_have_lost_rows() {
+        return Err(Error::conflict(format!(
+            "cannot recompute the windows of `{}`: `ttl`, `max_idle` or eviction may have removed rows that they count",
+            map.name
+        ))
+        .hint("load the complete history into a new map"));
+    }
+    Ok(())
+}
+
+/// Answers with a backfill that is under way. A replay that has begun starts over, because rows may have been loaded since.
+fn join(catalog: &mut Catalog, job: &Job, rows: u64) -> Change {
+    if job.replay().is_some_and(|replay| replay.stage == JobStage::Replay) {
+        next_round(job_mut(catalog, job.id)?);
+    }
+    job_mut(catalog, job.id)?.rows = rows;
+    changed(catalog);
+    answer(job.id, job.state)
+}
+
+fn next_round(job: &mut Job) {
+    job.round = job.round.wrapping_add(1);
+    job.tally = JobTally::default();
+    job.finished.clear();
 }
 
 fn active(catalog: &Catalog) -> impl Iterator<Item = &Arc<Job>> {
@@ -96,6 +140,7 @@ fn add(catalog: &mut Catalog, map: &Map, task: JobTask, rows: u64, at: Timestamp
         rows,
         tally: JobTally::default(),
         refusal: None,
+        round: 0,
         finished: BTreeSet::new(),
         ran_ms: 0,
         since: Some(at),
@@ -144,8 +189,14 @@ fn set_state(catalog: &mut Catalog, id: JobId, state: JobState, at: Timestamp) -
 }
 
 /// Records finished partitions. Repeated reports count once, so the command is idempotent. Reports for a
-/// paused job count, reports for an ended job do not.
-pub(super) fn progress(catalog: &mut Catalog, id: JobId, parts: &[JobPart], at: Timestamp) -> Change {
+/// paused job count, reports for an ended job or an earlier round do not.
+pub(super) fn progress(
+    catalog: &mut Catalog,
+    id: JobId,
+    round: u32,
+    parts: &[JobPart],
+    at: Timestamp,
+) -> Change {
     let partitions = usize::from(catalog.partition_count);
     if parts.len() > partitions {
         return Err(Error::invalid(format!("{} partitions are reported of {partitions}", parts.len())));
@@ -153,39 +204,57 @@ pub(super) fn progress(catalog: &mut Catalog, id: JobId, parts: &[JobPart], at: 
     if let Some(stranger) = parts.iter().find(|part| usize::from(part.partition.0) >= partitions) {
         return Err(Error::not_found(format!("there is no partition {}", stranger.partition)));
     }
-    let state = catalog.job(id)?.state;
-    if state.is_over() {
-        return answer(id, state);
+    let job = catalog.job(id)?;
+    if job.state.is_over() || job.round != round {
+        return answer(id, job.state);
     }
     let job = job_mut(catalog, id)?;
+    let cut = |text: &String| text.chars().take(JobPart::MAX_REFUSAL_CHARS).collect();
     let mut has_progressed = false;
     for part in parts {
         if job.finished.insert(part.partition) {
             job.tally += part.tally;
-            let cut = |text: &String| text.chars().take(JobPart::MAX_REFUSAL_CHARS).collect();
             job.refusal = job.refusal.take().or_else(|| part.refusal.as_ref().map(cut));
+            job.reason = job.reason.take().or_else(|| part.failure.as_ref().map(cut));
             has_progressed = true;
         }
     }
-    if job.finished.len() == partitions {
-        finish(job, at);
-    }
-    let state = job.state;
+    let is_round_over = job.finished.len() == partitions || job.reason.is_some();
+    let seeded = if is_round_over { end_round(job, at) } else { None };
+    let (map, state) = (job.map, job.state);
     if has_progressed {
         changed(catalog);
     }
-    answer(id, state)
+    let is_new_version = seeded.is_some_and(|level| make_ready(catalog, map, level));
+    Ok((Response::Job { id, state }, is_new_version))
 }
 
-/// Ends a job whose partitions are all finished.
-fn finish(job: &mut Job, at: Timestamp) {
-    let has_failed = job.binding().is_none() && job.tally.done == 0 && job.tally.refused > 0;
-    if has_failed {
+/// Ends a job, or begins its replay. Then it returns the level that is seeded.
+fn end_round(job: &mut Job, at: Timestamp) -> Option<SchemaId> {
+    if job.binding().is_none() && job.tally.done == 0 && job.tally.refused > 0 {
         let reason =
             "it has refused every row, and new rows may be refused too: take the feature out of the schema";
-        job.reason = Some(reason.to_owned());
+        job.reason.get_or_insert_with(|| reason.to_owned());
     }
-    enter(job, if has_failed { JobState::Failed } else { JobState::Done }, at);
+    if let JobTask::Backfill { replay: Some(replay), .. } = &mut job.task
+        && replay.stage == JobStage::Seed
+        && job.reason.is_none()
+    {
+        replay.stage = JobStage::Replay;
+        let level = replay.level;
+        next_round(job);
+        return Some(level);
+    }
+    enter(job, if job.reason.is_some() { JobState::Failed } else { JobState::Done }, at);
+    None
+}
+
+/// Lets new rows read the features of sections up to `level`. Returns whether the map has changed.
+fn make_ready(catalog: &mut Catalog, map: MapId, level: SchemaId) -> bool {
+    let is_behind = |map: &&mut Arc<Map>| !map.enrichment.sections.is_empty() && map.enrichment.ready < level;
+    let Some(map) = catalog.stored.maps.get_mut(&map).filter(is_behind) else { return false };
+    Arc::make_mut(map).enrichment.ready = level;
+    true
 }
 
 /// Ends the jobs that cannot go on.
@@ -222,7 +291,7 @@ fn changed(catalog: &mut Catalog) {
     catalog.jobs_version = JobsVersion(catalog.jobs_version.0 + 1);
 }
 
-/// Jobs do not change the catalog's version, so no partition cuts over.
+/// Only the end of a seed changes the catalog's version, so no partition cuts over here.
 fn answer(id: JobId, state: JobState) -> Change {
     Ok((Response::Job { id, state }, false))
 }

@@ -6,7 +6,7 @@ use super::{check_limit, features, jobs, take};
 use crate::catalog::{Catalog, Job, JobTask, MAX_MAPS, Map, MapFile, MapKind};
 use crate::rolling::with_features;
 use embergrid_base::{
-    row::{Column, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
+    row::{Column, Expiry, MAX_NAME_BYTES, Schema, rolling_file::Rolling},
     types::{Error, KeyKind, MapId, Result, SchemaId},
 };
 
@@ -51,6 +51,7 @@ fn add(catalog: &mut Catalog, file: &MapFile) -> Result<()> {
         rolling: file.rolling.clone(),
         enrichment: file.enrichment.clone(),
         expiry: file.expiry,
+        had_expiry: false,
     };
     catalog.stored.map_ids.insert(map.name.clone(), id);
     catalog.stored.maps.insert(id, Arc::new(map));
@@ -123,10 +124,13 @@ fn replace(catalog: &mut Catalog, before: &Map, map: Map) {
     let is_retired = |name: &String| map.rolling.as_ref().is_some_and(|rolling| rolling.is_retired(name));
     let is_void = |job: &Job| {
         job.map == map.id
-            && matches!(&job.task, JobTask::Backfill { features } if features.iter().all(is_retired))
+            && matches!(&job.task, JobTask::Backfill { features, replay: None } if features.iter().all(is_retired))
     };
     jobs::fail(catalog, is_void, "its features were retired");
-    catalog.stored.maps.insert(map.id, Arc::new(map));
+    let recomputes = |job: &Job| job.map == map.id && job.replay().is_some_and(|replay| replay.recompute);
+    jobs::fail(catalog, |job| recomputes(job) && map.may_have_lost_rows(), "the map's rows now expire");
+    let had_expiry = before.had_expiry || before.expiry != Expiry::default();
+    catalog.stored.maps.insert(map.id, Arc::new(Map { had_expiry, ..map }));
 }
 
 fn check_same_key(map: &Map, file: &MapFile) -> Result<()> {

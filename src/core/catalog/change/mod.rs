@@ -77,13 +77,15 @@ pub(super) fn apply(catalog: &mut Catalog, command: &Command) -> Result<Response
             let condition = condition.as_deref();
             jobs::start(catalog, &jobs::Start { map, binding, condition, rows: *rows, at: *at })
         }
-        Command::StartBackfill { map, features, rows, at } => {
-            jobs::start_backfill(catalog, map, features, *rows, *at)
+        Command::StartBackfill { map, features, recompute, rows, at } => {
+            jobs::start_backfill(catalog, map, features, *recompute, *rows, *at)
         }
         Command::PauseJob { job, at } => jobs::pause(catalog, *job, *at),
         Command::ResumeJob { job, at } => jobs::resume(catalog, *job, *at),
         Command::CancelJob { job, at } => jobs::cancel(catalog, *job, *at),
-        Command::JobProgress { job, finished, at } => jobs::progress(catalog, *job, finished, *at),
+        Command::JobProgress { job, round, finished, at } => {
+            jobs::progress(catalog, *job, *round, finished, *at)
+        }
         Command::RotateToken { name, token, at, overlap_ms } => {
             users::rotate(catalog, name, *token, *at, *overlap_ms)
         }

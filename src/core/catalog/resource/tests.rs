@@ -114,7 +114,10 @@ fn the_output_of_get_is_unchanged_by_apply_and_recreates_the_specs() {
         )
         .replace("['1h', '7d']", "['7d', '2w']");
     assert_eq!(apply(&mut catalog, &altered).unwrap()[1], "screening changed");
-    assert_eq!(catalog.job(JobId(1)).unwrap().task, JobTask::Backfill { features: vec!["n_2w".into()] });
+    assert_eq!(
+        catalog.job(JobId(1)).unwrap().task,
+        JobTask::Backfill { features: vec!["n_2w".into()], replay: None }
+    );
 
     let specs = |catalog: &Catalog| resources(catalog).into_iter().map(|one| one.spec).collect::<Vec<_>>();
     let list = format!(r#"{{"resources": {}}}"#, Json::of(&resources(&catalog)));

@@ -92,7 +92,7 @@ impl Backfill<'_, '_> {
                 .insert(self.map, Journal { as_of, by_entity: BTreeMap::new(), bytes: 0 });
         }
         let outcome = Outcome { applied: is_ready, version: Some(as_of), ..Outcome::default() };
-        Ok(Stored { changes: smallvec![], outcome })
+        Ok(Stored { outcome, ..Stored::new(smallvec![], is_ready) })
     }
 
     fn histories(
@@ -123,7 +123,7 @@ impl Backfill<'_, '_> {
 
     fn rows(&self, rows: &[Record]) -> Stored {
         let (Operations { log, table }, map, plan) = (&*self.operations, self.map, self.plan);
-        let mut is_complete = true;
+        let (mut is_complete, mut incidents) = (true, Vec::new());
         let changes = rows.iter().filter_map(|filled| {
             let hash = log.state.store.hash(filled.key());
             let old = log
@@ -131,14 +131,15 @@ impl Backfill<'_, '_> {
                 .filter(|old| created(plan, old) == created(plan, filled))?;
             let row = RowRef::trusted(&plan.schema, filled.value()).ok()?;
             let features = plan.columns().map(|column| (column, row.value(column))).collect();
-            let new = with_features(self.view, &old, &with_missing(plan, &old, features).ok()??).ok()?;
+            let filled = with_missing(plan, &old, features).ok()??;
+            let new = with_features(self.view, &old, &filled, &mut incidents).ok()?;
             // A write that holds the key has taken the row's features already, and would store them again.
             let is_free = table.locks.is_free(MapKeyHash::of(map, hash));
             is_complete &= is_free;
             is_free.then_some(Change::Scored { map, old, new })
         });
         let changes = changes.collect();
-        Stored::new(changes, is_complete)
+        Stored { incidents, ..Stored::new(changes, is_complete) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The results of jobs: scores and backfilled features (protocol rules 10, 25 and 36).
+//! The results of jobs: scores and backfilled features (protocol rules 10, 25, 36 and 67).
 
 use embergrid_base::types::{BindingId, Error, JobId, MapId, Result};
 use smallvec::{SmallVec, smallvec};
@@ -9,13 +9,17 @@ use super::{
     forget::forget,
     log_writer::{NewEntry, memory_limit_error},
     operations::Operations,
+    revisions::Revisions,
 };
 use crate::partition::{
     Change, Effect, HistoryChange, JobBatch, JobWork, MapView, Outcome, ScoredRow, View,
     key_locks::MapKeyHash, pending::PendingReply,
 };
 
-use crate::store::Record;
+use crate::{enrich::Incident, store::Record};
+
+/// The longest wait of the reply to a batch for the delivery of its events, in microseconds.
+const DELIVERY_WAIT_US: u64 = 10_000_000;
 
 /// Stores what jobs have computed.
 pub(in crate::partition) struct JobResults<'a> {
@@ -27,11 +31,13 @@ pub(in crate::partition) struct JobResults<'a> {
 pub(super) struct Stored {
     pub(super) changes: SmallVec<[Change; 1]>,
     pub(super) outcome: Outcome,
+    /// The computed columns that have failed on its rows.
+    pub(super) incidents: Vec<Incident>,
 }
 
 impl Stored {
     pub(super) fn new(changes: SmallVec<[Change; 1]>, applied: bool) -> Self {
-        Stored { changes, outcome: Outcome { applied, ..Outcome::default() } }
+        Stored { changes, outcome: Outcome { applied, ..Outcome::default() }, incidents: Vec::new() }
     }
 }
 
@@ -39,15 +45,17 @@ impl JobResults<'_> {
     /// Stores a batch in one entry. The reply waits until that entry commits; if nothing changes, until everything appended
     /// before has committed.
     pub(super) fn store(&mut self, JobBatch { origin, map, work }: JobBatch, effects: &mut Vec<Effect>) {
-        let Stored { changes, outcome } = match self.check(&map, &work).and_then(|()| self.decide(&map, work))
-        {
-            Ok(stored) => stored,
-            Err(error) => return effects.push(Effect::Reply { origin, answer: Err(error) }),
-        };
+        let Stored { changes, outcome, incidents } =
+            match self.check(&map, &work).and_then(|()| self.decide(&map, work)) {
+                Ok(stored) => stored,
+                Err(error) => return effects.push(Effect::Reply { origin, answer: Err(error) }),
+            };
+        effects.extend(incidents.into_iter().map(|incident| Effect::Incident(map.map.clone(), incident)));
         let reply = PendingReply { origin, answer: Ok(outcome) };
         let log = &mut self.operations.log;
         if !changes.is_empty() {
-            log.append(NewEntry { changes, replies: smallvec![reply], ..NewEntry::default() }, effects);
+            let (replies, delivery_wait_us) = (smallvec![reply], DELIVERY_WAIT_US);
+            log.append(NewEntry { changes, replies, delivery_wait_us, ..NewEntry::default() }, effects);
         } else if let Err(reply) = log.head.pending.reply_after(None, reply) {
             reply.send(effects);
         }
@@ -59,7 +67,7 @@ impl JobResults<'_> {
         log.check_disks()?;
         let is_current = self.view.maps.get(&map.map.id).is_some_and(|view| match work {
             JobWork::Scores { binding, .. } => view.scores_like(map) && view.binding(*binding).is_some(),
-            JobWork::Backfill(_) => view.map == map.map,
+            JobWork::Backfill(_) | JobWork::Revise(_) => view.map == map.map,
             JobWork::RestoreRows(_) | JobWork::RestoreHistories(_) => self.view.is_restoring,
             JobWork::Forget { .. } => true,
         });
@@ -96,6 +104,11 @@ impl JobResults<'_> {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;
                 Backfill { operations: &mut self.operations, map, view, plan }.take(step)
             }
+            JobWork::Revise(step) => {
+                let current = self.view.maps.get(&map).map_or(view, |current| &**current);
+                let has_same_bindings = current.scores_like(view);
+                Ok(Revisions { operations: &self.operations, view: current, has_same_bindings }.take(step))
+            }
         }
     }
 
@@ -118,7 +131,9 @@ impl JobResults<'_> {
         if !table.locks.is_free(MapKeyHash::of(map, hash)) {
             return None;
         }
-        let old = log.latest(map, hash, key).filter(|old| !old.is_scored_by(job, binding))?;
+        let old = log
+            .latest(map, hash, key)
+            .filter(|old| !old.is_scored_by(job, binding) && !view.is_pending(old))?;
         let new = row.apply_to(&old, view, view.binding(binding)?, job)?;
         Some(Change::Scored { map, old, new })
     }

@@ -33,6 +33,7 @@ mod predecessors;
 mod reads;
 mod requests;
 mod rescoring;
+mod revisions;
 mod scoring;
 
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use embergrid_base::{
     mutant::Mutant,
     topology::partition_of_packed,
-    types::{CatalogVersion, MapId, PartitionId, Position, Seq, cold_sort_by_key},
+    types::{CatalogVersion, MapId, PartitionId, Position, RowVersion, Seq, cold_sort_by_key},
 };
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -180,9 +180,10 @@ impl Outbox {
         }
     }
 
-    /// Whether a map has undelivered events.
-    pub(super) fn has_events(&self, map: MapId) -> bool {
-        self.queues.range((map, PartitionId(0))..=(map, PartitionId(u16::MAX))).next().is_some()
+    /// Whether the committed events of a map are delivered, up to those of the entry `upto`.
+    pub(super) fn has_delivered(&self, map: MapId, upto: RowVersion) -> bool {
+        let queues = self.queues.range((map, PartitionId(0))..=(map, PartitionId(u16::MAX)));
+        queues.filter_map(|(_, queue)| queue.events.front()).all(|oldest| oldest.0.row_version() > upto)
     }
 
     pub(in crate::partition) fn backlog(&self, now_us: u64) -> Backlog {

@@ -21,11 +21,16 @@ fn score(binding: &str, at: i64) -> Command {
 
 fn part(partition: u16, done: u64, refused: u64, passed: u64) -> JobPart {
     let refusal = (refused > 0).then(|| format!("{partition}").repeat(JobPart::MAX_REFUSAL_CHARS + 1));
-    JobPart { partition: PartitionId(partition), tally: JobTally { done, refused, passed }, refusal }
+    JobPart {
+        partition: PartitionId(partition),
+        tally: JobTally { done, refused, passed },
+        refusal,
+        failure: None,
+    }
 }
 
 fn report(job: JobId, finished: Vec<JobPart>, at: i64) -> Command {
-    Command::JobProgress { job, finished, at: Timestamp(at) }
+    Command::JobProgress { job, round: 0, finished, at: Timestamp(at) }
 }
 
 fn pause(job: JobId, at: i64) -> Command {

@@ -18,6 +18,7 @@ fn backfill(feature: &str) -> Command {
     Command::StartBackfill {
         map: "payments".into(),
         features: vec![feature.into()],
+        recompute: false,
         rows: 9,
         at: Timestamp(0),
     }
@@ -74,7 +75,10 @@ fn a_feature_and_its_backfill_come_in_one_step_which_can_be_repeated() {
     let Command::Apply(set) = payments(&rolling(&[COUNT, SUM])) else { unreachable!() };
     let command = Command::Apply(ChangeSet { backfills: [("payments".to_owned(), 9)].into(), ..set });
     catalog.apply(&command).unwrap();
-    assert_eq!(catalog.job(JobId(1)).unwrap().task, JobTask::Backfill { features: vec!["sum".into()] });
+    assert_eq!(
+        catalog.job(JobId(1)).unwrap().task,
+        JobTask::Backfill { features: vec!["sum".into()], replay: None }
+    );
     let once = catalog.clone();
     catalog.apply(&command).unwrap();
     assert_eq!(catalog, once);
@@ -89,7 +93,10 @@ fn a_backfill_takes_over_from_the_one_before_and_ends_with_its_map() {
     bench.apply(backfill("m"));
     let job = |bench: &Bench, id| bench.catalog.job(JobId(id)).unwrap().clone();
     assert_eq!(job(&bench, 1).state, JobState::Failed);
-    assert_eq!(job(&bench, 2).task, JobTask::Backfill { features: vec!["sum".into(), "m".into()] });
+    assert_eq!(
+        job(&bench, 2).task,
+        JobTask::Backfill { features: vec!["sum".into(), "m".into()], replay: None }
+    );
     let stored = serde_json::to_vec(&bench.catalog).unwrap();
     assert_eq!(serde_json::from_slice::<Catalog>(&stored).unwrap(), bench.catalog);
     bench.apply(Command::delete("map", "payments"));
@@ -103,9 +110,10 @@ fn a_backfill_fails_if_it_refuses_every_row_or_its_features_are_retired() {
     for (id, done, expected) in [(1, 0, JobState::Failed), (2, 1, JobState::Done)] {
         bench.apply(backfill("sum"));
         let tally = JobTally { done, refused: 5, passed: 0 };
-        let part = |partition| JobPart { partition: PartitionId(partition), tally, refusal: None };
+        let part =
+            |partition| JobPart { partition: PartitionId(partition), tally, refusal: None, failure: None };
         let finished = (0..bench.catalog.partition_count).map(part).collect();
-        bench.apply(Command::JobProgress { job: JobId(id), finished, at: Timestamp(0) });
+        bench.apply(Command::JobProgress { job: JobId(id), round: 0, finished, at: Timestamp(0) });
         assert_eq!(bench.catalog.job(JobId(id)).unwrap().state, expected);
     }
     bench.apply(backfill("sum"));

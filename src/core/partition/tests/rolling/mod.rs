@@ -7,6 +7,7 @@ mod forget;
 mod order;
 mod precedence;
 mod reads;
+mod replay;
 
 use std::sync::Arc;
 

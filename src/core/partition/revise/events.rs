@@ -1,0 +1,185 @@
+//! The events of stored rows, and the pages in which a replay pulls them from other partitions.
+//!
+//! ```text
+//! for each event   the lengths of the three fields below (4 each), 1 for a label or else 0,
+//!                  the name of its stream, the packed key of its row, the packed event
+//! ```
+
+use std::ops::{Range, RangeInclusive};
+
+use embergrid_base::{
+    row::RowRef,
+    types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
+};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    enrich::{SectionEvent, Windows},
+    expr::{Source, StepBudget, TURN_STEPS},
+    partition::MapView,
+    rolling::Plan,
+    store::Record,
+};
+
+/// The most rows of a page, and the bytes and the steps of expressions at which it is full.
+const PAGE_ROWS: usize = 16_384;
+const PAGE_BYTES: usize = 1 << 20;
+const PAGE_STEPS: u64 = 16 * TURN_STEPS;
+
+/// The event time of a stored row. A row that is older than `[rolling]` was never checked, and is no event if its time is invalid.
+pub(super) fn event_time(plan: &Plan, row: RowRef<'_>, now: Timestamp) -> Result<Timestamp> {
+    let stated = plan.stated_time(row);
+    if plan.event_time(stated, now)? != stated {
+        let column = &plan.schema.columns()[plan.time].name;
+        return Err(Error::invalid(format!("`{column}` is {stated}, in the future")));
+    }
+    Ok(stated)
+}
+
+/// The events of a stored row for the series in `added`: its creation, and its labels that have a time.
+pub(super) fn section_events(
+    view: &MapView,
+    row: RowRef<'_>,
+    source: &Source<'_>,
+    added: Range<SchemaId>,
+    now: Timestamp,
+) -> Result<Vec<SectionEvent>> {
+    let Some((enricher, plan)) = view.enricher.as_ref().zip(view.rolling.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let created = event_time(plan, row, now)?;
+    let time_of = |windows: &Windows| windows.on.map_or(Some(created), |label| row.i64(label).map(Timestamp));
+    enricher.events(source, added, time_of)
+}
+
+/// Identifies the events of one history: the number of a section, or none for the map's own entity, and the entity.
+pub(super) fn stream_name(section: Option<u8>, entity: &Key) -> SmallVec<[u8; 32]> {
+    let mut name = SmallVec::from_slice(&[u8::from(section.is_some()), section.unwrap_or(0)]);
+    name.extend_from_slice(entity.packed());
+    name
+}
+
+/// The section in a [`stream_name`].
+pub(super) fn section_of(name: &[u8]) -> Option<u8> {
+    name.first_chunk().and_then(|&[is_section, number]| (is_section == 1).then_some(number))
+}
+
+/// An event in a replay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StreamEvent<'a> {
+    pub(super) stream: &'a [u8],
+    pub(super) is_label: bool,
+    /// The packed key of its row.
+    pub(super) key: &'a [u8],
+    pub(super) packed: &'a [u8],
+}
+
+impl<'a> StreamEvent<'a> {
+    /// Passes the events of a row's sections to `take`.
+    pub(super) fn each(
+        view: &MapView,
+        key: &[u8],
+        events: &[SectionEvent],
+        mut take: impl FnMut(StreamEvent<'_>),
+    ) {
+        for SectionEvent { section, entity, event } in events {
+            let windows = view.enricher.as_ref().and_then(|enricher| enricher.section(*section)?.windows());
+            let is_label = windows.is_some_and(|windows| windows.on.is_some());
+            take(StreamEvent { stream: &stream_name(Some(*section), entity), is_label, key, packed: event });
+        }
+    }
+
+    fn pack(self, page: &mut Vec<u8>) {
+        let fields = [self.stream, self.key, self.packed];
+        fields.iter().for_each(|field| page.extend_from_slice(&(field.len() as u32).to_le_bytes()));
+        page.push(u8::from(self.is_label));
+        fields.iter().for_each(|field| page.extend_from_slice(field));
+    }
+
+    fn unpack(page: &mut &'a [u8]) -> Option<Self> {
+        let mut length = || Some(u32::from_le_bytes(*page.split_off(..4)?.first_chunk()?) as usize);
+        let (stream, key, packed) = (length()?, length()?, length()?);
+        let is_label = *page.split_off_first()? == 1;
+        let (stream, key, packed) =
+            (page.split_off(..stream)?, page.split_off(..key)?, page.split_off(..packed)?);
+        Some(StreamEvent { stream, is_label, key, packed })
+    }
+}
+
+/// The events that one pass of a replay needs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EventQuery {
+    /// The map.
+    pub map: MapId,
+    /// The series that were added up to here.
+    pub(super) ready: SchemaId,
+    /// The hashes of the names of the streams.
+    pub(super) hashes: RangeInclusive<u64>,
+    pub(super) now: Timestamp,
+}
+
+/// Some events of one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EventPage {
+    packed: Vec<u8>,
+    /// The cursor of the next page; none after the last.
+    pub next: Option<u64>,
+}
+
+impl EventQuery {
+    /// One page of the events of a partition, given all of its rows. The first cursor is 0.
+    ///
+    /// Pages follow the hashes of the rows' keys, so a cursor stays valid at another replica, and no row is in two pages.
+    ///
+    /// # Errors
+    /// `unavailable` if `view` is older than the query or than a row.
+    pub fn page(&self, view: &MapView, rows: &[Record], cursor: u64) -> Result<EventPage> {
+        let behind = || Error::unavailable("this node does not know the map's latest definition yet");
+        let schema =
+            view.map.schema().filter(|_| view.map.enrichment.ready >= self.ready).ok_or_else(behind)?;
+        let (mut page, mut spent, mut last, mut next) = (Vec::new(), 0, None, None);
+        let (rows, after) = first_rows(rows, cursor);
+        for (hash, record) in rows {
+            if (page.len() >= PAGE_BYTES || spent >= PAGE_STEPS) && last != Some(hash) {
+                next = Some(hash);
+                break;
+            }
+            let (row, steps) =
+                (RowRef::trusted(schema, record.value()).map_err(|_| behind())?, StepBudget::for_row());
+            let source = Source::row(row, KeyRef::from_packed(record.key())?, &steps);
+            // A row on which an expression fails is no event. The replay of its own partition reports it.
+            let events =
+                section_events(view, row, &source, SchemaId(0)..self.ready, self.now).unwrap_or_default();
+            StreamEvent::each(view, record.key(), &events, |event| {
+                if self.hashes.contains(&xxh3_64(event.stream)) {
+                    event.pack(&mut page);
+                }
+            });
+            (spent, last) = (spent + steps.spent(), Some(hash));
+        }
+        Ok(EventPage { packed: page, next: next.or(after) })
+    }
+}
+
+/// About [`PAGE_ROWS`] rows from the cursor on, sorted by the hashes of their keys, and the cursor after them.
+fn first_rows(rows: &[Record], cursor: u64) -> (Vec<(u64, &Record)>, Option<u64>) {
+    let hashed = rows.iter().map(|record| (xxh3_64(record.key()), record));
+    let mut rows: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
+    let mut after = None;
+    if rows.len() > PAGE_ROWS {
+        let last = rows.select_nth_unstable_by_key(PAGE_ROWS, |(hash, _)| *hash).1.0;
+        rows.retain(|(hash, _)| *hash <= last);
+        after = last.checked_add(1);
+    }
+    rows.sort_unstable_by_key(|(hash, _)| *hash);
+    (rows, after)
+}
+
+impl EventPage {
+    pub(super) fn events(&self) -> impl Iterator<Item = StreamEvent<'_>> {
+        let mut rest = &self.packed[..];
+        std::iter::from_fn(move || StreamEvent::unpack(&mut rest))
+    }
+}

@@ -1,0 +1,154 @@
+//! The reads and events of one pass of a replay, grouped by history and bounded by a memory budget.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    ops::{Range, RangeInclusive},
+};
+
+use embergrid_base::types::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::events::{StreamEvent, section_of};
+use crate::rolling::Event;
+
+/// The streams whose names have hashes in a range. The range shrinks whenever they exceed the budget.
+#[derive(Debug)]
+pub(super) struct Streams {
+    by_name: HashMap<Vec<u8>, Stream>,
+    hashes: RangeInclusive<u64>,
+    bytes: usize,
+    budget: usize,
+}
+
+/// The reads and events of one history.
+#[derive(Debug)]
+pub(super) struct Stream {
+    /// None for the map's own entity.
+    pub(super) section: Option<u8>,
+    items: Vec<Item>,
+    /// The keys and the packed events of the items.
+    arena: Vec<u8>,
+    /// Later events are read by nobody.
+    last_read: i64,
+}
+
+#[derive(Debug)]
+struct Item {
+    time: i64,
+    role: Role,
+    /// Its packed event follows its key in the arena.
+    key: Range<usize>,
+    end: usize,
+}
+
+/// At equal times, labels come first. Then rows follow by key, each with its read before its event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Label,
+    Read(u32),
+    Creation,
+}
+
+/// The next thing that happens to a history.
+#[derive(Debug)]
+pub(super) enum Action<'a> {
+    /// The row of this index reads it.
+    Read(usize, Timestamp),
+    Fold(Event<'a>),
+}
+
+impl Streams {
+    /// Begins a pass over the hashes from `first` on.
+    pub(super) fn new(first: u64, budget: usize) -> Self {
+        Streams { by_name: HashMap::new(), hashes: first..=u64::MAX, bytes: 0, budget }
+    }
+
+    pub(super) fn hashes(&self) -> RangeInclusive<u64> {
+        self.hashes.clone()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
+    /// Whether other partitions may have events for them.
+    pub(super) fn has_sections(&self) -> bool {
+        self.by_name.values().any(|stream| stream.section.is_some())
+    }
+
+    /// Adds the read of the row with this index and key. All reads are added before the first event.
+    pub(super) fn add_read(&mut self, name: &[u8], Timestamp(time): Timestamp, key: &[u8], row: u32) {
+        if !self.hashes.contains(&xxh3_64(name)) {
+            return;
+        }
+        if !self.by_name.contains_key(name) {
+            let stream =
+                Stream { section: section_of(name), items: Vec::new(), arena: Vec::new(), last_read: time };
+            self.bytes += name.len() + stream.size();
+            self.by_name.insert(name.to_vec(), stream);
+        }
+        if let Some(stream) = self.by_name.get_mut(name) {
+            stream.last_read = stream.last_read.max(time);
+            self.bytes += stream.push(time, Role::Read(row), key, &[]);
+        }
+        self.shrink();
+    }
+
+    /// Adds an event, unless nobody reads it in this pass.
+    pub(super) fn add_event(&mut self, event: StreamEvent<'_>) {
+        let time = Event(event.packed).time();
+        if let Some(stream) = self.by_name.get_mut(event.stream).filter(|stream| time <= stream.last_read) {
+            let role = if event.is_label { Role::Label } else { Role::Creation };
+            self.bytes += stream.push(time, role, event.key, event.packed);
+            self.shrink();
+        }
+    }
+
+    /// Leaves the upper half of the hashes to a later pass until the rest fits. One stream is never split.
+    fn shrink(&mut self) {
+        while self.bytes > self.budget && self.by_name.len() > 1 && self.hashes.start() < self.hashes.end() {
+            let (first, last) = (*self.hashes.start(), self.hashes.start().midpoint(*self.hashes.end()));
+            self.hashes = first..=last;
+            self.by_name.retain(|name, _| xxh3_64(name) <= last);
+            self.bytes = self.by_name.iter().map(|(name, stream)| name.len() + stream.size()).sum();
+        }
+    }
+
+    /// Takes out the streams, in no particular order.
+    pub(super) fn drain(&mut self) -> Vec<Stream> {
+        std::mem::take(&mut self.by_name).into_values().collect()
+    }
+}
+
+impl Stream {
+    fn size(&self) -> usize {
+        size_of::<(Vec<u8>, Stream)>() + self.items.capacity() * size_of::<Item>() + self.arena.capacity()
+    }
+
+    /// Returns the bytes by which it has grown.
+    fn push(&mut self, time: i64, role: Role, key: &[u8], event: &[u8]) -> usize {
+        let (before, start) = (self.size(), self.arena.len());
+        self.arena.extend_from_slice(key);
+        self.arena.extend_from_slice(event);
+        self.items.push(Item { time, role, key: start..start + key.len(), end: self.arena.len() });
+        self.size() - before
+    }
+
+    /// Puts the items into the order in which [`Stream::pop`] returns them.
+    pub(super) fn sort(&mut self) {
+        let arena = &self.arena;
+        self.items.sort_unstable_by_key(|item| {
+            Reverse((item.time, item.role != Role::Label, &arena[item.key.clone()], item.role))
+        });
+    }
+
+    /// Takes out the earliest item of a sorted stream.
+    pub(super) fn pop(&mut self) -> Option<Action<'_>> {
+        let Item { time, role, key, end } = self.items.pop()?;
+        Some(match role {
+            Role::Read(row) => Action::Read(row as usize, Timestamp(time)),
+            Role::Label | Role::Creation => Action::Fold(Event(&self.arena[key.end..end])),
+        })
+    }
+}

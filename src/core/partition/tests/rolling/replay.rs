@@ -1,0 +1,233 @@
+//! Rule 67: history is seeded once, and replayed in time order.
+
+use embergrid_base::{
+    row::CONTEXT,
+    types::{Class, JobId, PartitionId},
+};
+
+use super::*;
+use crate::{
+    catalog::{JobPart, JobStage, JobState, JobTally},
+    partition::{
+        Cause, JobBatch, JobWork, MapView, Origin, Outcome, ReplayMode, ReplayStatus, ReviseStep, Seed,
+        WindowReplay,
+    },
+};
+
+/// Counts the payments of the same amount, whatever their cards.
+const PEERS: &str = "[[context.windows]]\nentity = 'cast(amount as bigint)'\nfeatures = [{ name = 'peers', agg = 'count', over = '10s' }]\n";
+
+fn with_peers() -> String {
+    rolling(&[COUNT]) + PEERS
+}
+
+fn start(recompute: bool) -> Command {
+    Command::StartBackfill {
+        map: "payments".into(),
+        features: Vec::new(),
+        recompute,
+        rows: 0,
+        at: Timestamp(0),
+    }
+}
+
+fn report(round: u32, failure: Option<&str>) -> Command {
+    let (tally, failure) = (JobTally::default(), failure.map(str::to_owned));
+    let finished = vec![JobPart { partition: PartitionId(0), tally, refusal: None, failure }];
+    Command::JobProgress { job: JobId(1), round, finished, at: Timestamp(0) }
+}
+
+impl Payments {
+    fn map_view(&self) -> Arc<MapView> {
+        self.view().maps[&PAYMENTS].clone()
+    }
+
+    fn rows(&self) -> Vec<Record> {
+        (0..usize::MAX)
+            .map_while(|shard| self.bench.core.state.store.shard(PAYMENTS, shard))
+            .flatten()
+            .collect()
+    }
+
+    fn load(&mut self, row: &str, ms: i64, amount: f64) {
+        self.request(with_mode(PutMode::History, self.payment(row, ms, amount)));
+    }
+
+    /// Submits a step. Returns its reply, unless that waits for a delivery.
+    fn revise(&mut self, step: ReviseStep) -> Option<Outcome> {
+        let batch = JobBatch { origin: Origin::default(), map: self.map_view(), work: JobWork::Revise(step) };
+        self.effects(Input::Job(batch)).into_iter().find_map(|effect| match effect {
+            Effect::Reply { answer, .. } => Some(answer.unwrap()),
+            _ => None,
+        })
+    }
+
+    fn seed(&mut self, added: &[String]) -> Vec<ReviseStep> {
+        let mut seed = Seed::new(self.map_view(), self.rows(), added, self.bench.now().wall);
+        std::iter::from_fn(|| seed.next_step()).collect()
+    }
+
+    /// Replays the rows `own`, and pulls the events of `others`. Returns the steps and the number of pulls.
+    fn replay_part(
+        &self,
+        mode: ReplayMode,
+        budget: usize,
+        own: &[Record],
+        others: &[Record],
+    ) -> (Vec<ReviseStep>, usize) {
+        let (view, mut pulls) = (self.map_view(), 0);
+        let mut replay = WindowReplay::new(view.clone(), mode, budget).unwrap();
+        replay.add_partition(own.to_vec(), self.bench.now().wall);
+        loop {
+            match replay.advance() {
+                ReplayStatus::Working => {}
+                ReplayStatus::NeedsEvents => {
+                    pulls += 1;
+                    replay.add_page(&replay.query().page(&view, others, 0).unwrap());
+                }
+                ReplayStatus::Done => break,
+            }
+        }
+        let mut results = replay.into_results().remove(0);
+        (std::iter::from_fn(|| results.next_lookups().map(|_| results.step(&[]).unwrap())).collect(), pulls)
+    }
+
+    fn replay_all(&mut self, mode: ReplayMode) {
+        for step in self.replay_part(mode, usize::MAX, &self.rows(), &[]).0 {
+            assert!(self.revise(step).unwrap().applied);
+        }
+    }
+
+    fn status(&self, row: &str) -> String {
+        let (schema, record) = (self.schema(), self.record(row));
+        let status = RowRef::new(schema, record.value()).unwrap().value(schema.require(CONTEXT).unwrap());
+        status.as_str().unwrap_or("none").to_owned()
+    }
+
+    fn undelivered(&self) -> usize {
+        (0..usize::MAX)
+            .map_while(|shard| self.bench.core.state.store.shard(PAYMENTS.outbox(), shard))
+            .flatten()
+            .count()
+    }
+}
+
+#[test]
+fn loaded_rows_count_earlier_events_by_time_and_key_and_are_scored_only_afterwards() {
+    let mut map = Payments::of(1, &with_peers()).bound();
+    for (row, ms, amount) in
+        [("c1", 0, 1.0), ("b1", 0, 1.0), ("a1", -1_000, 1.0), ("d1", -20_000, 1.0), ("e1", 0, 2.0)]
+    {
+        map.load(row, ms, amount);
+    }
+    let (view, pending) = (map.map_view(), map.record("c1"));
+    assert_eq!(
+        view.unscored(&pending).map(|unscored| unscored.cause).collect::<Vec<_>>(),
+        [Cause::AwaitingBackfill]
+    );
+    assert!(!pending.unscored());
+    map.replay_all(ReplayMode::Fill);
+    assert_eq!(
+        ["a1", "b1", "c1", "d1", "e1"].map(|row| map.integer(row, "peers")),
+        [0, 1, 2, 0, 0].map(Some)
+    );
+    assert_eq!(map.status("c1"), "replayed");
+    assert!(map.record("c1").unscored());
+    assert_eq!(map.record("c1").row_version(), pending.row_version());
+}
+
+#[test]
+fn the_values_depend_neither_on_the_partitions_nor_on_the_passes() {
+    let mut map = Payments::of(1, &with_peers());
+    let name = |id: i64| format!("{}{id}", ["a", "b", "c"][id as usize % 3]);
+    (0..60).for_each(|id| map.load(&name(id), id - 60, (id % 6) as f64));
+    let rows = map.rows();
+    let (left, right) = rows.split_at(25);
+    for (own, others, budget) in [(left, right, usize::MAX), (right, left, 1)] {
+        let (steps, pulls) = map.replay_part(ReplayMode::Fill, budget, own, others);
+        assert_eq!(pulls > 1, budget == 1);
+        steps.into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+    }
+    (0..60).for_each(|id| assert_eq!(map.integer(&name(id), "peers"), Some(id / 6), "row {id}"));
+    assert_eq!(map.replay_part(ReplayMode::Fill, 1, &map.rows(), &[]).1, 0, "no row needs a second replay");
+}
+
+#[test]
+fn a_replay_fills_an_overwritten_row_but_not_another_event_under_its_key() {
+    let mut map = Payments::of(1, &with_peers());
+    ["a1", "b1", "c1"].into_iter().for_each(|row| map.load(row, 0, 1.0));
+    let (steps, _) = map.replay_part(ReplayMode::Fill, usize::MAX, &map.rows(), &[]);
+    map.request(map.payment("b1", 0, 1.5));
+    map.request(remove("c1"));
+    map.load("c1", 0, 1.0);
+    steps.into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+    assert_eq!((map.integer("b1", "peers"), map.status("c1").as_str()), (Some(1), "pending"));
+}
+
+#[test]
+fn a_seed_sends_each_row_once_and_its_end_makes_the_feature_ready() {
+    let mut map = Payments::new();
+    map.pay("a1", -1);
+    map.pay("b1", 0);
+    map.apply(payments(&with_peers()));
+    map.apply(start(false));
+    let upto = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
+    let steps = map.seed(&[]);
+    steps.iter().chain(&steps).for_each(|step| drop(map.revise(step.clone())));
+    assert_eq!((map.undelivered(), map.seed(&[]).len()), (2, 0));
+    assert!(map.revise(ReviseStep::Delivered(upto)).unwrap().applied, "later events do not count");
+    let upto = map.revise(ReviseStep::Barrier).unwrap().version.unwrap();
+    assert!(!map.revise(ReviseStep::Delivered(upto)).unwrap().applied);
+
+    map.apply(report(0, None));
+    let definition = map.map_view().map.clone();
+    assert_eq!(definition.enrichment.ready, definition.level());
+    map.replay_all(ReplayMode::Fill);
+    assert_eq!((map.integer("b1", "peers"), map.status("b1").as_str()), (Some(1), "replayed"));
+}
+
+#[test]
+fn a_backfill_that_is_asked_for_again_repeats_its_replay_and_ignores_earlier_reports() {
+    let mut map = Payments::of(1, &with_peers());
+    for command in
+        [start(false), start(false), report(0, None), report(0, None), start(false), report(1, None)]
+    {
+        map.apply(command);
+    }
+    let job = map.bench.catalog.job(JobId(1)).unwrap();
+    assert_eq!((job.state, job.round, job.replay().unwrap().stage), (JobState::Running, 2, JobStage::Replay));
+    map.apply(report(2, None));
+    assert_eq!(map.bench.catalog.jobs().map(|job| job.state).collect::<Vec<_>>(), [JobState::Done]);
+}
+
+#[test]
+fn only_a_recompute_replaces_served_windows() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    assert_eq!(map.pay("a2", -5_000), ["too_late", "a2 n=null"]);
+    map.replay_all(ReplayMode::Fill);
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=0", "a2 n=null"]);
+    map.replay_all(ReplayMode::Recompute);
+    assert_eq!([map.row("a1"), map.row("a2")], ["a1 n=1", "a2 n=0"]);
+}
+
+#[test]
+fn a_recompute_is_refused_where_rows_may_have_expired() {
+    let mut map = Payments::new();
+    map.apply(start(true));
+    map.apply(report(0, Some("a row expires")));
+    assert_eq!(map.bench.catalog.job(JobId(1)).unwrap().state, JobState::Failed);
+    map.apply(payments(&format!("ttl = '1d'\n{}", rolling(&[COUNT]))));
+    map.apply(payments(&rolling(&[COUNT])));
+    assert_eq!(map.bench.catalog.apply(&start(true)).unwrap_err().class, Class::Conflict);
+}
+
+#[test]
+fn an_added_computed_column_is_filled_by_the_seed() {
+    let mut map = Payments::new();
+    map.pay("a1", 0);
+    map.pay("a2", 0);
+    map.apply(payments(&format!("computed = [{{ name = 'next', expr = 'n + 1' }}]\n{}", rolling(&[COUNT]))));
+    map.seed(&["next".to_owned()]).into_iter().for_each(|step| assert!(map.revise(step).unwrap().applied));
+    assert_eq!([map.integer("a1", "next"), map.integer("a2", "next")], [Some(1), Some(2)]);
+}
