@@ -313,6 +313,7 @@ async fn start_workers(
         subscription::answer(&grid, net);
         sessions::answer(&grid, net);
         forward::answer(&grid, net);
+        job::answer(&grid, net);
     }
     for number in 0..workers {
         tasks.spawn(shared.clone().run_deferred(number));

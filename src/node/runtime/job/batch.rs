@@ -46,6 +46,10 @@ pub(super) fn score(work: &Work, rows: Vec<Record>) -> Result<Batch> {
             batch.tally.done += 1;
             continue;
         }
+        if work.target.map.is_pending(&row) {
+            batch.tally.passed += 1;
+            continue;
+        }
         let steps = StepBudget::for_row();
         let is_selected = work.filter.matches(&row, &steps);
         turn.spend(steps.spent());

@@ -29,12 +29,19 @@ impl Grid {
         self.propose_job(command).await
     }
 
-    /// Starts a job that computes rolling features for the stored rows of a map. `rows` is the size of the
-    /// map.
-    pub async fn start_backfill(&self, map: &str, features: Vec<String>, rows: u64) -> Result<JobId> {
+    /// Starts a job that computes added features for the stored rows of a map, and replays its pending rows. With `recompute`
+    /// it replaces the windows of all rows. `rows` is the size of the map.
+    pub async fn start_backfill(
+        &self,
+        map: &str,
+        features: Vec<String>,
+        recompute: bool,
+        rows: u64,
+    ) -> Result<JobId> {
         self.propose_job(Command::StartBackfill {
             map: map.to_owned(),
             features,
+            recompute,
             rows,
             at: self.time_of_day(),
         })

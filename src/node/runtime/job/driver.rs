@@ -8,16 +8,20 @@ use std::{
 
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
-use super::{pass::pass, reports::Reports};
+use super::{
+    pass::pass,
+    replay::replay,
+    reports::{Reports, Round},
+};
 use crate::runtime::Grid;
-use embergrid_base::types::{JobId, NodeId, PartitionId, Result};
-use embergrid_core::catalog::{Catalog, Job, JobPart};
+use embergrid_base::types::{NodeId, PartitionId, Result};
+use embergrid_core::catalog::{Catalog, Job, JobStage, JobState};
 
 /// The delay before a failed pass is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// A job in a partition.
-type Part = (JobId, PartitionId);
+/// A round of a job in one partition or, for a replay, in all that this node leads.
+type Part = (Round, Option<PartitionId>);
 
 /// Runs jobs until the node shuts down.
 pub(in crate::runtime) async fn run(grid: Grid) {
@@ -45,7 +49,7 @@ pub(in crate::runtime) async fn run(grid: Grid) {
 struct Driver {
     grid: Grid,
     reports: Arc<Reports>,
-    passes: JoinSet<Result<JobPart>>,
+    passes: JoinSet<Result<()>>,
     running: BTreeMap<Part, AbortHandle>,
     /// Parts whose pass has just failed, and that wait for a retry.
     backing_off: BTreeSet<Part>,
@@ -60,12 +64,14 @@ impl Driver {
         Driver { grid, reports, passes, running, backing_off, max_running }
     }
 
-    /// Cancels obsolete passes and starts pending ones.
+    /// Cancels obsolete tasks and starts pending ones.
     fn follow(&mut self, catalog: &Catalog) {
         self.reports.settle(catalog);
         let me = self.grid.me();
-        let is_open = |(job, partition): &Part| {
-            catalog.job(*job).is_ok_and(|job| job.is_open(*partition)) && is_at(me, catalog, *partition)
+        let is_open = |&((job, round), partition): &Part| {
+            let Ok(job) = catalog.job(job) else { return false };
+            let is_open_here = |partition| job.is_open(partition) && is_at(me, catalog, partition);
+            job.state == JobState::Running && job.round == round && partition.is_none_or(is_open_here)
         };
         self.running.retain(|part, pass| {
             let stays = is_open(part);
@@ -74,46 +80,60 @@ impl Driver {
             }
             stays
         });
-        let mut open = catalog.jobs().filter(|job| !job.state.is_over()).flat_map(|job| {
-            let partitions = (0..catalog.partition_count).map(PartitionId);
-            partitions.map(move |partition| (job, partition))
-        });
-        while self.running.len() < self.max_running
-            && let Some((job, partition)) =
-                open.find(|(job, partition)| self.is_to_begin(catalog, job, *partition))
-        {
-            let pass = self.passes.spawn(pass(self.grid.clone(), job.clone(), partition));
-            self.running.insert((job.id, partition), pass);
+        for job in catalog.jobs().filter(|job| job.state == JobState::Running) {
+            self.begin(catalog, job);
         }
         if self.running.is_empty() {
             self.reports.hurry();
         }
     }
 
-    fn is_to_begin(&self, catalog: &Catalog, job: &Job, partition: PartitionId) -> bool {
-        let part = (job.id, partition);
-        job.is_open(partition)
-            && is_at(self.grid.me(), catalog, partition)
-            && !self.running.contains_key(&part)
-            && !self.backing_off.contains(&part)
-            && !self.reports.has(job.id, partition)
+    /// Starts tasks for the open partitions of a job, as far as the limit allows.
+    fn begin(&mut self, catalog: &Catalog, job: &Arc<Job>) {
+        let (grid, reports, round) = (self.grid.clone(), self.reports.clone(), (job.id, job.round));
+        let is_open = |partition: &PartitionId| {
+            job.is_open(*partition) && is_at(grid.me(), catalog, *partition) && !reports.has(job, *partition)
+        };
+        let open: Vec<_> = (0..catalog.partition_count).map(PartitionId).filter(is_open).collect();
+        if job.replay().is_some_and(|replay| replay.stage == JobStage::Replay) {
+            if !open.is_empty() && self.may_begin((round, None)) {
+                let task = self.passes.spawn(replay(grid, job.clone(), open, reports));
+                self.running.insert((round, None), task);
+            }
+            return;
+        }
+        for partition in open {
+            if self.may_begin((round, Some(partition))) {
+                let (grid, job, reports) = (grid.clone(), job.clone(), reports.clone());
+                let task = async move {
+                    pass(grid, job.clone(), partition).await.map(|part| reports.add(&job, part))
+                };
+                self.running.insert((round, Some(partition)), self.passes.spawn(task));
+            }
+        }
     }
 
-    fn ended(&mut self, ended: std::result::Result<(tokio::task::Id, Result<JobPart>), JoinError>) {
+    fn may_begin(&self, part: Part) -> bool {
+        self.running.len() < self.max_running
+            && !self.running.contains_key(&part)
+            && !self.backing_off.contains(&part)
+    }
+
+    fn ended(&mut self, ended: std::result::Result<(tokio::task::Id, Result<()>), JoinError>) {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let part = self.running.iter().find(|(_, pass)| pass.id() == id).map(|(part, _)| *part);
         // The pass was cancelled.
-        let Some((job, partition)) = part else { return };
-        self.running.remove(&(job, partition));
+        let Some(part @ ((job, _), partition)) = part else { return };
+        self.running.remove(&part);
         match ended {
-            Ok((_, Ok(part))) => self.reports.add(job, part),
+            Ok((_, Ok(()))) => {}
             Ok((_, Err(error))) => {
-                tracing::debug!(%job, %partition, %error, "failed to process a partition of a job; retrying");
-                self.backing_off.insert((job, partition));
+                tracing::debug!(%job, ?partition, %error, "failed to process a partition of a job; retrying");
+                self.backing_off.insert(part);
             }
             Err(error) => {
-                tracing::error!(%job, %partition, %error, "a job's task has panicked; retrying");
-                self.backing_off.insert((job, partition));
+                tracing::error!(%job, ?partition, %error, "a job's task has panicked; retrying");
+                self.backing_off.insert(part);
             }
         }
     }

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 use super::{
-    backfill::backfill,
     batch::{self, Batch},
+    seed::seed,
     work::{Target, Work},
 };
 use crate::runtime::{Grid, connection::answered};
@@ -28,16 +28,13 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duratio
 
 /// Processes a partition until no row is left to do.
 pub(super) async fn pass(grid: Grid, job: Arc<Job>, partition: PartitionId) -> Result<JobPart> {
-    if !grid.has_capacity(partition) {
-        // Scores take memory too, so the partition would reject them.
-        return Err(Error::overloaded("a node with a replica of the partition has reached its memory limit"));
-    }
+    grid.check_capacity(partition)?;
     let target = Target::new(&grid, job.map, partition)?;
     match &job.task {
         JobTask::Score { binding, condition, .. } => {
             score(Work::prepare(target, &job, *binding, condition.as_deref())?).await
         }
-        JobTask::Backfill { features } => backfill(target, features).await,
+        JobTask::Backfill { features, replay } => seed(target, features, *replay).await,
     }
 }
 
@@ -68,7 +65,7 @@ async fn score(work: Work) -> Result<JobPart> {
         pass.drain(0).await?;
     }
     let refusal = pass.refusal.map(|error| error.to_string());
-    Ok(JobPart { partition, tally: pass.tally, refusal })
+    Ok(JobPart { partition, tally: pass.tally, refusal, failure: None })
 }
 
 struct Pass {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use super::pass::RETRY;
 use crate::runtime::{Grid, connection::answered, shared::Shared};
 use embergrid_base::types::{BindingId, Error, JobId, Key, MapId, PartitionId, Result, Timestamp};
 use embergrid_core::{
     binding::Compiled,
-    catalog::Job,
+    catalog::{Job, JobPart},
     filter::RowFilter,
-    partition::{JobBatch, JobWork, MapView, Outcome, ScoredRow},
-    store::Reader,
+    partition::{JobBatch, JobWork, MapView, Outcome, ReviseStep, RowCounts, ScoredRow},
+    store::{Cursor, Reader, Record},
     worker::Input,
 };
 use tokio::sync::oneshot;
@@ -27,7 +28,10 @@ impl Target {
     /// Looks up the map in the view that this node's partitions have cut over to.
     pub(super) fn new(grid: &Grid, map: MapId, partition: PartitionId) -> Result<Self> {
         let behind = || Error::unavailable("this node does not know the map yet");
-        let map = grid.view().maps.get(&map).ok_or_else(behind)?.clone();
+        Target::of(grid, grid.view().maps.get(&map).ok_or_else(behind)?.clone(), partition)
+    }
+
+    pub(super) fn of(grid: &Grid, map: Arc<MapView>, partition: PartitionId) -> Result<Self> {
         let shared = grid.inner.shared.clone();
         let reader = shared.read(partition, |reader| Ok::<_, Error>(reader.clone()))?;
         Ok(Target { shared, partition, map, reader })
@@ -42,9 +46,67 @@ impl Target {
         );
         answer
     }
+
+    /// Submits a step until it is applied.
+    pub(super) async fn revise(&self, step: &ReviseStep) -> Result<Outcome> {
+        let mut backoff = RETRY;
+        loop {
+            let outcome = answered(self.submit(JobWork::Revise(step.clone()))).await?;
+            if outcome.applied {
+                return Ok(outcome);
+            }
+            tokio::time::sleep(backoff.next_delay(fastrand::u64(..))).await;
+        }
+    }
+
+    /// The committed rows of the map, read under the lease.
+    pub(super) fn rows(&self) -> Result<Vec<Record>> {
+        self.records(self.map.map.id)
+    }
+
+    /// The committed records of a table, read under the lease.
+    pub(super) fn records(&self, table: MapId) -> Result<Vec<Record>> {
+        self.reader.begun()?;
+        let (mut records, mut cursor) = (Vec::new(), Some(Cursor::default()));
+        while let Some(here) = cursor {
+            let (shard, next) = self.reader.scan(table, here)?;
+            records.extend(shard);
+            cursor = next;
+        }
+        self.reader.check(self.shared.clock.mono_us())?;
+        Ok(records)
+    }
+
+    /// The report of the finished partition.
+    pub(super) fn report(&self, RowCounts { tally, refusal }: RowCounts) -> JobPart {
+        let refusal = refusal.map(|error| error.to_string());
+        JobPart { partition: self.partition, tally, refusal, failure: None }
+    }
+}
+
+impl Shared {
+    /// Runs `work` on the score pool, at low priority.
+    pub(super) async fn in_background<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let (sender, done) = oneshot::channel();
+        self.pool.run_later(move || drop(sender.send(work())));
+        done.await.map_err(|_| Error::unavailable("the node is shutting down"))
+    }
 }
 
 impl Grid {
+    /// Fails while a partition would reject the results of a job, which take memory too.
+    pub(super) fn check_capacity(&self, partition: PartitionId) -> Result<()> {
+        match self.has_capacity(partition) {
+            true => Ok(()),
+            false => {
+                Err(Error::overloaded("a node with a replica of the partition has reached its memory limit"))
+            }
+        }
+    }
+
     /// Drops the histories of entities in a partition that this node leads, unless they have an event after
     /// `idle_since`. Returns whether any was dropped.
     pub async fn forget_entities(
