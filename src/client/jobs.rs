@@ -28,14 +28,26 @@ impl Client {
             map: map.to_string(),
             binding: binding.to_string(),
             r#where: condition.map(ToString::to_string),
-            backfill: false,
+            ..Default::default()
         };
         self.request_job(request).await
     }
 
-    /// Starts a job that computes the rolling features which were added to a map, or returns the one that is under way.
+    /// Starts a job that computes the features which were added to a map, and replays and scores the rows that were loaded as
+    /// history. If one is under way, it is returned, and covers the rows that were loaded until now.
     pub async fn start_backfill(&self, map: &str) -> Result<v1::JobDescription> {
         self.request_job(v1::StartJobRequest { map: map.to_string(), backfill: true, ..Default::default() })
+            .await
+    }
+
+    /// Starts a backfill that also replaces the windows of all rows, served ones included, with those of a replay of the map's
+    /// rows in time order. Lookups, scores and live histories stay.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no windows; `conflict` if `ttl`, `max_idle` or eviction may have removed rows. The job fails before
+    /// it replaces anything if a row has an expiry of its own.
+    pub async fn start_recompute(&self, map: &str) -> Result<v1::JobDescription> {
+        self.request_job(v1::StartJobRequest { map: map.to_string(), recompute: true, ..Default::default() })
             .await
     }
 

@@ -114,6 +114,8 @@ pub enum Cause {
     Refused,
     /// The row was written before the binding was applied.
     BeforeBinding,
+    /// The row was loaded as history, and is scored when a backfill has replayed it.
+    AwaitingBackfill,
     /// A cause that this client does not know.
     Unknown,
 }
@@ -125,6 +127,7 @@ impl Cause {
             Cause::Pending => "pending",
             Cause::Refused => "refused",
             Cause::BeforeBinding => "before_binding",
+            Cause::AwaitingBackfill => "awaiting_backfill",
             Cause::Unknown => "unknown",
         }
     }
@@ -142,6 +145,7 @@ impl Unscored {
             v1::UnscoredCause::Pending => Cause::Pending,
             v1::UnscoredCause::Refused => Cause::Refused,
             v1::UnscoredCause::BeforeBinding => Cause::BeforeBinding,
+            v1::UnscoredCause::AwaitingBackfill => Cause::AwaitingBackfill,
             v1::UnscoredCause::Unspecified => Cause::Unknown,
         };
         Unscored { binding: wire.binding, columns: wire.columns, cause, reason: wire.reason }

@@ -5,7 +5,7 @@ use embergrid_base::{
     resource::{Spec, map::MapSpec},
     types::{JobId, Result},
 };
-use embergrid_core::catalog::{Catalog, ChangeSet, Map};
+use embergrid_core::catalog::{Catalog, ChangeSet};
 
 impl Service {
     /// Makes the set start a backfill in every map to which it adds rolling features.
@@ -34,8 +34,19 @@ impl Service {
         Ok(())
     }
 
-    /// Starts a job that computes these features for the rows that the map has now.
-    pub(super) async fn start_backfill(&self, map: &Map, features: Vec<String>) -> Result<JobId> {
-        self.grid.start_backfill(&map.name, features, size::size(&self.grid, map.id).await?).await
+    /// Starts a job that computes the added features for the rows that the map has now, and replays its pending rows. One that
+    /// is under way is returned, unless a recompute takes over from it.
+    pub(super) async fn start_backfill(&self, map: &str, recompute: bool) -> Result<JobId> {
+        let catalog = self.grid.catalog();
+        let map = catalog.map(map)?;
+        let running =
+            catalog.jobs().find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over());
+        let features = match running.filter(|_| !recompute) {
+            Some(job) if job.replay().is_none() => return Ok(job.id),
+            // The catalog makes sure that its replay has the rows that were loaded meanwhile.
+            Some(_) => Vec::new(),
+            None => map.features_added(None),
+        };
+        self.grid.start_backfill(&map.name, features, recompute, size::size(&self.grid, map.id).await?).await
     }
 }

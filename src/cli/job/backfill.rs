@@ -3,16 +3,24 @@
 use clap::Args;
 
 use super::progress::watch;
-use crate::{context::Context, failure::Result, interrupt::Interrupt};
+use crate::{confirm::confirm, context::Context, failure::Result, interrupt::Interrupt};
 
-/// Compute newly added rolling features from the stored rows of a map, without blocking writes.
+/// Compute added features from the stored rows of a map and replay loaded history, without blocking writes.
 ///
-/// `map create` starts this job when a schema adds features. This command follows it, or starts it again if it has ended.
+/// `map create` starts this job when a schema adds features, and so does `map load --history`. This command
+/// follows it, or starts it again if it has ended.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job backfill payments")]
 pub(super) struct Backfill {
     /// The map's name.
     map: String,
+    /// Also replace the windows of all rows, served ones included, with those of a replay in time order. Lookups, scores and
+    /// live histories stay.
+    #[arg(long)]
+    recompute: bool,
+    /// Do not ask for confirmation before replacing served windows.
+    #[arg(long, requires = "recompute")]
+    yes: bool,
     /// Start the job and return without waiting for it.
     #[arg(long)]
     detach: bool,
@@ -20,9 +28,16 @@ pub(super) struct Backfill {
 
 impl Backfill {
     pub(super) async fn run(self, context: &Context) -> Result {
+        if self.recompute {
+            let loss = format!("this replaces the windows that were served for all rows of {}", self.map);
+            confirm(context.output, self.yes, &loss)?;
+        }
         let interrupt = Interrupt::listen()?;
         let client = context.connect().await?;
-        let job = client.start_backfill(&self.map).await?;
+        let job = match self.recompute {
+            true => client.start_recompute(&self.map).await?,
+            false => client.start_backfill(&self.map).await?,
+        };
         watch(context, client, job, (!self.detach).then_some(interrupt)).await
     }
 }

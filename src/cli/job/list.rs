@@ -25,7 +25,7 @@ impl List {
             table.row([
                 job.job.to_string(),
                 job.map,
-                if job.features.is_empty() { job.binding } else { "(backfill)".to_owned() },
+                if job.binding.is_empty() { "(backfill)".to_owned() } else { job.binding },
                 job.r#where.unwrap_or_default(),
                 job.state,
                 shown(job.done),

@@ -56,10 +56,17 @@ impl Job {
 fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (task, done) = match job.features.is_empty() {
-        true => (format!("scores {} under {}{condition}", job.map, job.binding), "scored"),
-        false => (format!("backfills {} of {}", job.features.join(", "), job.map), "done"),
+    let (task, done) = if !job.binding.is_empty() {
+        (format!("scores {} under {}{condition}", job.map, job.binding), "scored")
+    } else if job.recompute {
+        (format!("recomputes the windows of {}", job.map), "done")
+    } else if job.features.is_empty() {
+        (format!("replays the history of {}", job.map), "done")
+    } else {
+        (format!("backfills {} of {}", job.features.join(", "), job.map), "done")
     };
+    let stage = job.stage.as_ref().filter(|_| job.state != "done");
+    let stage = stage.map(|stage| format!(" in stage {stage}")).unwrap_or_default();
     let counts = match job.counts_withheld {
         true => String::new(),
         false => format!(
@@ -69,7 +76,7 @@ fn text(job: &JobDescription) -> String {
             count(job.refused)
         ),
     };
-    format!("job {} {task}: {}{reason}{counts}, in {}", job.job, job.state, duration(job.seconds))
+    format!("job {} {task}: {}{stage}{reason}{counts}, in {}", job.job, job.state, duration(job.seconds))
 }
 
 /// Prints a job to stdout, and the error of its first refused row to stderr.

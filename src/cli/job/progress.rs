@@ -49,7 +49,8 @@ async fn follow(
     while is_active(&job) {
         progress.set_length(job.total);
         progress.set_position(job.done + job.refused);
-        progress.set_message(if job.state == "paused" { "paused" } else { "" });
+        let note = if job.state == "paused" { "paused" } else { job.stage() };
+        progress.set_message(note.to_owned());
         tokio::select! {
             () = interrupt.wait() => {
                 progress.finish_and_clear();

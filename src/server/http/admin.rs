@@ -29,6 +29,15 @@ struct ScoreJob {
     condition: Option<String>,
 }
 
+/// A request to backfill the stored rows of a map.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct BackfillJob {
+    /// Replaces the windows of all rows, served ones included. It requires the grant `read` on the map.
+    #[serde(default)]
+    recompute: bool,
+}
+
 /// A request to replace a user's access token.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -63,6 +72,7 @@ struct Identity {
 /// Registers the schemas of the request bodies.
 pub(super) fn request_schemas(generator: &mut SchemaGenerator) {
     generator.subschema_for::<ScoreJob>();
+    generator.subschema_for::<BackfillJob>();
     generator.subschema_for::<Rotation>();
 }
 
@@ -112,8 +122,9 @@ pub(super) fn job_routes() -> Vec<Route> {
             .takes("ScoreJob")
             .gives(202, "Job"),
         Route::new("POST backfill job", "/v1/maps/{map}/jobs/backfill", Need::Define, backfill)
-            .says("Starts a job that computes added rolling features, or returns the one in progress.")
+            .says("Starts a job that computes added features and replays loaded history, or returns the one in progress.")
             .audited_as("Admin/StartJob")
+            .takes("BackfillJob")
             .gives(202, "Job"),
         Route::new("GET jobs", "/v1/jobs", Need::Connect, list_jobs)
             .says("Recent jobs on the maps that the caller administers, oldest first.")
@@ -178,13 +189,13 @@ async fn score(call: Call) -> Result<Response> {
     let ScoreJob { binding, condition } =
         call.json(r#"{"binding": "fraud", "where": "fraud IS NULL"}"#).await?;
     let map = call.segment("map").to_owned();
-    start_job(&call, v1::StartJobRequest { map, binding, r#where: condition, backfill: false }).await
+    start_job(&call, v1::StartJobRequest { map, binding, r#where: condition, ..Default::default() }).await
 }
 
 async fn backfill(call: Call) -> Result<Response> {
-    expect_no_fields(&call).await?;
+    let BackfillJob { recompute } = call.json(r#"{"recompute": true}"#).await?;
     let map = call.segment("map").to_owned();
-    start_job(&call, v1::StartJobRequest { map, backfill: true, ..Default::default() }).await
+    start_job(&call, v1::StartJobRequest { map, backfill: true, recompute, ..Default::default() }).await
 }
 
 async fn start_job(call: &Call, request: v1::StartJobRequest) -> Result<Response> {

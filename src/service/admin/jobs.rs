@@ -9,32 +9,25 @@ use embergrid_core::catalog::{Action, Job, JobTask};
 
 impl Service {
     /// Starts a job over the map's current rows. A condition requires `read`, because the progress reveals how many rows match
-    /// it.
+    /// it. So does a recompute, which replaces values that were served.
     pub async fn start_job(
         &self,
         caller: &Caller,
         request: v1::StartJobRequest,
     ) -> Result<v1::JobDescription> {
-        let act = caller.begin("Admin/StartJob", Action::Define(&request.map), &request.binding)?;
+        let subject = if request.recompute { "recompute" } else { request.binding.as_str() };
+        let act = caller.begin("Admin/StartJob", Action::Define(&request.map), subject)?;
         let job = self.perform(act, self.launch(caller, request).boxed()).await?;
         self.job(caller, job)
     }
 
     async fn launch(&self, caller: &Caller, request: v1::StartJobRequest) -> Result<JobId> {
-        let v1::StartJobRequest { map, binding, r#where, backfill } = request;
-        if backfill {
-            let catalog = self.grid.catalog();
-            let map = catalog.map(&map)?;
-            let running = catalog
-                .jobs()
-                .find(|job| job.map == map.id && job.binding().is_none() && !job.state.is_over());
-            return match running {
-                Some(job) => Ok(job.id),
-                None => self.start_backfill(map, map.features_added(None)).await,
-            };
-        }
-        if r#where.is_some() {
+        let v1::StartJobRequest { map, binding, r#where, backfill, recompute } = request;
+        if r#where.is_some() || recompute {
             caller.check("Admin/StartJob", Action::Read(&map))?;
+        }
+        if backfill || recompute {
+            return self.start_backfill(&map, recompute).await;
         }
         let rows = size::size(&self.grid, self.map(&map)?.map.id).await?;
         self.grid.start_job(&map, &binding, r#where.as_deref(), rows).await
@@ -94,7 +87,7 @@ fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription
     let may_read = caller.may(Action::Read(&job.map_name));
     let (binding, condition, features) = match job.task.clone() {
         JobTask::Score { binding_name, condition, .. } => (binding_name, condition, Vec::new()),
-        JobTask::Backfill { features } => (String::new(), None, features),
+        JobTask::Backfill { features, .. } => (String::new(), None, features),
     };
     let count = |rows: u64| if may_read { rows } else { 0 };
     v1::JobDescription {
@@ -102,6 +95,8 @@ fn description(caller: &Caller, job: &Job, now: Timestamp) -> v1::JobDescription
         map: job.map_name.clone(),
         binding,
         features,
+        stage: job.replay().map(|replay| replay.stage.name().to_owned()),
+        recompute: job.replay().is_some_and(|replay| replay.recompute),
         r#where: condition.filter(|_| may_read),
         state: job.state.to_string(),
         total: count(job.total()),

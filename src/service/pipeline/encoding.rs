@@ -75,6 +75,7 @@ pub fn unscored(map: &MapView, record: &Record) -> Vec<v1::Unscored> {
             Cause::Pending => v1::UnscoredCause::Pending,
             Cause::Refused(_) => v1::UnscoredCause::Refused,
             Cause::BeforeBinding => v1::UnscoredCause::BeforeBinding,
+            Cause::AwaitingBackfill => v1::UnscoredCause::AwaitingBackfill,
         };
         v1::Unscored {
             binding: unscored.binding.name.to_string(),

@@ -14,9 +14,15 @@ pub struct Job {
     map: String,
     /// The binding that scores the rows; empty for a backfill.
     binding: String,
-    /// The rolling features that a backfill computes; absent for a scoring job.
+    /// The added columns that a backfill computes; absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     features: Vec<String>,
+    /// The stage of a backfill that replays rows: `seed`, then `replay`. Each counts the rows from 0. Absent for other jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stage: Option<String>,
+    /// Whether a backfill replaces the windows of all rows; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    recompute: bool,
     /// The SQL condition that selects the rows; null for all rows.
     #[serde(rename = "where")]
     condition: Option<String>,
@@ -51,6 +57,8 @@ impl From<v1::JobDescription> for Job {
             map: job.map,
             binding: job.binding,
             features: job.features,
+            stage: job.stage,
+            recompute: job.recompute,
             condition: job.r#where,
             state: job.state,
             total: disclosed(job.total),

@@ -100,8 +100,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         (
             "Admin/StartJob",
-            v1::StartJobRequest { map: map(), binding: name(), r#where: None, backfill: false }
-                .encode_to_vec(),
+            v1::StartJobRequest { map: map(), binding: name(), ..Default::default() }.encode_to_vec(),
             "definer",
         ),
         ("Admin/ListJobs", v1::ListJobsRequest {}.encode_to_vec(), "users"),
