@@ -67,6 +67,9 @@ pub mod docs {
     #[doc = include_str!("docs/rolling.md")]
     pub mod rolling {}
 
+    #[doc = include_str!("docs/history.md")]
+    pub mod history {}
+
     #[doc = include_str!("docs/durability.md")]
     pub mod durability {}
 
