@@ -18,7 +18,7 @@ pub(crate) fn holds(op: &Op, before: Option<&Record>) -> bool {
     condition(op, before)
         && match op {
             Op::Put { mode: PutMode::IfAbsent, .. } => before.is_none(),
-            Op::Put { mode: PutMode::Always | PutMode::Rescore, .. } => true,
+            Op::Put { mode: PutMode::Always | PutMode::Rescore | PutMode::History, .. } => true,
             _ => before.is_some(),
         }
 }

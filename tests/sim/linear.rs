@@ -265,7 +265,7 @@ impl<'a> Search<'a> {
 
     fn is_met(&self, mode: PutMode, state: State) -> bool {
         match mode {
-            PutMode::Always | PutMode::Rescore => true,
+            PutMode::Always | PutMode::Rescore | PutMode::History => true,
             PutMode::DryRun => false,
             PutMode::IfAbsent => state == State::Missing,
             PutMode::IfPresent => state != State::Missing,

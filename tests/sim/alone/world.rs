@@ -338,6 +338,8 @@ impl<'p> World<'p> {
                 | Effect::Propose { .. }
                 | Effect::Forward { .. }
                 | Effect::Fill(_)
+                | Effect::Exchange { .. }
+                | Effect::Incident(..)
                 | Effect::Untimely(..)
                 | Effect::ReadLog { .. }
                 | Effect::Differ(_)) => {

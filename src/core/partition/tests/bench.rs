@@ -11,8 +11,8 @@ use crate::{
         ModelKind, ModelVersion, Node, NullPolicy, OutputRole, OutputSignature, Replica,
     },
     partition::{
-        Body, Change, Core, Effect, Entry, Frame, Input, JobBatch, JobWork, Limits, MapView, Op, Origin,
-        Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
+        Body, Change, Core, Effect, Entry, Exchange, Frame, Input, JobBatch, JobWork, Limits, MapView, Op,
+        Origin, Outcome, Part, PutMode, Request, ScoredRow, Setup, Ticket, Timing, Ttl, View,
     },
     store::Record,
 };
@@ -344,6 +344,8 @@ pub(crate) fn line(effect: &Effect) -> String {
         Effect::Forward { to, request } => format!("forward {} to {to}", request.origin.tag),
         Effect::Publish(entry) => format!("publish {}", entry_line(entry)),
         Effect::Send { to, frame } => format!("send {} {}", to.join, body_line(&frame.body)),
+        Effect::Exchange { to, message } => format!("tell {to} {}", exchange_line(message)),
+        Effect::Incident(_, incident) => format!("{incident:?}"),
         Effect::Propose { epoch, change, .. } => format!("propose {change:?} at {epoch}"),
         Effect::Fill(kind) => kind.name().to_owned(),
         Effect::Untimely(_, how) => how.name().to_owned(),
@@ -367,9 +369,19 @@ pub(crate) fn body_line(body: &Body) -> String {
         Body::Filled { fill, number, verdict } => format!("filled {fill}#{number} {verdict:?}"),
         Body::Compare { at: of } => format!("compare {}", at(*of)),
         Body::Checksum { at: of, .. } => format!("checksum {}", at(*of)),
+        Body::Exchange { from, message } => format!("from {from} {}", exchange_line(message)),
         Body::Survey { .. } | Body::Surveyed { .. } | Body::Lacks { .. } => {
             unreachable!("there are no disks")
         }
+    }
+}
+
+fn exchange_line(message: &Exchange) -> String {
+    match message {
+        Exchange::Read(read) => format!("read {}", read.id.section),
+        Exchange::Values { id, .. } => format!("values {}", id.section),
+        Exchange::Deliver(delivery) => format!("deliver {}", delivery.events.len()),
+        Exchange::Delivered { upto, .. } => format!("delivered {}", upto.seq),
     }
 }
 

@@ -147,6 +147,8 @@ impl Reference {
                 | Effect::Differ(_)
                 | Effect::ReadLog { .. }
                 | Effect::Fill(_)
+                | Effect::Exchange { .. }
+                | Effect::Incident(..)
                 | Effect::Untimely(..) => {
                     panic!("it is alone")
                 }

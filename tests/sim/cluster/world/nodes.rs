@@ -214,6 +214,11 @@ impl World {
     }
 
     fn send_frames(&mut self, from: NodeId, to: NodeId, frames: Vec<Frame>) {
+        if from == to {
+            // Between the partitions of one node: through its mailbox, so never lost.
+            let delay_us = self.dice.below(200);
+            return self.within_after(to, delay_us, Inner::Post(Message::Frames(frames)));
+        }
         if self.network.is_stuck(from, to) {
             return;
         }
