@@ -197,3 +197,62 @@ tests:
             exp_annotations:
               summary: the disk of a is full or has failed
               description: Writes to its partitions are refused, unless other nodes have taken over. Free some space in its data directory, and see its log.
+
+  - name: context, computed columns and labels go wrong
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_context_missed_reads_total{job="grid", instance="a", map="payments", section="merchant"}', values: 0x4 1+1x40 }
+      - { series: 'embergrid_context_late_deliveries_total{job="grid", instance="a", map="payments"}', values: 0x4 1+1x40 }
+      - { series: 'embergrid_context_oldest_undelivered_seconds{job="grid", instance="a"}', values: 0x4 15+15x40 }
+      - { series: 'embergrid_computed_errors_total{job="grid", instance="a", map="payments", column="ratio"}', values: 0x4 1x40 }
+      - { series: 'embergrid_undeclared_labels_total{job="grid", instance="a", map="payments", column="is_fraud"}', values: 0x4 500x40 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: EmbergridContextMissed, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: EmbergridContextMissed
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, section: merchant, severity: warning }
+            exp_annotations:
+              summary: writes to payments miss the context merchant
+              description: They are stored and scored with nulls there. A partition is unavailable, `deadline_ms` is too short, or events come too late.
+      - { eval_time: 4m, alertname: EmbergridDeliveriesLate, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: EmbergridDeliveriesLate
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, severity: warning }
+            exp_annotations:
+              summary: writes to payments are acknowledged before their events are counted
+              description: The next writes may undercount the windows of other entities. A partition is slow or unavailable, or `deadline_ms` is too short.
+      - { eval_time: 2m, alertname: EmbergridEventsUndelivered, exp_alerts: [] }
+      - eval_time: 4m
+        alertname: EmbergridEventsUndelivered
+        exp_alerts:
+          - exp_labels: { job: grid, instance: a, severity: warning }
+            exp_annotations:
+              summary: a cannot deliver events
+              description: Windows of other entities lack them, and they take memory. Their target is lost, unavailable or has a full disk. See `embergrid cluster status`.
+      - { eval_time: 1m, alertname: EmbergridComputedColumnFails, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridComputedColumnFails
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, column: ratio, severity: warning }
+            exp_annotations:
+              summary: the computed column ratio of payments fails
+              description: It is null in those rows. Guard its expression, for example a divisor with `nullif`.
+      - { eval_time: 1m, alertname: EmbergridUndeclaredLabel, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: EmbergridUndeclaredLabel
+        exp_alerts:
+          - exp_labels: { job: grid, map: payments, column: is_fraud, severity: warning }
+            exp_annotations:
+              summary: the column is_fraud of payments may be a label
+              description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
+
+  - name: a failover misses reads and delays deliveries for a moment
+    interval: 15s
+    input_series:
+      - { series: 'embergrid_context_missed_reads_total{job="grid", instance="a", map="payments", section="merchant"}', values: 0x4 900x40 }
+      - { series: 'embergrid_context_late_deliveries_total{job="grid", instance="a", map="payments"}', values: 0x4 900x40 }
+    alert_rule_test:
+      - { eval_time: 6m30s, alertname: EmbergridContextMissed, exp_alerts: [] }
+      - { eval_time: 6m30s, alertname: EmbergridDeliveriesLate, exp_alerts: [] }

@@ -113,6 +113,44 @@ groups:
           summary: "partition time is ahead at {{ $labels.instance }}"
           description: Rows expire late, and windows read empty. Correct the clocks, then run `embergrid cluster reset-time --yes`.
 
+      - alert: EmbergridContextMissed
+        expr: sum by (job, map, section) (rate(embergrid_context_missed_reads_total[1m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "writes to {{ $labels.map }} miss the context {{ $labels.section }}"
+          description: They are stored and scored with nulls there. A partition is unavailable, `deadline_ms` is too short, or events come too late.
+
+      - alert: EmbergridDeliveriesLate
+        expr: sum by (job, map) (rate(embergrid_context_late_deliveries_total[1m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "writes to {{ $labels.map }} are acknowledged before their events are counted"
+          description: The next writes may undercount the windows of other entities. A partition is slow or unavailable, or `deadline_ms` is too short.
+
+      - alert: EmbergridEventsUndelivered
+        expr: embergrid_context_oldest_undelivered_seconds > 30
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot deliver events"
+          description: Windows of other entities lack them, and they take memory. Their target is lost, unavailable or has a full disk. See `embergrid cluster status`.
+
+      - alert: EmbergridComputedColumnFails
+        expr: sum by (job, map, column) (increase(embergrid_computed_errors_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the computed column {{ $labels.column }} of {{ $labels.map }} fails"
+          description: It is null in those rows. Guard its expression, for example a divisor with `nullif`.
+
+      - alert: EmbergridUndeclaredLabel
+        expr: sum by (job, map, column) (increase(embergrid_undeclared_labels_total[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the column {{ $labels.column }} of {{ $labels.map }} may be a label"
+          description: A window reads it, but it is filled after its row was scored, so training data may leak the future. Declare it with `label = true`.
+
       - alert: EmbergridAbsent
         expr: absent(embergrid_partitions)
         for: 1m

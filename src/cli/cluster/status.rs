@@ -6,10 +6,12 @@ use super::clock;
 use crate::{
     context::Context,
     failure::Result,
-    figures::{bytes, count},
+    figures::{bytes, count, duration},
     table::Table,
 };
-use embergrid_client::wire::v1::{MemoryStatus, NodeStatus, PartitionStatus, PartitionTotals, StatusReply};
+use embergrid_client::wire::v1::{
+    BacklogStatus, MemoryStatus, NodeStatus, PartitionStatus, PartitionTotals, StatusReply,
+};
 use embergrid_service::report::ClusterStatus;
 
 /// Show the nodes and how many partitions are healthy.
@@ -93,11 +95,20 @@ fn health(status: &StatusReply, totals: &PartitionTotals) -> String {
              are still moving; `--partitions` lists them"
         ));
     }
+    text.extend(status.backlog.as_ref().map(backlog_notice));
     text.extend(status.nodes.iter().map(clock::notices));
     text.push_str(&memory_notices(status, *under_replicated));
     text.extend(status.nodes.iter().filter_map(restart_notice));
     text.extend(status.nodes.iter().filter_map(disk_notice));
     text
+}
+
+fn backlog_notice(backlog: &BacklogStatus) -> String {
+    format!(
+        "\n{} events are not yet counted in the windows of other entities; the oldest has waited {}",
+        count(backlog.events),
+        duration(backlog.age_ms as f64 / 1e3)
+    )
 }
 
 fn restart_notice(node: &NodeStatus) -> Option<String> {
@@ -327,6 +338,18 @@ mod tests {
         assert_eq!(lines[0], "2 learners are being filled; each then becomes a backup");
         assert!(lines[1].starts_with("3 partitions are unavailable: "), "{text}");
         assert!(lines[2].starts_with("4 partitions are lost: "), "{text}");
+    }
+
+    #[test]
+    fn undelivered_events_get_a_line() {
+        let backlog = Some(BacklogStatus { events: 1_200, age_ms: 200_000 });
+        let status = StatusReply { leader: "a".into(), backlog, ..Default::default() };
+        assert_eq!(
+            health(&status, &PartitionTotals::default()).lines().nth(1),
+            Some(
+                "1,200 events are not yet counted in the windows of other entities; the oldest has waited 3 min 20 s"
+            )
+        );
     }
 
     #[test]

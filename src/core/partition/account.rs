@@ -1,9 +1,11 @@
 //! The status of a partition, as its primary reports it.
 
+use std::iter::Sum;
+
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Core,
+    Backlog, Core,
     replication::{PeerState, Role},
 };
 use embergrid_base::types::{NodeId, PartitionId, Position, Timestamp};
@@ -19,6 +21,8 @@ pub struct Account {
     pub time: Timestamp,
     /// The number of rows, in all maps.
     pub rows: u64,
+    /// Its events that wait for their delivery to other partitions.
+    pub backlog: Backlog,
     /// Whether its replicas hold different rows, and nobody can say which are right.
     pub differs: bool,
     /// The other replicas.
@@ -34,6 +38,16 @@ pub struct Progress {
     pub lag: u64,
     /// The number of rows that were copied to it, while it is being filled.
     pub copied: Option<u64>,
+}
+
+/// The backlog of several partitions: all of their events, and the age of the oldest.
+impl Sum for Backlog {
+    fn sum<I: Iterator<Item = Backlog>>(backlogs: I) -> Backlog {
+        backlogs.fold(Backlog::default(), |total, one| Backlog {
+            events: total.events + one.events,
+            age_us: total.age_us.max(one.age_us),
+        })
+    }
 }
 
 impl Core {
@@ -55,6 +69,7 @@ impl Core {
             position: self.position(),
             time: self.state.time,
             rows: store.maps().map(|map| store.len(map) as u64).sum(),
+            backlog: self.backlog(),
             differs: self.differs(),
             others: others.collect(),
         })

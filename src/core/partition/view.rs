@@ -127,6 +127,11 @@ impl View {
         })
     }
 
+    /// Whether any map has, or has had, windows of other entities.
+    pub fn has_outboxes(&self) -> bool {
+        self.layouts.keys().any(|id| *id != id.owner())
+    }
+
     /// Refuses access to rows while a restore is open: those that are yet to come would seem absent (protocol rule 53).
     #[inline]
     pub fn check_not_restoring(&self) -> Result<()> {

@@ -44,6 +44,17 @@ impl<S: Series> Family<S> {
         self.series.lock().clear();
     }
 
+    /// Keeps the series of these label values, creates those that are missing, and drops all others.
+    pub(super) fn set_series(&self, wanted: &[Vec<&str>]) {
+        let keys: Vec<String> = wanted.iter().map(|values| self.key(values)).collect();
+        let mut series = self.series.lock();
+        let mut before = std::mem::take(&mut *series);
+        for key in keys {
+            let kept = before.remove(&key);
+            series.entry(key).or_insert_with(|| kept.unwrap_or_else(|| Arc::new((self.empty)())));
+        }
+    }
+
     fn key(&self, values: &[&str]) -> String {
         debug_assert_eq!(values.len(), self.labels.len(), "{}", self.name);
         let pairs: Vec<String> =

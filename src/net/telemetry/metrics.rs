@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use super::{
     cluster::{Cluster, ClusterState},
+    enrichment::EnrichmentMetrics,
     family::Family,
     peers::{LaneMetrics, Peers},
     process,
@@ -97,6 +98,7 @@ pub struct Metrics {
     storage_bytes: Family<Gauge>,
     storage_full: Family<Gauge>,
     logged_bytes: Family<Counter>,
+    enrichment: EnrichmentMetrics,
     cluster: Cluster,
     peers: Peers,
 }
@@ -290,7 +292,7 @@ impl Metrics {
             map_bytes: Family::new("embergrid_map_bytes", "Bytes of the rows held.", &["map"], gauge),
             map_entities: Family::new(
                 "embergrid_map_entities",
-                "Entities of which rolling features keep a history.",
+                "Histories of entities: one for the rolling features, and one for each section of windows that counts the entity.",
                 &["map"],
                 gauge,
             ),
@@ -325,6 +327,7 @@ impl Metrics {
                 &[],
                 gauge,
             ),
+            enrichment: EnrichmentMetrics::new(),
             cluster: Cluster::new(),
             peers: Peers::new(),
         }
@@ -374,6 +377,11 @@ impl Metrics {
     /// Out-of-order events of this kind, in a map with rolling features.
     pub fn untimely_events(&self, map: &str, kind: &str) -> Arc<Counter> {
         self.untimely_events.with(&[map, kind])
+    }
+
+    /// The metrics of labels, context and computed columns.
+    pub fn enrichment(&self) -> &EnrichmentMetrics {
+        &self.enrichment
     }
 
     /// Client sessions open.
@@ -479,6 +487,7 @@ impl Metrics {
         self.events.write(out)?;
         self.overruns.write(out)?;
         self.untimely_events.write(out)?;
+        self.enrichment.write(out)?;
         self.sessions.write(out)?;
         self.lost_audit_lines.write(out)?;
         self.control_commits.write(out)?;

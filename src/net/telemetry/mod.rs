@@ -5,6 +5,7 @@
 
 mod available;
 mod cluster;
+mod enrichment;
 mod family;
 mod metrics;
 mod peers;
@@ -15,6 +16,7 @@ mod usage;
 
 pub use available::available_bytes;
 pub use cluster::ClusterState;
+pub use enrichment::{EnrichedMap, EnrichmentMetrics};
 pub use metrics::{BindingMetrics, Metrics, ModelMetrics, ModelTotals, Outcome};
 pub use peers::LaneMetrics;
 pub use process::{cpu_us, resident_bytes};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct MapUsage {
     /// The bytes of its rows.
     pub row_bytes: u64,
-    /// The entities that have a history.
+    /// The histories of entities, those of its context included.
     pub entities: u64,
     /// The bytes of those histories.
     pub history_bytes: u64,

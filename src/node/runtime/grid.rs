@@ -281,14 +281,17 @@ impl Grid {
 
     /// The memory usage of a map in the partitions that this node leads.
     pub fn usage(&self, map: MapId) -> Result<MapUsage> {
+        let view = self.view();
+        let plans = view.maps.get(&map).into_iter().flat_map(|map| map.plans());
+        let histories: Vec<MapId> = plans.map(|(id, _)| id.histories()).collect();
         let mut usage = MapUsage::default();
         for partition in self.led() {
             usage += self.inner.shared.read(partition, |reader| {
                 Ok::<_, NotServing>(MapUsage {
                     row_bytes: reader.bytes(map)?,
-                    // A map without rolling features has no table for them.
-                    entities: reader.len(map.histories()).unwrap_or(0) as u64,
-                    history_bytes: reader.bytes(map.histories()).unwrap_or(0),
+                    // A table of histories is missing until the entry that defines it commits.
+                    entities: histories.iter().map(|table| reader.len(*table).unwrap_or(0) as u64).sum(),
+                    history_bytes: histories.iter().map(|table| reader.bytes(*table).unwrap_or(0)).sum(),
                 })
             })?;
         }

@@ -18,6 +18,7 @@ mod driver;
 mod fan_out;
 mod forward;
 mod grid;
+mod incidents;
 mod inference;
 mod job;
 mod lanes;

@@ -20,8 +20,10 @@ impl Service {
         let models = self.grid.unavailable_models().into_iter();
         status.unavailable_models = models.map(|one| format!("{}@{}", one.name, one.version)).collect();
         describe::add_clocks(&mut status, &catalog, &self.grid);
-        if partitions {
-            describe::add_accounts(&mut status, &catalog, &replication::progress(&self.grid).await);
+        if partitions || self.grid.view().has_outboxes() {
+            let accounts = replication::progress(&self.grid).await;
+            status.backlog = describe::backlog(&accounts);
+            describe::add_accounts(&mut status, &catalog, &accounts);
         }
         Ok(status)
     }

@@ -10,7 +10,7 @@ use embergrid_core::{
         Action, Binding, Catalog, ClusterHealth, Configuration, Health, Map, MapKind, Member, Replica,
         supervisor::MemoryUse,
     },
-    partition::{Account, MapView, Progress, View},
+    partition::{Account, Backlog, MapView, Progress, View},
 };
 use embergrid_net::telemetry::MapUsage;
 use embergrid_node::runtime::{Grid, ReplicaCounts};
@@ -90,6 +90,7 @@ pub(super) fn status(
         format: catalog.format.0.into(),
         restoring: catalog.restoring.is_some(),
         unavailable_models: Vec::new(),
+        backlog: None,
     }
 }
 
@@ -155,6 +156,12 @@ pub(super) fn add_memory(
         v1::MapStatus { name: map.name.clone(), bytes: row_bytes, entities, history_bytes }
     };
     status.maps = catalog.maps().map(map).collect();
+}
+
+/// The undelivered events of these partitions; none if there are none.
+pub(super) fn backlog(accounts: &BTreeMap<PartitionId, Account>) -> Option<v1::BacklogStatus> {
+    let Backlog { events, age_us } = accounts.values().map(|account| account.backlog).sum();
+    (events > 0).then_some(v1::BacklogStatus { events, age_ms: age_us / 1_000 })
 }
 
 /// Adds the state of their time to the nodes that are up.

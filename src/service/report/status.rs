@@ -23,6 +23,17 @@ pub struct ClusterStatus {
     nodes: Vec<NodeStatus>,
     partitions: PartitionSummary,
     maps: Vec<MapUsage>,
+    /// Null if no event waits for its delivery.
+    backlog: Option<Backlog>,
+}
+
+/// The committed events that wait for their delivery to the windows of other entities. Partitions whose primaries do not answer
+/// are left out.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Backlog {
+    events: u64,
+    /// How long the oldest has waited at its present primary.
+    age_ms: u64,
 }
 
 /// A member of the cluster.
@@ -154,7 +165,7 @@ struct MapUsage {
     map: String,
     /// Bytes of rows, excluding their backups.
     bytes: u64,
-    /// Entities with a history for rolling features.
+    /// Histories of entities: one for the rolling features, and one for each section of windows that counts the entity.
     entities: u64,
     /// Bytes of those histories.
     history_bytes: u64,
@@ -181,6 +192,7 @@ impl From<v1::StatusReply> for ClusterStatus {
                 each: status.partitions.into_iter().map(partition).collect(),
             },
             maps: status.maps.into_iter().map(map).collect(),
+            backlog: status.backlog.map(|v1::BacklogStatus { events, age_ms }| Backlog { events, age_ms }),
         }
     }
 }

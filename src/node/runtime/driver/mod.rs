@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak, atomic::Ordering};
 
 use tokio::sync::oneshot;
 
-use super::{combiner::Owner, connection::Deliveries, peer, shared::Shared};
+use super::{combiner::Owner, connection::Deliveries, incidents, peer, shared::Shared};
 use crate::scoring::Batcher;
 use embergrid_base::types::{CatalogVersion, Error, Now, PartitionId, Result};
 use embergrid_core::{
@@ -200,7 +200,9 @@ impl Driver {
             Effect::ReadLog(read) => shared.storage.iter().for_each(|handle| handle.reads.push(read)),
             Effect::Free(replica) => shared.pool.run_later(move || drop(replica)),
             Effect::Untimely(map, how) => shared.metrics.untimely_events(&map.name, how.name()).add(1),
-            Effect::Incident(..) => {}
+            Effect::Incident(map, incident) => {
+                incidents::count(shared.metrics.enrichment(), &map.name, &incident)
+            }
             Effect::Fill(kind) => shared.metrics.fills(kind.name()).add(1),
             Effect::Differ(difference) => {
                 shared.metrics.differences().add(1);

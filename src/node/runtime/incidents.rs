@@ -1,0 +1,48 @@
+//! Reports the incidents of enrichment and the backlog of the outboxes as metrics.
+
+use super::Grid;
+use embergrid_core::{
+    enrich::Incident,
+    partition::{Backlog, MapView},
+};
+use embergrid_net::telemetry::{EnrichedMap, EnrichmentMetrics};
+
+/// Counts an incident in the map of this name.
+pub(super) fn count(metrics: &EnrichmentMetrics, map: &str, incident: &Incident) {
+    let counter = match incident {
+        Incident::MissedRead(section) => metrics.missed_reads(map, section),
+        Incident::LateDelivery => metrics.late_deliveries(map),
+        Incident::ComputeError(column) => metrics.compute_errors(map, column),
+        Incident::UndeclaredLabel(column) => metrics.undeclared_labels(map, column),
+    };
+    counter.add(1);
+}
+
+impl Grid {
+    /// Updates the metrics of enrichment; call it before rendering them.
+    pub async fn observe_enrichment(&self) {
+        let view = self.view();
+        let accounts = if view.has_outboxes() { self.accounts().await } else { Vec::new() };
+        let Backlog { events, age_us } = accounts.iter().map(|account| account.backlog).sum();
+        let maps: Vec<_> = view.maps.values().filter_map(|map| label_values(map)).collect();
+        let metrics = self.metrics();
+        metrics.enrichment().observe_backlog(events, age_us);
+        metrics.enrichment().observe_maps(&maps);
+    }
+}
+
+/// The incidents that a map can have; none for a plain map.
+fn label_values(view: &MapView) -> Option<EnrichedMap<'_>> {
+    let columns = view.map.schema()?.columns();
+    let mut map = EnrichedMap {
+        name: &view.map.name,
+        window_inputs: view.window_inputs.iter().map(|at| columns[*at].name.as_str()).collect(),
+        ..EnrichedMap::default()
+    };
+    if let Some(enricher) = &view.enricher {
+        map.sections = enricher.active().map(|section| section.name.as_str()).collect();
+        map.has_deliveries = enricher.windows().next().is_some();
+        map.computed = enricher.computed.iter().map(|(at, _)| columns[at].name.as_str()).collect();
+    }
+    Some(map)
+}
