@@ -15,9 +15,9 @@ use crate::{
     http::request,
     jobs_failover::over,
     node::{self, PAYMENTS},
-    nodes::{Cluster, soon},
+    nodes::{Cluster, options, soon},
     raw::channel,
-    rolling::{CARDS, number, pay, schema},
+    rolling::{CARDS, WITH_CONTEXT, number, pay, purchase, schema},
 };
 
 const ROWS: u64 = 30;
@@ -116,4 +116,28 @@ async fn a_feature_that_awaits_its_backfill_still_does_after_a_restore() {
     over(&client, client.start_backfill("payments").await.unwrap().job).await;
     assert_eq!(features().await, [Some(5), Some(1)]);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_windows_of_other_entities_are_restored_into_other_partitions() {
+    let (source, folder) = (Cluster::found(1).await, tempfile::tempdir().unwrap());
+    let (client, now) = (source.client(0).await, source.grid(0).time_of_day());
+    client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    for card in 0..CARDS {
+        map.put(card, &purchase(card, "m", now)).await.unwrap();
+    }
+    client.backup(folder.path(), drop).await.unwrap();
+    let summary: serde_json::Value =
+        serde_json::from_slice(&fs::read(folder.path().join("metadata.json")).unwrap()).unwrap();
+    assert_eq!(summary["records"], 2 * CARDS + 1, "rows, their cards and the merchant; no outbox, no marks");
+
+    let target =
+        Cluster::found_with(1, embergrid_node::runtime::Options { partition_count: 5, ..options() }).await;
+    let client = target.client(0).await;
+    assert_eq!(client.restore(folder.path(), drop).await.unwrap().rows, CARDS as u64);
+    let map = client.map("payments").await.unwrap();
+    map.put(CARDS, &purchase(0, "m", now)).await.unwrap();
+    let next = map.predict(CARDS + 1, &purchase(0, "m", now)).await.unwrap();
+    assert_eq!(["n", "merchant_n"].map(|name| number(&next, name)), [Some(2), Some(CARDS + 1)]);
 }

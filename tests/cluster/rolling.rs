@@ -30,6 +30,33 @@ fn payment(card: i64, time: Timestamp) -> Value {
     json!({ "card": card, "time": time.to_string(), "amount": 2.0 })
 }
 
+/// Payments with windows of their merchants and of a label. No read is missed, and every reply waits for its delivery.
+pub(crate) const WITH_CONTEXT: &str = r#"format = 1
+map = "payments"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [
+  { name = "card", type = "i64" },
+  { name = "time", type = "timestamp" },
+  { name = "merchant", type = "str" },
+  { name = "is_fraud", type = "bool", nullable = true, label = true },
+]
+[rolling]
+entity = "card"
+time = "time"
+features = [{ name = "n", agg = "count", over = "7d" }]
+[context]
+deadline_ms = 60000
+windows = [
+  { entity = "merchant", features = [{ name = "merchant_n", agg = "count", over = "7d" }] },
+  { entity = "merchant", on = "is_fraud", features = [{ name = "merchant_frauds", agg = "count", over = "7d" }] },
+  { entity = "card", on = "is_fraud", features = [{ name = "card_frauds", agg = "count", over = "7d" }] },
+]"#;
+
+/// A row of [`WITH_CONTEXT`].
+pub(crate) fn purchase(card: i64, merchant: &str, time: Timestamp) -> Value {
+    json!({ "card": card, "time": time.to_string(), "merchant": merchant })
+}
+
 pub(crate) fn number(row: &Row, column: &str) -> Option<i64> {
     let row = row.columns().unwrap();
     row.i64(row.schema().column(column).unwrap())

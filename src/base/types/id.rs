@@ -191,6 +191,12 @@ impl MapId {
         self == self.outbox()
     }
 
+    /// Whether this is the [outbox](MapId::outbox) or the [marks](MapId::marks) of a map. Both hold positions in the logs of
+    /// partitions, which mean nothing in another cluster.
+    pub fn is_delivery_state(self) -> bool {
+        self.is_outbox() || self == self.marks()
+    }
+
     /// The map that this table or section belongs to.
     pub fn owner(self) -> MapId {
         MapId(self.0 % Self::MAX_MAPS)

@@ -20,7 +20,7 @@ use crate::{
 };
 use embergrid_base::{
     row::{RowRef, Scalar, with_scores},
-    types::{BindingId, Error, JobId, Key, Result, Timestamp},
+    types::{BindingId, Error, JobId, Key, MapId, Result, Timestamp},
 };
 
 /// The results of a job for one map.
@@ -54,8 +54,8 @@ pub enum JobWork {
     Revise(ReviseStep),
     /// Rows of a backup, which keep their versions. Those that are there already are skipped.
     RestoreRows(Vec<Record>),
-    /// Histories of a backup.
-    RestoreHistories(Vec<Record>),
+    /// Histories of a backup, with the id of their map or [section](MapId::section).
+    RestoreHistories(MapId, Vec<Record>),
     /// Drops the histories of entities (protocol rule 33). The reply says `applied` if there was any.
     Forget {
         /// The keys of their histories.

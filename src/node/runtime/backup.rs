@@ -28,10 +28,10 @@ const IDLE_US: u64 = 30_000_000;
 /// The maximum number of open snapshots. Each keeps overwritten rows in memory.
 const MAX_OPEN: usize = 8;
 
-/// Rows of one map, or its histories.
+/// Rows of one map, or the histories of its rolling features or of one of its sections.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Block {
-    /// The map, or the table of its histories.
+    /// The map, or the table of the histories.
     pub table: MapId,
     /// The rows.
     pub rows: Vec<Record>,
@@ -83,7 +83,9 @@ impl OpenSnapshots {
                     open.seq = at.seq;
                     open.ready_series = definitions.iter().map(|(map, one)| (*map, one.ready)).collect();
                 }
-                Part::Rows { map, rows } => open.blocks.push(Block { table: map, rows }),
+                Part::Rows { map, rows } if !map.is_delivery_state() => {
+                    open.blocks.push(Block { table: map, rows })
+                }
                 _ => {}
             }
         }
@@ -162,15 +164,17 @@ impl Grid {
     /// Stores rows of a backup in a partition that this node leads.
     pub async fn restore_block(&self, partition: PartitionId, Block { table, rows }: Block) -> Result<()> {
         let view = self.view();
-        let map = view.maps.values().find(|view| [view.map.id, view.map.id.histories()].contains(&table));
-        let map = Arc::clone(
-            map.ok_or_else(|| Error::invalid("the backup has rows of a map that it does not define"))?,
-        );
-        if let Some(schema) = map.map.schema().filter(|_| table == map.map.id) {
-            rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
-        }
-        let work =
-            if table == map.map.id { JobWork::RestoreRows(rows) } else { JobWork::RestoreHistories(rows) };
+        let undefined = || Error::invalid("the backup has rows of a map that it does not define");
+        let map = Arc::clone(view.maps.get(&table.owner()).ok_or_else(undefined)?);
+        let work = if table == map.map.id {
+            if let Some(schema) = map.map.schema() {
+                rows.iter().try_for_each(|row| RowRef::trusted(schema, row.value()).map(drop))?;
+            }
+            JobWork::RestoreRows(rows)
+        } else {
+            let id = map.plans().map(|(id, _)| id).find(|id| id.histories() == table);
+            JobWork::RestoreHistories(id.ok_or_else(undefined)?, rows)
+        };
         let (origin, answer) = self.inner.shared.connections.call();
         self.inner.shared.post(partition, Input::Job(partition, JobBatch { origin, map, work }));
         answered(answer).await.map(drop)

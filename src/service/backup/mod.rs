@@ -3,6 +3,8 @@
 //! - `DIGEST.model`: the bytes of a model;
 //! - `PARTITION.rows`: blocks of rows and histories as of one log position, each with a 4-byte length prefix;
 //! - `metadata.json`: see [`Summary`].
+//!
+//! Outboxes and marks are not saved, so a backup first waits for the events that are in the outboxes.
 
 mod read;
 mod restore;
@@ -46,7 +48,7 @@ struct Summary<M = MetadataJson> {
     skipped_models: Vec<String>,
     /// The names of the maps whose features await a backfill.
     awaiting_backfill: BTreeSet<String>,
-    /// For each of these maps, the number of series that are ready in all partitions.
+    /// For each map whose rolling features await one, the number of series that are ready in all partitions.
     ready_series: BTreeMap<MapId, usize>,
     metadata: M,
 }
@@ -61,7 +63,10 @@ impl Service {
     ) -> Result<BoxStream<'static, Result<BackupPiece>>> {
         let mut act = caller.begin("Admin/Backup", Action::Operate, "all maps")?;
         match Backup::begin(self.grid.clone(), skip_lost) {
-            Ok(backup) => Ok(stream::until(try_unfold((backup, act), next_piece), caller.clone().ended())),
+            Ok(backup) => {
+                read::await_deliveries(&self.grid).boxed().await;
+                Ok(stream::until(try_unfold((backup, act), next_piece), caller.clone().ended()))
+            }
             Err(error) => {
                 act.end(Some(&error)).await;
                 Err(error)

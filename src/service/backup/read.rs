@@ -1,21 +1,31 @@
 //! Takes a backup: one partition after the other, as fast as the client reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use embergrid_base::types::{Digest, Error, MapId, PartitionId, Result, Seq};
 use embergrid_client::wire::v1::BackupPiece;
 use embergrid_control::MetadataJson;
+use embergrid_core::partition::MapView;
 use embergrid_net::codec;
 use embergrid_node::runtime::{BackupCursor, BackupPage, Grid};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{FORMAT, METADATA, Summary};
-use crate::gather::{PartitionRequest, Parts, gather};
+use crate::{
+    gather::{PartitionRequest, Parts, gather},
+    replication,
+};
 
 const PIECE_BYTES: usize = 1 << 20;
 const SKIP_LOST: &str = "`embergrid backup --skip-lost` backs up everything else";
+/// The longest wait for the outboxes, and the pause between two polls.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const DRAIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// A request to a primary for one page of its snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -67,7 +77,13 @@ impl Backup {
             files: BTreeMap::new(),
             skipped_partitions: Vec::new(),
             skipped_models: Vec::new(),
-            awaiting_backfill: BTreeSet::new(),
+            awaiting_backfill: grid
+                .view()
+                .maps
+                .values()
+                .filter(|map| has_unready_windows(map))
+                .map(|map| map.map.name.clone())
+                .collect(),
             ready_series: BTreeMap::new(),
             metadata: MetadataJson(catalog.metadata()),
         };
@@ -185,6 +201,41 @@ impl Backup {
             .map_err(|error| Error::internal(format!("{METADATA}: {error}")))?;
         Ok(whole(METADATA.to_owned(), json.into()))
     }
+}
+
+/// Waits until the outbox of every partition that has a primary has been empty once, so that the histories have the events of all
+/// earlier writes. After a timeout the backup goes on without them: it is needed most while a part of the cluster is down.
+pub(super) async fn await_deliveries(grid: &Grid) {
+    if !grid.view().has_outboxes() {
+        return;
+    }
+    let mut waiting: BTreeSet<_> = grid.partitions().filter(|one| grid.primary_of(*one).is_some()).collect();
+    let drained = async {
+        loop {
+            let accounts = replication::progress(grid).await;
+            waiting.retain(|one| accounts.get(one).is_none_or(|account| account.backlog.events > 0));
+            if waiting.is_empty() {
+                return;
+            }
+            tokio::time::sleep(DRAIN_PAUSE).await;
+        }
+    };
+    if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+        tracing::warn!(
+            partitions = waiting.len(),
+            "failed to drain the outboxes before a backup; after a restore, the windows of other entities may lack their events"
+        );
+    }
+}
+
+/// Whether a map's context has window features that await their backfill.
+fn has_unready_windows(map: &MapView) -> bool {
+    map.enricher.as_ref().is_some_and(|enricher| {
+        let mut plans = enricher.windows().map(|(_, windows)| &windows.plan);
+        plans.any(|plan| {
+            plan.layout.next_active(plan.series_upto(enricher.progress.filled)) < plan.layout.series()
+        })
+    })
 }
 
 fn whole(file: String, data: Bytes) -> BackupPiece {
