@@ -47,17 +47,30 @@ impl Map {
     /// # Errors
     /// `invalid` if the map has no rolling features.
     pub async fn forget(&self, entity: impl ToString) -> Result<bool> {
-        Ok(self.forget_entities(Entities::Entity(entity.to_string())).await? > 0)
+        Ok(self.forget_entities(None, Entities::Entity(entity.to_string())).await? > 0)
     }
 
-    /// [Forgets](Self::forget) all entities whose newest event is at least so old, and returns their number. After an error some
-    /// may be forgotten: call it again.
+    /// [Forgets](Self::forget) another entity, such as a merchant, in all sections of the context whose `entity` is
+    /// `entity_name`. An event that is still on its way there begins the next history. True if it had any.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no windows of such an entity.
+    pub async fn forget_of(&self, entity_name: &str, value: impl ToString) -> Result<bool> {
+        Ok(self.forget_entities(Some(entity_name), Entities::Entity(value.to_string())).await? > 0)
+    }
+
+    /// [Forgets](Self::forget) all entities whose newest event is at least so old, those of the context included, and returns
+    /// their number. After an error some may be forgotten: call it again.
     pub async fn forget_idle(&self, idle: Duration) -> Result<u64> {
-        self.forget_entities(Entities::IdleMs(idle.as_millis().try_into().unwrap_or(u64::MAX))).await
+        self.forget_entities(None, Entities::IdleMs(idle.as_millis().try_into().unwrap_or(u64::MAX))).await
     }
 
-    async fn forget_entities(&self, entities: Entities) -> Result<u64> {
-        let request = v1::ForgetRequest { map: self.name(), entities: Some(entities) };
+    async fn forget_entities(&self, entity_name: Option<&str>, entities: Entities) -> Result<u64> {
+        let request = v1::ForgetRequest {
+            map: self.name(),
+            entities: Some(entities),
+            entity_name: entity_name.map(str::to_owned),
+        };
         let reply = self.client().call_idempotent(|channel| {
             let request = request.clone();
             async move { channel::grid(channel).forget(request).await }

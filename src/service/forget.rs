@@ -1,5 +1,7 @@
 //! Forgetting entities: their histories are dropped at the primaries, through the partitions' logs. Rows stay.
 
+use std::collections::BTreeMap;
+
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
@@ -11,17 +13,13 @@ use super::{
 };
 use embergrid_base::{
     row::require_affinity,
-    topology::partition_of_packed,
-    types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp},
+    types::{Error, Key, KeyRef, MapId, PartitionId, Result, Timestamp, shown_name},
 };
-use embergrid_core::{
-    catalog::{Action, Map},
-    rolling::History,
-};
+use embergrid_core::{catalog::Action, partition::MapView, rolling::History, store::Record};
 use embergrid_net::Net;
 use embergrid_node::runtime::Grid;
 
-/// The histories that one entry drops.
+/// The entities that one entry forgets.
 const BATCH: usize = 256;
 /// The partitions of a node that wait for such an entry at the same time.
 const PARALLEL: usize = 16;
@@ -32,47 +30,80 @@ struct Forget {
     entities: Entities,
 }
 
+/// The ids of the histories of one kind of entity, such as merchants: the map's own, and those of its sections.
+type HistoryIds = Vec<MapId>;
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Entities {
-    /// By the key of its history.
-    One(Key),
-    /// All without an event after this time.
-    IdleSince(Timestamp),
+    /// By the key of its histories.
+    One(HistoryIds, Key),
+    /// All of these kinds without an event after this time.
+    IdleSince(Vec<HistoryIds>, Timestamp),
 }
 
 impl Service {
-    /// Drops the history that rolling features keep of one entity. Returns 1 if it had one, else 0.
-    pub async fn forget_entity(&self, caller: &Caller, map: &Map, entity: &str) -> Result<u64> {
-        caller.check("Grid/Forget", Action::Update(&map.name))?;
-        let key = Key::of_entity(entity.as_bytes())?;
-        map.schema().map_or(Ok(()), |schema| require_affinity(schema, &key))?;
-        let partition = partition_of_packed(key.packed(), self.grid.partition_count());
-        let history = Key::new(KeyRef::Bytes(entity.as_bytes()), None)?;
-        forget(&self.grid, map, Entities::One(history), [partition]).await
+    /// Drops the histories of the entity `value`, in the rolling features and in all sections whose `entity` is `name`. The
+    /// default name is that of the affinity column. Returns 1 if it had any, else 0.
+    pub async fn forget_entity(
+        &self,
+        caller: &Caller,
+        map: &MapView,
+        name: Option<&str>,
+        value: &str,
+    ) -> Result<u64> {
+        caller.check("Grid/Forget", Action::Update(&map.map.name))?;
+        let (own, mut kinds) = histories_by_entity(map)?;
+        let name = name.unwrap_or(own);
+        let Some(ids) = kinds.remove(name) else {
+            let names: Vec<_> = kinds.into_keys().collect();
+            let message =
+                format!("the map `{}` has no windows of the entity `{}`", map.map.name, shown_name(name));
+            return Err(Error::invalid(message).hint(format!("its entities are `{}`", names.join("`, `"))));
+        };
+        if let Some(schema) = map.map.schema().filter(|_| name == own) {
+            require_affinity(schema, &Key::of_entity(value.as_bytes())?)?;
+        }
+        let key = Key::new(KeyRef::Bytes(value.as_bytes()), None)?;
+        let partition = self.grid.partition_of(&key);
+        forget(&self.grid, map.map.id, Entities::One(ids, key), [partition]).await
     }
 
-    /// Forgets the entities whose newest event is at least `idle_ms` old. Returns their number.
-    pub async fn forget_idle(&self, caller: &Caller, map: &Map, idle_ms: u64) -> Result<u64> {
-        caller.check("Grid/Forget", Action::Update(&map.name))?;
+    /// Forgets the entities of all kinds whose newest event is at least `idle_ms` old. Returns their number.
+    pub async fn forget_idle(&self, caller: &Caller, map: &MapView, idle_ms: u64) -> Result<u64> {
+        caller.check("Grid/Forget", Action::Update(&map.map.name))?;
         let since = Timestamp(self.grid.cluster_time().known()?.0.saturating_sub_unsigned(idle_ms));
-        forget(&self.grid, map, Entities::IdleSince(since), self.grid.partitions()).await
+        let kinds = histories_by_entity(map)?.1.into_values().collect();
+        forget(&self.grid, map.map.id, Entities::IdleSince(kinds, since), self.grid.partitions()).await
     }
 }
 
-async fn forget(
-    grid: &Grid,
-    map: &Map,
-    entities: Entities,
-    partitions: impl IntoIterator<Item = PartitionId>,
-) -> Result<u64> {
-    if map.rolling.is_none() {
+/// The name of a map's own entity, and its histories by the name of their entity. Retired sections count: they may still have some.
+fn histories_by_entity(view: &MapView) -> Result<(&str, BTreeMap<&str, HistoryIds>)> {
+    let map = &view.map;
+    let schema = map.schema().filter(|_| map.rolling.is_some());
+    let Some(own) = schema.and_then(|schema| schema.columns().get(schema.affinity()?)) else {
         return Err(Error::invalid(format!(
             "the map `{}` has no rolling features, and so no histories",
             map.name
         )));
+    };
+    let mut kinds = BTreeMap::from([(own.name.as_str(), vec![map.id])]);
+    for section in view.enricher.iter().flat_map(|enricher| &enricher.sections) {
+        if let Some(windows) = section.windows() {
+            kinds.entry(section.name.as_str()).or_default().push(windows.id);
+        }
     }
+    Ok((own.name.as_str(), kinds))
+}
+
+async fn forget(
+    grid: &Grid,
+    map: MapId,
+    entities: Entities,
+    partitions: impl IntoIterator<Item = PartitionId>,
+) -> Result<u64> {
     let mut total = 0;
-    gather(grid, &Forget { map: map.id, entities }, partitions, |_, count| total += count).await?;
+    gather(grid, &Forget { map, entities }, partitions, |_, count| total += count).await?;
     Ok(total)
 }
 
@@ -93,25 +124,55 @@ impl PartitionRequest for Forget {
 
 impl Forget {
     async fn in_partition(&self, grid: &Grid, partition: PartitionId) -> Result<u64> {
-        let since = match &self.entities {
-            Entities::One(key) => {
-                return grid
-                    .forget_entities(self.map, partition, vec![key.clone()], None)
-                    .await
-                    .map(u64::from);
+        match &self.entities {
+            Entities::One(ids, key) => grid
+                .forget_entities(self.map, partition, ids.clone(), vec![key.clone()], None)
+                .await
+                .map(u64::from),
+            Entities::IdleSince(kinds, since) => {
+                let mut count = 0;
+                for ids in kinds {
+                    for scanned in ids {
+                        count += self.idle_in(grid, partition, *scanned, ids, *since).await?;
+                    }
+                }
+                Ok(count)
             }
-            Entities::IdleSince(since) => *since,
-        };
+        }
+    }
+
+    /// Forgets the entities that have a history under `scanned`, and are idle under all `ids`. The scans of the other ids no
+    /// longer find them, so each is counted once.
+    async fn idle_in(
+        &self,
+        grid: &Grid,
+        partition: PartitionId,
+        scanned: MapId,
+        ids: &[MapId],
+        since: Timestamp,
+    ) -> Result<u64> {
+        let is_idle = |history: &Record| History(history.value()).newest() <= Some(since.0);
         let (mut count, mut scan) = (0, PartitionScan::begin(partition, Order::Any));
-        while scan.next_shard(grid, self.map.histories())? {
+        while scan.next_shard(grid, scanned.histories())? {
             let mut idle = Vec::new();
             while let Some(history) = scan.next_record() {
-                if History(history.value()).newest() <= Some(since.0) {
+                if is_idle(history) {
                     idle.push(Key::from_packed(history.key())?);
                 }
             }
+            // The partition checks this again, but does not say how many it has kept.
+            for other in ids.iter().filter(|id| **id != scanned) {
+                for key in std::mem::take(&mut idle) {
+                    if grid.read(partition, other.histories(), &key)?.as_ref().is_none_or(is_idle) {
+                        idle.push(key);
+                    }
+                }
+            }
             for batch in idle.chunks(BATCH) {
-                if grid.forget_entities(self.map, partition, batch.to_vec(), Some(since)).await? {
+                if grid
+                    .forget_entities(self.map, partition, ids.to_vec(), batch.to_vec(), Some(since))
+                    .await?
+                {
                     count += batch.len() as u64;
                 }
             }

@@ -174,6 +174,42 @@ async fn entities_are_forgotten_on_every_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_entity_is_forgotten_in_all_of_its_sections() {
+    let cluster = Cluster::found(1).await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    client.create_map("payments", Some(WITH_CONTEXT)).await.unwrap();
+    let map = client.map("payments").await.unwrap();
+    for (card, merchant) in [(1, "a"), (2, "b"), (3, "c")] {
+        map.put(card, &purchase(card, merchant, Timestamp(now.0 - 7_200_000))).await.unwrap();
+    }
+    for card in [2, 3] {
+        map.execute_on_key((card, card), "SET is_fraud = true").await.unwrap();
+    }
+    let histories = async || client.status(false).await.unwrap().maps[0].entities;
+    assert_eq!(histories().await, 10, "three cards and three merchants, and two of each with a label");
+
+    assert_eq!(map.forget_idle(Duration::from_secs(3_600)).await.unwrap(), 2, "a label is an event");
+    assert_eq!(histories().await, 8);
+    assert!(map.forget_of("merchant", "b").await.unwrap() && !map.forget_of("merchant", "b").await.unwrap());
+    assert!(map.forget(2).await.unwrap());
+    assert_eq!(histories().await, 4);
+    let address = cluster.grid(0).catalog().members().next().unwrap().node.address.clone();
+    let answer = json_of(&address, "DELETE", "/v1/maps/payments/features/c?entity=merchant", "").await;
+    assert_eq!((answer, histories().await), ((200, json!({ "forgotten": 1 })), 2));
+    let refusal = map.forget_of("device", "b").await.unwrap_err();
+    assert!(refusal.to_string().contains("its entities are `card`, `merchant`"), "{refusal}");
+
+    cluster.grid(0).observe_enrichment().await;
+    let metrics = cluster.grid(0).metrics().render();
+    for line in [
+        r#"embergrid_context_missed_reads_total{map="payments",section="merchant"} 0"#,
+        "embergrid_context_undelivered_events 0",
+    ] {
+        assert!(metrics.lines().any(|found| found == line), "{line} is not in\n{metrics}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_written_by_time_and_answered_in_its_own_order() {
     let cluster = Cluster::found(1).await;
     let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{confirm::confirm, context::Context, failure::Result, figures::count};
 use embergrid_base::{row::Expiry, types};
 
-/// Delete the rolling history of one entity, or of all idle entities. Rows are not removed.
+/// Delete the histories of one entity, or of all idle entities. Rows are not removed.
 ///
 /// The next event of a forgotten entity counts as its first. With `--idle` the command asks for confirmation;
 /// if it is interrupted, run it again.
@@ -17,10 +17,13 @@ use embergrid_base::{row::Expiry, types};
 pub(super) struct Forget {
     /// The map's name.
     map: String,
-    /// The entity: a value of the map's affinity column.
+    /// The entity: a value of the map's affinity column, or of `--entity`.
     #[arg(allow_hyphen_values = true, required_unless_present = "idle", conflicts_with = "idle")]
+    value: Option<String>,
+    /// The `entity` of sections of the map's context, such as `merchant` [default: the affinity column].
+    #[arg(long, value_name = "ENTITY", conflicts_with = "idle")]
     entity: Option<String>,
-    /// Forget all entities whose newest event is at least this old, such as `30d`.
+    /// Forget all entities whose newest event is at least this old, such as `30d`, those of the context included.
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     idle: Option<Duration>,
     /// Do not ask for confirmation before deleting the histories of idle entities.
@@ -35,13 +38,15 @@ fn parse_age(text: &str) -> types::Result<Duration> {
 impl Forget {
     pub(super) async fn run(self, context: &Context) -> Result {
         let map = context.map(&self.map).await?;
-        let forgotten = match self.idle {
-            Some(idle) => {
+        let value = self.value.unwrap_or_default();
+        let forgotten = match (self.idle, &self.entity) {
+            (Some(idle), _) => {
                 let loss = format!("this drops the histories of the idle entities of the map {}", self.map);
                 confirm(context.output, self.yes, &loss)?;
                 map.forget_idle(idle).await?
             }
-            None => map.forget(self.entity.unwrap_or_default()).await?.into(),
+            (None, Some(entity)) => map.forget_of(entity, value).await?.into(),
+            (None, None) => map.forget(value).await?.into(),
         };
         let text = format!("entities of {} that were forgotten: {}", self.map, count(forgotten));
         Ok(context.output.answer(&json!({ "map": self.map, "forgotten": forgotten }), text)?)

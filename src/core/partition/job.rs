@@ -58,9 +58,11 @@ pub enum JobWork {
     RestoreHistories(MapId, Vec<Record>),
     /// Drops the histories of entities (protocol rule 33). The reply says `applied` if there was any.
     Forget {
+        /// The map or the [sections](MapId::section) that keep histories of these entities.
+        ids: Vec<MapId>,
         /// The keys of their histories.
         entities: Vec<Key>,
-        /// An entity that has an event after this time is kept.
+        /// An entity that has an event after this time, in any of its histories, keeps all of them.
         idle_since: Option<Timestamp>,
     },
 }

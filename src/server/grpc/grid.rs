@@ -189,9 +189,15 @@ async fn size(service: &Service, caller: &Caller, request: v1::SizeRequest) -> R
 
 async fn forget(service: &Service, caller: &Caller, request: v1::ForgetRequest) -> Result<v1::ForgetReply> {
     let map = open_map(service, caller, "Grid/Forget", Action::Update, &request.map)?;
+    let name = request.entity_name.as_deref();
     let forgotten = match request.entities {
-        Some(Entities::Entity(entity)) => service.forget_entity(caller, &map.map, &entity).await?,
-        Some(Entities::IdleMs(idle_ms)) => service.forget_idle(caller, &map.map, idle_ms).await?,
+        Some(Entities::Entity(value)) => service.forget_entity(caller, &map, name, &value).await?,
+        Some(Entities::IdleMs(_)) if name.is_some() => {
+            return Err(Error::invalid(
+                "`entity_name` needs `entity`: `idle_ms` covers all entities of the map",
+            ));
+        }
+        Some(Entities::IdleMs(idle_ms)) => service.forget_idle(caller, &map, idle_ms).await?,
         None => return Err(Error::invalid("the request has neither `entity` nor `idle_ms`")),
     };
     Ok(v1::ForgetReply { forgotten })

@@ -88,8 +88,8 @@ pub(super) async fn features(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn forget(call: Call) -> Result<Response> {
-    let forgotten =
-        call.service.forget_entity(&call.caller, &call.map()?.map, call.segment("entity")).await?;
+    let (map, name) = (call.map()?, call.text("entity"));
+    let forgotten = call.service.forget_entity(&call.caller, &map, name, call.segment("entity")).await?;
     respond(&json!({ "forgotten": forgotten }))
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn forget_idle(call: Call) -> Result<Response> {
     }
     let map = call.map()?;
     let Idle { idle_ms } = call.json(r#"{"idle_ms": 86400000}"#).await?;
-    respond(&json!({ "forgotten": call.service.forget_idle(&call.caller, &map.map, idle_ms).await? }))
+    respond(&json!({ "forgotten": call.service.forget_idle(&call.caller, &map, idle_ms).await? }))
 }
 
 /// The value in the body.

@@ -68,7 +68,8 @@ fn one_row() -> Vec<Route> {
             .query(&["at"])
             .gives(200, "Features"),
         Route::new("DELETE features", "/v1/maps/{map}/features/{entity}", Update, rows::forget)
-            .says("Forgets an entity: drops what rolling features keep of it. Its rows stay.")
+            .says("Forgets an entity: drops what rolling features and context windows keep of it. Its rows stay.")
+            .query(&["entity"])
             .gives(200, "Forgotten"),
         Route::new("POST forget", "/v1/maps/{map}/forget", Update, rows::forget_idle)
             .says("Forgets all entities that have been idle for at least the given time.")

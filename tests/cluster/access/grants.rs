@@ -61,7 +61,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         ("Grid/Execute", v1::ExecuteRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Query", v1::QueryRequest { map: map(), ..Default::default() }.encode_to_vec(), "reader both"),
-        ("Grid/Forget", v1::ForgetRequest { map: map(), entities: None }.encode_to_vec(), "both"),
+        ("Grid/Forget", v1::ForgetRequest { map: map(), ..Default::default() }.encode_to_vec(), "both"),
         ("Grid/Size", v1::SizeRequest { map: map(), without_score: None }.encode_to_vec(), "reader both"),
         (
             "Grid/Subscribe",

@@ -96,9 +96,9 @@ impl JobResults<'_> {
                 let restore = |history| Change::History { map: id, change: HistoryChange::Restore(history) };
                 Ok(Stored::new(histories.into_iter().map(restore).collect(), true))
             }
-            JobWork::Forget { entities, idle_since } => {
+            JobWork::Forget { ids, entities, idle_since } => {
                 self.view.check_not_restoring()?;
-                forget(&mut self.operations, map, &entities, idle_since)
+                forget(&mut self.operations, &ids, &entities, idle_since)
             }
             JobWork::Backfill(step) => {
                 let plan = view.rolling.as_ref().ok_or_else(|| no_features(view))?;

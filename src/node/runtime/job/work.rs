@@ -108,15 +108,16 @@ impl Grid {
     }
 
     /// Drops the histories of entities in a partition that this node leads, unless they have an event after
-    /// `idle_since`. Returns whether any was dropped.
+    /// `idle_since`. `ids` are the map or its sections that keep them. Returns whether any was dropped.
     pub async fn forget_entities(
         &self,
         map: MapId,
         partition: PartitionId,
+        ids: Vec<MapId>,
         entities: Vec<Key>,
         idle_since: Option<Timestamp>,
     ) -> Result<bool> {
-        let answer = Target::new(self, map, partition)?.submit(JobWork::Forget { entities, idle_since });
+        let answer = Target::new(self, map, partition)?.submit(JobWork::Forget { ids, entities, idle_since });
         Ok(answered(answer).await?.applied)
     }
 }

@@ -6,7 +6,11 @@ use crate::partition::{JobBatch, JobWork, Origin, histories::entity_of};
 impl Payments {
     fn forget(&mut self, rows: &[&str], idle_since_ms: Option<i64>) -> Vec<String> {
         let entities = rows.iter().map(|row| entity_of(&remove(row).key).unwrap()).collect();
-        let work = JobWork::Forget { entities, idle_since: idle_since_ms.map(|ms| Timestamp(WALL + ms)) };
+        let work = JobWork::Forget {
+            ids: vec![PAYMENTS],
+            entities,
+            idle_since: idle_since_ms.map(|ms| Timestamp(WALL + ms)),
+        };
         let map = self.view().maps[&PAYMENTS].clone();
         self.input(Input::Job(JobBatch { origin: Origin::default(), map, work }))
     }
