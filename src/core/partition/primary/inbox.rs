@@ -21,11 +21,17 @@ use crate::{
     store::{Parts, Record},
 };
 
+/// The bytes of events after which a tick takes no more deliveries. When a target returns after an outage, all partitions send
+/// full deliveries at once, and folding them in one tick would outlast its lease.
+const BYTES_PER_TICK: usize = 512 << 10;
+
 /// The deliveries that a primary has not yet acknowledged.
 #[derive(Debug, Default)]
 pub(in crate::partition) struct Inbox {
     /// Those of this tick, by map and source.
     arrived: BTreeMap<(MapId, PartitionId), Vec<OutboxEvent>>,
+    /// The bytes of their events.
+    bytes: usize,
     /// The acknowledgements that wait for the commit of an entry, oldest first.
     acknowledgements: VecDeque<(Seq, PartitionId, Exchange)>,
 }
@@ -56,8 +62,13 @@ impl LogWriter<'_> {
         if delivery.catalog > self.head.catalog || self.check_disks().is_err() || is_refused {
             return;
         }
+        let inbox = &mut self.maintenance.inbox;
+        if inbox.bytes >= BYTES_PER_TICK {
+            return;
+        }
+        inbox.bytes += delivery.events.iter().map(|event| event.0.size()).sum::<usize>();
         // Every delivery begins with the oldest unacknowledged event, so the one that ends last has all that are new.
-        let events = self.maintenance.inbox.arrived.entry((delivery.map, from)).or_default();
+        let events = inbox.arrived.entry((delivery.map, from)).or_default();
         if delivery.events.last().map(OutboxEvent::number) > events.last().map(OutboxEvent::number) {
             *events = delivery.events;
         }
@@ -67,6 +78,7 @@ impl LogWriter<'_> {
     /// map are acknowledged and discarded.
     pub(super) fn fold_deliveries(&mut self, view: &View, effects: &mut Vec<Effect>) {
         let arrived = std::mem::take(&mut self.maintenance.inbox.arrived);
+        self.maintenance.inbox.bytes = 0;
         if self.check_serving().is_err() {
             return;
         }

@@ -25,6 +25,9 @@ use crate::{
 
 /// The bytes at which a delivery is full.
 const DELIVERY_BYTES: usize = 64 << 10;
+/// The same for a repeat. It only probes its target: else the whole backlog would be sent again and again while that is down, on
+/// the connections that replication uses.
+const REPEAT_BYTES: usize = 4 << 10;
 /// The first and the longest wait for an acknowledgement, in microseconds. It doubles in between.
 const FIRST_RETRY_US: u64 = 50_000;
 const LAST_RETRY_US: u64 = 800_000;
@@ -122,10 +125,11 @@ impl Outbox {
         effects: &mut Vec<Effect>,
     ) {
         let Some(queue) = self.queues.get_mut(&(map, to)) else { return };
+        let max_bytes = if queue.pause_us == 0 { DELIVERY_BYTES } else { REPEAT_BYTES };
         let (mut bytes, mut last) = (0, None);
         let fitting = queue.events.iter().take_while(|event| {
             let is_same_entry = last.replace(event.0.row_version()) == last;
-            let fits = bytes < DELIVERY_BYTES || is_same_entry;
+            let fits = bytes < max_bytes || is_same_entry;
             bytes += event.0.size();
             fits
         });

@@ -96,6 +96,12 @@ impl Scoring<'_> {
         effects: &mut Vec<Effect>,
     ) {
         let now_us = self.operations.log.context.now.mono_us;
+        if let Some((reads, enricher)) =
+            write.context.as_mut().and_then(|context| context.reads.as_mut()).zip(map.enricher.as_ref())
+        {
+            // A cut-over may have retired a lookup, which nobody answers any more.
+            reads.open.retain(|(number, _)| enricher.section(*number).is_some());
+        }
         let is_open = |reads: &Reads| !reads.open.is_empty() && now_us < reads.until_us;
         if !write.reads().is_some_and(is_open) {
             return self.end_reads(op, held, write, map, effects);
