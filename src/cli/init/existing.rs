@@ -1,7 +1,7 @@
 //! Earlier versions of the model and its map, in the output directory and in the cluster.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -10,10 +10,15 @@ use std::{
 use super::output_dir::ALIAS;
 use crate::context::{Context, read_text};
 use embergrid_base::{
-    resource::{Json, map::MapSpec, model::OutputStatus, toml_section},
-    row::{CREATED, schema_file::MapFile},
-    types::{Error, Result, is_same_class},
+    resource::{map::MapSpec, model::OutputStatus},
+    row::{
+        BACKFILL, CONTEXT, CREATED, Column, Kind, Schema,
+        enrichment::{Section, label_time},
+        schema_file::MapFile,
+    },
+    types::{Error, Result, SchemaId, is_same_class},
 };
+use embergrid_client::Description;
 use embergrid_core::catalog::{BindingFile, Manifest, OutputRole, OutputSignature};
 
 /// The timeout for the cluster's answer. `init` also works without a cluster.
@@ -33,8 +38,10 @@ pub(super) struct Existing {
     /// The maps that the cluster scores with the model's alias.
     pub(super) scored_maps: Vec<String>,
     pub(super) map: Option<MapFile>,
-    /// The map's `[rolling]` section, as TOML.
-    pub(super) rolling: Option<String>,
+    /// The spec of that map, from which a wider schema file is written.
+    pub(super) spec: Option<MapSpec>,
+    /// Stand-ins for the maps that its context looks up.
+    pub(super) looked_up: Vec<MapFile>,
     /// The latest schema file, if it has all columns of the map.
     pub(super) schema: Option<Document>,
     /// The latest binding file.
@@ -57,8 +64,8 @@ impl Existing {
             .as_ref()
             .map(|file| MapFile::parse(&file.path.to_string_lossy(), &file.text))
             .transpose()?;
-        let rolling = map.as_ref().and_then(|map| rolling_section(&MapSpec::of(map)));
-        Ok(Existing { map, rolling, schema, binding, ..Existing::default() })
+        let spec = map.as_ref().map(MapSpec::of);
+        Ok(Existing { map, spec, schema, binding, ..Existing::default() })
     }
 
     /// The model that the binding file names.
@@ -98,17 +105,10 @@ impl Existing {
         let following = bindings.into_iter().filter(|binding| binding.spec.model.to_string() == alias);
         self.scored_maps = following.map(|binding| binding.spec.map).collect();
         if let Ok((map, spec)) = described {
-            let rolling = rolling_section(&spec);
-            let map = MapFile {
-                key_name: map.key_name,
-                key_kind: map.key_kind,
-                schema: map.schema.as_deref().cloned(),
-                expiry: spec.expiry().unwrap_or_default(),
-                ..MapFile::plain(map.name)
-            };
+            let map = MapFile { expiry: spec.expiry().unwrap_or_default(), ..described_map(map) };
             let mut columns = map.schema.iter().flat_map(|schema| schema.columns());
             if columns.any(|column| !self.has_column(&column.name)) {
-                (self.map, self.rolling, self.schema) = (Some(map), rolling, None);
+                (self.map, self.spec, self.schema) = (Some(map), Some(spec), None);
             }
         }
         let Ok(mut model) = versions.map(|model| model.status) else { return };
@@ -118,6 +118,40 @@ impl Existing {
             self.features = latest.inputs.into_iter().flat_map(|input| input.features).collect();
         }
         self.version = self.version.max(model.next_version.saturating_sub(1));
+    }
+
+    /// Finds the maps that the context looks up, in the cluster or else in the output directory. The trial needs their types.
+    pub(super) fn find_looked_up(&mut self, context: &Context, out: &Path, map: &str) -> Result<()> {
+        let lookups = self.spec.iter().flat_map(|spec| &spec.context).flat_map(|section| &section.lookups);
+        let names: BTreeSet<&str> =
+            lookups.map(|lookup| lookup.map.as_str()).filter(|name| *name != map).collect();
+        for name in names {
+            let asking = async { context.connect().await.ok()?.describe(name).await.ok() };
+            let answer = context.block_on(async { Ok(tokio::time::timeout(CLUSTER_TIMEOUT, asking).await) });
+            let found = match answer {
+                Ok(Ok(Some(description))) => Some(described_map(description)),
+                _ => Existing::of_map(out, name)?.map,
+            };
+            let missing = || {
+                Error::not_found(format!(
+                    "the map `{map}` looks up the map `{name}`, whose definition was not found"
+                ))
+                .hint(format!(
+                    "connect to a cluster that has it, or copy `{name}.schema.toml` into {}",
+                    out.display()
+                ))
+            };
+            self.looked_up.push(stand_in(found.ok_or_else(missing)?)?);
+        }
+        Ok(())
+    }
+
+    /// The map's labels, and the columns of their times. No model may read them.
+    pub(super) fn labels(&self) -> Vec<String> {
+        let labels = self.spec.iter().flat_map(|spec| &spec.columns).filter(|column| column.label);
+        let times =
+            labels.clone().filter(|label| label.kind == Kind::Bool).map(|label| label_time(&label.name));
+        labels.map(|label| label.name.clone()).chain(times).collect()
     }
 
     /// Whether `outputs` cover those of the cluster's version, with the same standard names and classes. The predicted class
@@ -137,19 +171,49 @@ impl Existing {
         self.outputs.iter().all(|old| is_optional(old) || outputs.iter().any(|new| matches(old, new)))
     }
 
-    /// Whether the map has the column, including those that the grid adds for rolling features.
+    /// Whether the map has the column, including those that the grid adds.
     pub(super) fn has_column(&self, name: &str) -> bool {
         let Some(map) = &self.map else { return false };
         let mut features = map.rolling.iter().flat_map(|rolling| &rolling.features);
         map.schema.as_ref().is_some_and(|schema| schema.column(name).is_some())
             || features.any(|feature| feature.name == name)
             || (map.rolling.is_some() && name == CREATED)
+            || map.enrichment.sections.iter().any(|section| adds_column(section, name))
+            || map.enrichment.computed.iter().any(|computed| computed.name == name)
+            || self.labels().iter().any(|label| label == name)
     }
 }
 
-/// The `[rolling]` section of a schema file, if the map has one.
-fn rolling_section(spec: &MapSpec) -> Option<String> {
-    toml_section("rolling", &Json::of(spec.rolling.as_ref()?)).ok()
+/// Whether a section of a context adds this column to its map.
+fn adds_column(section: &Section, name: &str) -> bool {
+    [CONTEXT, BACKFILL].contains(&name)
+        || match section {
+            Section::Windows(windows) => windows.features.iter().any(|feature| feature.name == name),
+            Section::Lookup(lookup) => {
+                lookup.name == name || lookup.columns.iter().any(|column| lookup.copy_of(column) == name)
+            }
+        }
+}
+
+/// The key and all columns of a map of the cluster.
+fn described_map(map: Description) -> MapFile {
+    MapFile {
+        key_name: map.key_name,
+        key_kind: map.key_kind,
+        schema: map.schema.as_deref().cloned(),
+        ..MapFile::plain(map.name)
+    }
+}
+
+/// A map with the same key and column types, which depends on no other: clients write all of its columns.
+fn stand_in(map: MapFile) -> Result<MapFile> {
+    let written = |schema: Schema| {
+        let visible = schema.columns().iter().filter(|column| !column.name.starts_with("__"));
+        let columns = visible.map(|column| Column::new(column.name.clone(), column.kind).nullable());
+        Schema::new(SchemaId::default(), columns.collect())
+    };
+    let schema = map.schema.map(written).transpose()?;
+    Ok(MapFile { key_name: map.key_name, key_kind: map.key_kind, schema, ..MapFile::plain(map.map) })
 }
 
 /// `STEM.vN.ENDING` with the highest number, else `STEM.ENDING`.

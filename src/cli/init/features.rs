@@ -43,7 +43,7 @@ pub(super) struct Trained<'a> {
     pub(super) columns: &'a [String],
     /// The categories of each column, if known.
     pub(super) categories: &'a [Option<Categories>],
-    /// The columns of `--expect`, which are not features.
+    /// The columns of `--expect` and the map's labels, which are not features.
     pub(super) expected: &'a [String],
     /// The placeholder for a missing value, for each input.
     pub(super) missing: &'a [Option<Missing>],

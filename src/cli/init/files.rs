@@ -11,7 +11,14 @@ use super::{
     scores::{Score, Scores},
     table::Table,
 };
-use embergrid_base::types::KeyKind;
+use embergrid_base::{
+    resource::{
+        Json,
+        map::{ColumnSpec, MapSpec},
+        toml_section,
+    },
+    types::KeyKind,
+};
 use embergrid_core::catalog::{ElementKind, NullPolicy};
 use embergrid_engine::Format;
 use embergrid_node::scoring::kind_of;
@@ -55,24 +62,6 @@ impl Sketch<'_> {
         })
     }
 
-    /// Appends the columns, or the scores, that the map already has, unchanged.
-    fn existing_columns(&self, text: &mut String, are_scores: bool) {
-        let columns =
-            self.existing.map.iter().flat_map(|map| &map.schema).flat_map(|schema| schema.columns());
-        for column in columns.filter(|column| column.is_score == are_scores && !column.is_derived) {
-            let nullable = if column.nullable && !are_scores { ", nullable = true" } else { "" };
-            let bounds = [("min", column.min), ("max", column.max)].into_iter();
-            let bounds: String =
-                bounds.filter_map(|(name, bound)| Some(format!(", {name} = {:?}", bound?))).collect();
-            let _ = writeln!(
-                text,
-                "  {{ name = {}, type = \"{}\"{nullable}{bounds} }},",
-                literal(&column.name),
-                column.kind
-            );
-        }
-    }
-
     fn key_line(&self) -> String {
         let (map, table) = (self.existing.map.as_ref(), self.table);
         let kind = match map.and_then(|map| map.key_kind).unwrap_or(table.key.kind()) {
@@ -88,7 +77,7 @@ impl Sketch<'_> {
     }
 
     fn schema_text(&self, scores: &[Score]) -> String {
-        let map = self.existing.map.as_ref();
+        let (map, spec) = (self.existing.map.as_ref(), self.existing.spec.as_ref());
         let table = self.table;
         let mut text = format!(
             "# The map `{}`, inferred from {} rows of {}. A schema can later gain nullable columns, nothing else.\n\
@@ -105,7 +94,7 @@ impl Sketch<'_> {
         text.push_str(&self.key_line());
         text.extend(map.map(|map| map.expiry.to_toml()));
         text.push_str("# `nullable = true` lets a cell be empty; `min = 0.0` and `max = 1.0` would bound a number.\ncolumns = [\n");
-        self.existing_columns(&mut text, false);
+        text.extend(spec.iter().flat_map(|spec| &spec.columns).map(column_line));
         for column in table.columns.iter().filter(|column| !self.existing.has_column(&column.name)) {
             let nullable =
                 if map.is_some() || self.features.is_nullable(column) { ", nullable = true" } else { "" };
@@ -119,14 +108,16 @@ impl Sketch<'_> {
             );
         }
         text.push_str("]\n# Null until scored; clients cannot write them.\nscores = [\n");
-        self.existing_columns(&mut text, true);
+        for score in spec.iter().flat_map(|spec| &spec.scores) {
+            let _ = writeln!(text, "  {{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
+        }
         for score in scores.iter().filter(|score| !self.existing.has_column(&score.name)) {
             let off = if score.stored { "" } else { "# " };
             let _ =
                 writeln!(text, "  {off}{{ name = {}, type = \"{}\" }},", literal(&score.name), score.kind);
         }
         text.push_str("]\n");
-        text.extend(self.existing.rolling.iter().map(|section| format!("\n{section}")));
+        text.extend(spec.map(derived_text));
         text
     }
 
@@ -168,7 +159,7 @@ impl Sketch<'_> {
         } else {
             "reject"
         };
-        let on_deadline = match self.existing.rolling {
+        let on_deadline = match self.existing.spec.as_ref().and_then(|spec| spec.rolling.as_ref()) {
             Some(_) => "\"store_unscored\" # rolling features have counted the row by then",
             None => "\"reject\" # or \"store_unscored\"",
         };
@@ -210,6 +201,37 @@ impl Sketch<'_> {
         }
         Document { path: self.path(self.map, "binding.toml"), text, is_new: true }
     }
+}
+
+/// The line of a column that the map already has.
+fn column_line(column: &ColumnSpec) -> String {
+    let bounds = [("min", column.min), ("max", column.max)].into_iter();
+    let bounds: String =
+        bounds.filter_map(|(name, bound)| Some(format!(", {name} = {:?}", bound?))).collect();
+    let nullable = if column.nullable { ", nullable = true" } else { "" };
+    let label = if column.label { ", label = true" } else { "" };
+    format!(
+        "  {{ name = {}, type = \"{}\"{nullable}{bounds}{label} }},\n",
+        literal(&column.name),
+        column.kind
+    )
+}
+
+/// The computed columns, the rolling features and the context of a map, as the end of its schema file.
+fn derived_text(spec: &MapSpec) -> String {
+    let mut text = String::new();
+    if !spec.computed.is_empty() {
+        text.push_str("computed = [\n");
+        for column in &spec.computed {
+            let _ =
+                writeln!(text, "  {{ name = {}, expr = {} }},", literal(&column.name), literal(&column.expr));
+        }
+        text.push_str("]\n");
+    }
+    let rolling = spec.rolling.as_ref().and_then(|rolling| toml_section("rolling", &Json::of(rolling)).ok());
+    let context = spec.context.as_ref().and_then(|context| toml_section("context", &Json::of(context)).ok());
+    text.extend(rolling.into_iter().chain(context).map(|section| format!("\n{section}")));
+    text
 }
 
 fn manifest_input(text: &mut String, input: &Input) {

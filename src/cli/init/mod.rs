@@ -124,6 +124,7 @@ impl Init {
         check_name("model", &name)?;
         existing.read_versions(&self.out.join(&name))?;
         existing.ask_cluster(context, &self.map, &name);
+        existing.find_looked_up(context, &self.out, &self.map)?;
         Ok((name, existing))
     }
 
@@ -141,7 +142,8 @@ impl Init {
 
     /// Takes the features from the first of: `--features`, the model's own names, the previous version, the file's column order.
     fn features(&self, table: &Table, model: &Model, existing: &Existing) -> types::Result<Features> {
-        let trained = Trained { expected: &self.expect, ..Trained::of(model) };
+        let excluded = [self.expect.clone(), existing.labels()].concat();
+        let trained = Trained { expected: &excluded, ..Trained::of(model) };
         let listed = |columns| Features::find(table, model.inputs(), Trained { columns, ..trained });
         if !self.features.is_empty() {
             return listed(&self.features);

@@ -3,6 +3,7 @@ use std::path::Path;
 use super::{features::Found, scores::Score, table::Key, *};
 use crate::rows::{Dialect, dialect_options};
 use embergrid_base::{
+    resource::map::MapSpec,
     row::{Column, Kind, Schema, schema_file::MapFile},
     types::{KeyKind, SchemaId},
 };
@@ -330,6 +331,55 @@ fn bundled_models_bind_without_an_edit() {
         };
         Trial::new(&OutputDir::new(sketch).unwrap(), &loaded).unwrap();
     }
+}
+
+#[test]
+fn a_wider_schema_keeps_labels_computed_columns_and_context() {
+    let before = r#"format = 1
+map = "things"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [
+  { name = "card", type = "str" },
+  { name = "shop", type = "str" },
+  { name = "at", type = "timestamp" },
+  { name = "bad", type = "bool", nullable = true, label = true },
+]
+computed = [{ name = "twice", expr = "2 * shop_n" }]
+[rolling]
+entity = "card"
+time = "at"
+[context]
+deadline_ms = 70
+windows = [{ entity = "shop", features = [{ name = "shop_n", agg = "count", over = "1d" }] }]
+lookups = [{ name = "owner", map = "owners", key = "card", columns = ["age"] }]"#;
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("things.schema.toml"), before).unwrap();
+    let existing = Existing::of_map(dir.path(), "things").unwrap();
+    let header = "id,bad,bad_at,__backfill,__context,shop_n,owner_age,owner,twice,added";
+    let rows = format!("{header}\n1,true,2024-01-01T00:00:00Z,7,served,1,30,true,2,0.5\n");
+    let table = Table::parse(std::io::Cursor::new(rows), "things", None, Dialect::default()).unwrap();
+    let labels = existing.labels();
+    assert_eq!(labels, ["bad", "bad_at"]);
+    let trained = Trained { expected: &labels, ..Trained::default() };
+    let features = Features::find(&table, &[port("X", DType::F32, 2)], trained).unwrap();
+    assert_eq!(features.columns(), ["shop_n", "owner_age"]);
+
+    let scores = Scores::choose(&table, &[output("p", ElementKind::F32, &["no", "yes"])]).unwrap();
+    let sketch = Sketch {
+        map: "things",
+        model: "m",
+        model_bytes: b"model",
+        format: Format::Onnx,
+        rows: Path::new("rows.csv"),
+        out: dir.path(),
+        table: &table,
+        features: &features,
+        scores: &scores,
+        existing: &existing,
+    };
+    let mut after = MapSpec::of(&MapFile::parse("the wider schema", &sketch.schema(&[]).text).unwrap());
+    assert_eq!(after.columns.pop().unwrap().name, "added");
+    assert_eq!(Some(after), existing.spec);
 }
 
 #[test]

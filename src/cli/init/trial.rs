@@ -99,8 +99,11 @@ impl Trial {
             ..Node::default()
         };
         let mut catalog = Catalog::default();
+        catalog.apply(&Command::Found(Founding::alone(1, 1, node)))?;
+        for map in &sketch.existing.looked_up {
+            catalog.apply(&Command::apply_map(map))?;
+        }
         for command in [
-            Command::Found(Founding::alone(1, 1, node)),
             Command::apply_map(&MapFile::parse("the schema", &dir.schema.text)?),
             Command::AddModel { version: version.clone(), alias: Some(ALIAS.into()) },
             Command::apply_binding(&file),

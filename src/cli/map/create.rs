@@ -18,8 +18,9 @@ use embergrid_base::{
 
 /// Create or alter a map: a feature map from its schema file, or a plain map of opaque bytes.
 ///
-/// Creating it again with the same definition does nothing. New nullable columns, scores and rolling features are added, and a
-/// job computes the features for the stored rows. Rolling features that the file lacks are retired. `ttl`, `max_idle`,
+/// Creating it again with the same definition does nothing. New nullable columns, scores, rolling features, context and computed
+/// columns are added, and a job computes them for the stored rows (lookups only if they are `static`). Rolling features, context and
+/// computed columns that the file lacks are retired. `ttl`, `max_idle`,
 /// `lateness`, `keep` and `future` become what the definition says, or their defaults. Any other change is a conflict. The answer
 /// says whether the map was created, altered or unchanged, and what holds for the rows and windows that exist.
 #[derive(Debug, Args)]

@@ -3,7 +3,10 @@
 use clap::{Args, Subcommand};
 
 use super::{context::Context, failure::Result};
-use embergrid_base::resource::{Typed, map::MapSpec};
+use embergrid_base::{
+    resource::{Typed, map::MapSpec},
+    row::Kind,
+};
 
 mod create;
 mod drop;
@@ -65,7 +68,9 @@ impl Map {
     }
 }
 
-/// The number of columns of a map, with its scores and rolling features.
+/// The number of columns of a map, with its scores, the times of its labels, and all that the grid derives.
 fn column_count(map: &Typed<MapSpec>) -> usize {
-    map.spec.columns.len() + map.spec.scores.len() + map.status.rolling_columns.len()
+    let label_times =
+        map.spec.columns.iter().filter(|column| column.label && column.kind == Kind::Bool).count();
+    map.spec.columns.len() + label_times + map.spec.scores.len() + map.status.rolling_columns.len()
 }
