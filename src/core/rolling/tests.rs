@@ -8,7 +8,7 @@ use embergrid_base::{
 };
 use proptest::prelude::*;
 
-use super::{Event, History, Plan, with_features};
+use super::{Event, History, Plan, set, with_features};
 use crate::expr::{Source, StepBudget};
 
 const HOUR: i64 = 3_600_000;
@@ -237,6 +237,32 @@ fn a_large_set_is_estimated_and_never_calls_a_value_unseen_that_it_has_seen() {
     assert!((0..4_000).step_by(40).all(|x| read(x)("unseen", 24) != Some(1.0)));
     assert_eq!(read(0)("unseen", 1), Some(1.0));
     assert!(entity.history.len() < 16_000, "{} bytes", entity.history.len());
+}
+
+#[test]
+fn the_estimate_of_a_large_set_is_that_of_the_smallest_hashes_of_all_its_events() {
+    let mut entity = Entity::new(&["distinct"], &[3, 8]);
+    let hash =
+        |x: f64| set::sample(&x.to_le_bytes()).iter().rfold(0, |high, byte| high << 8 | u64::from(*byte));
+    for i in 0..4_000i64 {
+        let late = if i % 3 == 0 { i * 7_919 % HOUR } else { 0 };
+        let time = i * 10_000 - late;
+        for hours in [3, 8].into_iter().filter(|_| i % 97 == 96) {
+            let hashes = |until: i64| -> BTreeSet<u64> {
+                let within = entity.events.iter().filter(|(at, _)| time - hours * HOUR < *at && *at <= until);
+                within.map(|event| hash(event.1)).collect()
+            };
+            let threshold = hashes(i64::MAX).into_iter().nth(set::EXACT_VALUES - 1).unwrap_or(1 << 40);
+            let expected = ((hashes(time).range(..threshold).count() as u64) << 40) / threshold;
+            assert_eq!(
+                entity.read(time, None)("distinct", hours),
+                Some(expected as f64),
+                "event {i}, {hours}h"
+            );
+        }
+        // Every fourth value recurs often.
+        entity.add(time, Some((i % if i % 4 == 0 { 200 } else { 2_500 }) as f64));
+    }
 }
 
 #[test]
