@@ -29,7 +29,7 @@ pub(super) fn listen(shared: &Arc<Shared>, net: &Net) {
 }
 
 /// Routes frames to workers. The partitions check the sending replica themselves, by its unique join id.
-pub(super) fn deliver(shared: &Shared, frames: Vec<Frame>) {
+pub(super) fn deliver(shared: &Shared, frames: impl IntoIterator<Item = Frame>) {
     let partitions = shared.readers.len();
     let mut by_worker: Vec<Vec<Frame>> = (0..shared.status.len()).map(|_| Vec::new()).collect();
     for frame in frames.into_iter().filter(|frame| usize::from(frame.partition.0) < partitions) {

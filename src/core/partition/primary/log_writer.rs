@@ -236,19 +236,28 @@ impl LogWriter<'_> {
 
     fn commit(&mut self, entry: &Arc<Entry>, on_commit: OnCommit, effects: &mut Vec<Effect>) {
         self.state.apply(entry);
+        let mut concerns_outbox = false;
         for change in &entry.changes {
             self.maintenance.note_expiry(change, &self.state.store);
-            if let Change::History { map, change } = change {
-                self.head.entities.commit(*map, change.record().key());
+            match change {
+                Change::History { map, change } => self.head.entities.commit(*map, change.record().key()),
+                Change::Put { map, .. } => concerns_outbox |= map.is_outbox(),
+                Change::Catalog(_) => concerns_outbox = true,
+                _ => {}
             }
         }
         if let Some(cost) = on_commit.cost {
             self.admission.leave(cost);
         }
-        self.deliver_committed(entry, effects);
-        let (seq, until_us) = (entry.position.seq, self.context.now.mono_us + on_commit.delivery_wait_us);
-        for reply in on_commit.replies {
-            self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
+        let seq = entry.position.seq;
+        if concerns_outbox {
+            self.deliver_committed(entry, effects);
+            let until_us = self.context.now.mono_us + on_commit.delivery_wait_us;
+            for reply in on_commit.replies {
+                self.maintenance.outbox.reply_after(seq, reply, until_us, effects);
+            }
+        } else {
+            on_commit.replies.into_iter().for_each(|reply| reply.send(effects));
         }
         self.maintenance.inbox.acknowledge(seq, effects);
         effects.push(Effect::Publish(entry.clone()));

@@ -232,12 +232,13 @@ impl Driver {
             let _ = shared.forwards.send(std::mem::take(&mut self.forwards));
         }
         // The flush may have appended deliveries, which the next tick writes to the log.
-        let has_writes = self.journal.is_some() && self.worker.next_deadline() == 0;
+        let deadline_us = self.worker.next_deadline();
+        let has_writes = self.journal.is_some() && deadline_us == 0;
         if self.worker.has_feeds_left() || has_writes {
             // Continue in another tick, after the messages that have arrived meanwhile.
             shared.defer_to(self.number, Input::Tick.into());
         }
-        self.publish_status(shared);
+        self.publish_status(shared, deadline_us);
     }
 
     fn send_frames(&mut self, shared: &Shared) {
@@ -249,7 +250,7 @@ impl Driver {
                 Traffic::Fill => Lane::Bulk,
             };
             if to == shared.me {
-                peer::deliver(shared, frames.collect());
+                peer::deliver(shared, frames);
             } else if let Some(net) = &shared.net {
                 net.send(to, lane, stream, &peer::Frames(frames.as_slice()));
             }
@@ -258,9 +259,9 @@ impl Driver {
 
     /// Publishes this worker's next deadline, its memory use, and the catalog version that its partitions
     /// have cut over to.
-    fn publish_status(&mut self, shared: &Shared) {
+    fn publish_status(&mut self, shared: &Shared, deadline_us: u64) {
         let Some(status) = shared.status.get(self.number) else { return };
-        status.deadline_us.store(self.worker.next_deadline(), Ordering::Relaxed);
+        status.deadline_us.store(deadline_us, Ordering::Relaxed);
         status.row_bytes.store(self.worker.row_bytes(), Ordering::Relaxed);
         let version = self.worker.view().version;
         if version != self.adopted {
