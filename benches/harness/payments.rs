@@ -86,6 +86,13 @@ fn json(cell: &str) -> serde_json::Value {
     }
 }
 
+/// Panics unless a side has given the same scores as ours. A fiftieth may differ: the grid's windows of the busiest entities have
+/// a coarser old edge.
+pub(crate) fn assert_scores_agree(side: &str, ours: &[f32], theirs: &[f32]) {
+    let differing = ours.iter().zip(theirs).filter(|(a, b)| (*a - *b).abs() > 1e-6 + 1e-3 * *a).count();
+    assert!(differing <= ours.len() / 50, "{side}: {differing} of {} scores differ", ours.len());
+}
+
 /// Rows a second, p50 and p99 of a call in microseconds, from what a load generator printed.
 pub(crate) fn figures(done: &serde_json::Value) -> Vec<f64> {
     ["ops_per_s", "p50_us", "p99_us"].iter().map(|name| done[name].as_f64().expect("a number")).collect()

@@ -222,6 +222,18 @@ impl Drop for Server {
     }
 }
 
+/// The processor time so far of these servers, this process and its finished commands, in steps of 10 ms.
+pub(crate) fn processor_seconds(servers: &[Server]) -> f64 {
+    let ticks = |process: u32| -> u64 {
+        let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("Linux");
+        // utime, stime, cutime and cstime: see proc_pid_stat(5).
+        let fields = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(4);
+        fields.map(|field| field.parse::<u64>().expect("a number")).sum()
+    };
+    let processes = servers.iter().map(|server| server.child.id()).chain([std::process::id()]);
+    processes.map(ticks).sum::<u64>() as f64 / 100.0
+}
+
 /// The binary that `BENCH_BINARY` names, or else the one that this build made.
 pub(super) fn embergrid() -> Command {
     Command::new(std::env::var_os("BENCH_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_embergrid").into()))

@@ -9,7 +9,11 @@ mod cards;
 mod grid;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod map;
 mod memory;
+#[cfg(feature = "rivals")]
+#[path = "../rivals/redis_windows.rs"]
+mod redis_windows;
 #[cfg(feature = "rivals")]
 #[path = "../rivals/rolling.rs"]
 mod rival;
@@ -17,7 +21,7 @@ mod windows;
 
 use cards::{Cards, Payment, Samples};
 use grid::Grid;
-use harness::{Arguments, Cell, Load, Payments, Report, Side, medians};
+use harness::{Arguments, Cell, Load, Payments, Report, Side, assert_scores_agree, medians};
 
 const CARDS: u64 = 20_000;
 /// Callers, payments a call, and calls a round.
@@ -102,8 +106,6 @@ fn warm_up(contenders: &mut [Contender<'_>]) {
         contender.write(4, 64, contender.cards.payments_in(8) / 64);
         let scores = contender.write(1, 1, COMPARED).scores;
         let ours: &Vec<f32> = ours.get_or_insert_with(|| scores.clone());
-        let differing = ours.iter().zip(&scores).filter(|(a, b)| (*a - *b).abs() > 1e-6 + 1e-3 * *a).count();
-        // The grid's windows of the busiest cards have a coarser old edge.
-        assert!(differing <= COMPARED / 50, "{}: {differing} of {COMPARED} scores differ", contender.name);
+        assert_scores_agree(contender.name, ours, &scores);
     }
 }
