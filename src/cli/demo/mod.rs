@@ -23,8 +23,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    context::Context, failure::Result, figures::count, interrupt::Interrupt, output_file::OutputFile,
-    payments::Simulator,
+    context::Context,
+    failure::Result,
+    figures::count,
+    interrupt::Interrupt,
+    output_file::OutputFile,
+    payments::{Chargebacks, Simulator},
 };
 use alerts::Alerts;
 use embergrid_base::types::Error;
@@ -38,6 +42,8 @@ use stream::Stream;
 const MAX_SECONDS: u64 = 24 * 60 * 60;
 /// The maximum number of nodes. They all share this machine.
 const MAX_NODES: i64 = 9;
+/// The maximum number of simulated cards.
+const MAX_CARDS: i64 = 100_000;
 
 /// Score simulated card payments on a cluster inside this process, kill one of its nodes, and verify that
 /// nothing was lost.
@@ -63,6 +69,12 @@ pub(super) struct Demo {
     /// Write the model's 30 inputs instead of the raw payment fields, for a map without rolling features.
     #[arg(long, requires = "write_payments")]
     precomputed: bool,
+    /// Add compromised merchants, and the column `is_fraud_at`: the time at which each fraud becomes known.
+    #[arg(long, requires = "write_payments", conflicts_with = "precomputed")]
+    chargebacks: bool,
+    /// Number of cards with `--chargebacks`. They belong to one country, and each pays about three times a day.
+    #[arg(long, value_name = "N", default_value_t = 500, requires = "chargebacks", value_parser = clap::value_parser!(u32).range(1..=MAX_CARDS))]
+    cards: u32,
     /// Random seed of the simulation. The same seed gives the same payments.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
@@ -80,21 +92,25 @@ impl Demo {
         let shown = file.display();
         OutputFile::create(file)
             .and_then(|output| {
-                let (payments, rows) = (Simulator::new(self.seed), self.rows as usize);
-                let out = BufWriter::new(output.file());
-                match self.precomputed {
-                    true => payments.write_precomputed_csv(rows, out)?,
-                    false => payments.write_csv(rows, out)?,
+                let (rows, out) = (self.rows as usize, BufWriter::new(output.file()));
+                if self.chargebacks {
+                    Chargebacks::new(self.seed, self.cards as usize).write_csv(rows, out)?;
+                } else if self.precomputed {
+                    Simulator::new(self.seed).write_precomputed_csv(rows, out)?;
+                } else {
+                    Simulator::new(self.seed).write_csv(rows, out)?;
                 }
                 output.commit()
             })
             .map_err(|error| Error::invalid(format!("{shown}: cannot be written: {error}")))?;
         let object = json!({ "file": file, "rows": self.rows, "seed": self.seed });
-        let text = format!(
-            "{} simulated payments written to {shown}\n\nNext, with a node running (`embergrid node`):\n{}",
-            count(self.rows),
-            next::load(file, if self.precomputed { "payments-precomputed" } else { "payments" })
-        );
+        let next = if self.chargebacks {
+            "The notebook python/context.ipynb trains and serves a model on such payments.".to_owned()
+        } else {
+            let stem = if self.precomputed { "payments-precomputed" } else { "payments" };
+            format!("Next, with a node running (`embergrid node`):\n{}", next::load(file, stem))
+        };
+        let text = format!("{} simulated payments written to {shown}\n\n{next}", count(self.rows));
         Ok(context.output.answer(&object, text)?)
     }
 

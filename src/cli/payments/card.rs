@@ -57,8 +57,7 @@ pub(super) enum Mood {
 }
 
 impl Card {
-    pub(super) fn new(since: i64, world: &World, draw: &mut Draw) -> Card {
-        let country = draw.weighted(COUNTRIES.iter().map(|country| country.share));
+    pub(super) fn new(since: i64, country: usize, world: &World, draw: &mut Draw) -> Card {
         let home = COUNTRIES[country].centre().near(200.0, draw);
         let taste = CATEGORIES.each_ref().map(|category| category.share * draw.skewed());
         let favourites = (0..CATEGORIES.len()).flat_map(|category| [category; 2]);

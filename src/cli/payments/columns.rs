@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::{Payment, Simulator};
+use super::{Chargebacks, Payment, Simulator};
 use embergrid_base::row::{Builder, Scalar, Schema};
 use embergrid_base::types::{Key, Result, Timestamp};
 use embergrid_client::IntoKey;
@@ -62,6 +62,17 @@ impl Simulator {
             let kept =
                 payment.columns().into_iter().filter(|(name, _)| ["card", "time", "country"].contains(name));
             write_line(&payment, kept.chain(inputs), &mut out)?;
+        }
+        out.flush()
+    }
+}
+
+impl Chargebacks {
+    /// Writes the columns of [`Simulator::write_csv`], and the time of each chargeback as `is_fraud_at`.
+    pub(crate) fn write_csv(self, rows: usize, mut out: impl Write) -> io::Result<()> {
+        for (payment, chargeback) in self.take(rows) {
+            let known = chargeback.map_or(Scalar::Null, |time| Scalar::Timestamp(Timestamp(time)));
+            write_line(&payment, payment.columns().into_iter().chain([("is_fraud_at", known)]), &mut out)?;
         }
         out.flush()
     }

@@ -5,6 +5,7 @@
 //! machine. The data is synthetic, so a model trained on it applies only to this simulation.
 
 mod card;
+mod chargebacks;
 mod columns;
 mod draw;
 mod fraud;
@@ -18,13 +19,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use card::{Card, Mood, Purchase, local_hour};
+pub(super) use chargebacks::Chargebacks;
 use draw::Draw;
 use fraud::Attack;
 pub(super) use history::History;
 pub use inputs::Inputs;
 use world::{CATEGORIES, COUNTRIES, World};
 
-/// The number of cards.
+/// The number of cards in the demo.
 const CARDS: usize = 4_000;
 
 /// 2024-01-01 in milliseconds since the Unix epoch. It lies in the past because the grid refuses future
@@ -34,8 +36,8 @@ const START: i64 = 1_704_067_200_000;
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// The number of warm-up payments that are discarded, so that the stream starts with attacks and trips in progress.
-const BEFORE: usize = 20_000;
+/// The number of warm-up payments per card that are discarded, so that the stream starts with attacks and trips in progress.
+const WARM_UP: usize = 5;
 
 /// One card payment as a terminal reports it, with its fraud label.
 ///
@@ -117,16 +119,30 @@ impl Ord for Event {
 impl Simulator {
     /// Creates the payment stream for a seed.
     pub fn new(seed: u64) -> Simulator {
+        Simulator::with_cards(seed, CARDS, |draw| {
+            draw.weighted(COUNTRIES.iter().map(|country| country.share))
+        })
+    }
+
+    /// Creates the stream of `count` cards. `country` draws the home country of each.
+    fn with_cards(seed: u64, count: usize, country: impl Fn(&mut Draw) -> usize) -> Simulator {
         let mut draw = Draw::new(seed);
         let world = World::new(&mut draw);
-        let cards = (0..CARDS).map(|_| Card::new(START, &world, &mut draw)).collect();
-        let mut simulator =
-            Simulator { draw, world, cards, events: BinaryHeap::new(), scheduled: 0, made: -(BEFORE as i64) };
-        for card in 0..CARDS {
+        let cards = (0..count).map(|_| Card::new(START, country(&mut draw), &world, &mut draw)).collect();
+        let warm_up = WARM_UP * count;
+        let mut simulator = Simulator {
+            draw,
+            world,
+            cards,
+            events: BinaryHeap::new(),
+            scheduled: 0,
+            made: -(warm_up as i64),
+        };
+        for card in 0..count {
             let time = START + (simulator.draw.unit() * DAY_MS as f64) as i64;
             simulator.schedule(time, card, Act::Owner);
         }
-        for _ in 0..BEFORE {
+        for _ in 0..warm_up {
             simulator.step();
         }
         simulator

@@ -1,5 +1,7 @@
 //! Tests that the simulation is deterministic and that its card histories are correct.
 
+use std::collections::HashMap;
+
 use super::*;
 use embergrid_base::row::{Scalar, schema_file::MapFile};
 
@@ -34,6 +36,37 @@ fn some_payments_are_fraud_of_every_scheme() {
     assert!(frauds.iter().any(|payment| payment.device.is_none() && is_foreign(payment)));
     assert!(frauds.iter().any(|payment| payment.device.is_some() && payment.amount < 3.0));
     assert!(frauds.iter().any(|payment| payment.device.is_some() && payment.amount > 500.0));
+}
+
+#[test]
+fn every_fraud_has_a_chargeback_after_a_varying_delay() {
+    let mut delays = Vec::new();
+    for (payment, chargeback) in Chargebacks::new(1, 100).take(10_000) {
+        assert_eq!(chargeback.is_some(), payment.is_fraud);
+        delays.extend(chargeback.map(|time| (time - payment.time) / DAY_MS));
+    }
+    delays.sort_unstable();
+    assert_eq!(delays[0], 1);
+    assert!((2..=3).contains(&delays[delays.len() / 2]), "{delays:?}");
+    assert!((8..=41).contains(&delays[delays.len() - 1]), "{delays:?}");
+}
+
+#[test]
+fn recent_chargebacks_of_a_merchant_predict_its_fraud() {
+    let mut known: HashMap<i32, Vec<i64>> = HashMap::new();
+    // Payments and frauds, at merchants without and with three chargebacks in the last week.
+    let mut counts = [(0.0_f64, 0.0_f64); 2];
+    for (payment, chargeback) in Chargebacks::new(1, 100).take(20_000) {
+        let (times, week) =
+            (known.entry(payment.merchant).or_default(), payment.time - 7 * DAY_MS..payment.time);
+        let is_suspect = times.iter().filter(|time| week.contains(*time)).count() >= 3;
+        let (payments, frauds) = &mut counts[usize::from(is_suspect)];
+        *payments += 1.0;
+        *frauds += f64::from(u8::from(payment.is_fraud));
+        times.extend(chargeback);
+    }
+    let [usual, suspect] = counts.map(|(payments, frauds)| frauds / payments);
+    assert!(suspect > 5.0 * usual, "{counts:?}");
 }
 
 /// Builds a history with payments at these times, and a next payment at time 0.
