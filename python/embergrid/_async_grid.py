@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
-from . import _native, _schema, _settings
+from . import _label_columns, _native, _schema, _settings
 from ._async_map import AsyncMap
 from ._frames import NumpyFrame, listed, wrap
 from ._model import ModelVersion
@@ -74,6 +74,9 @@ class AsyncGrid:
         exported = await self._session.compute(lambda: export(model, sample, converters or {}, nulls))
         if classes is not None:
             exported = exported.with_classes(classes)
+        features = [feature for each in exported.inputs for feature in each.features]
+        maps = [each for each in await self.resources("map") if _schema.has_columns(each, features)]
+        _label_columns.refuse_as_inputs(features, maps)
         version = await upload(self._session, name, replace(exported, backend=backend), alias, tolerance)
         return Deployed(name, version.version, alias, list(version.features), list(version.scores()))
 
@@ -115,6 +118,7 @@ class AsyncGrid:
         scored = AsyncMap(session, name, timezone)
         version = await ModelVersion.resolve(session, model)
         scores, present = version.scores(score), await self._describe(name)
+        _label_columns.refuse_as_inputs(version.features, [present] if present else [])
         bindings = [each for each in await session.run(client.bindings()) if each["map"] == name]
         owner = _owner(name, bindings, version.name, {*scores})
         binding, held = (owner["name"], owner["outputs"]) if owner else (_binding_name(name, list(scores)), {})
@@ -148,8 +152,12 @@ class AsyncGrid:
         except NotFoundError:
             return None
 
-    async def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> AsyncMap:
+    async def create_map(
+        self, name: str, *, sample: Any = None, labels: str | Sequence[str] = (), timezone: Zone = None, **schema: Any
+    ) -> AsyncMap:
         """See `Grid.create_map`."""
+        rows = None if sample is None else wrap(sample)
+        schema = _schema.define(schema, rows, [labels] if isinstance(labels, str) else labels)
         client = await self._session.client()
         defined = Defined(*await self._session.run(client.create_map(name, to_json(schema))))
         if defined.outcome == "changed":

@@ -8,14 +8,14 @@ from datetime import datetime
 from numbers import Integral
 from typing import Any
 
-from . import _native, _updates
+from . import _label_columns, _loads, _native, _updates
 from ._columns import to_table
 from ._frames import Frame, listed, wrap
 from ._results import Defined, EventKind, Put, Rows, StoredRow, Updated
 from ._session import Session
 from ._subscription import AsyncSubscription
 from ._values import Key, Row, Seconds, TimeUnit, Zone, duration, normalize, to_tzinfo
-from .errors import InvalidError, LateRowsError, PutAllError, _of_class
+from .errors import InvalidError
 
 
 class AsyncMap:
@@ -63,25 +63,17 @@ class AsyncMap:
         affinity: str | None = None,
         allow_late: bool = False,
         lineage: bool = False,
+        history: bool | None = None,
+        label_delay: str | Seconds | None = None,
+        replay: bool = True,
     ) -> Any:
         """See `Map.put_all`."""
+        options = _loads.options(history, label_delay, replay)
         native, rows = await self._open(), wrap(frame)
         info = await self._session.run(native.refresh())
         encoded = await self._session.compute(lambda: self._encode(rows, info, timezone or self._timezone, affinity))
-        columns, refusals, late, existed, nulls = await self._session.run(native.put_all(*encoded, time_unit, lineage))
-        scores = rows.like(to_table(columns))
-        if existed:
-            what = f"{existed:,} rows existed: they keep the features of their first write"
-            warnings.warn(f"{what}, or its nulls if it was too late; use a new map to recompute them", stacklevel=2)
-        if nulls and not lineage:
-            count, first, reason = nulls
-            what = f"{count:,} rows were stored without a score, the first at position {first:,}: {reason}"
-            warnings.warn(f"{what} (`lineage=True` gives the reason for each)", stacklevel=2)
-        if errors := {position: _of_class(kind, text) for position, kind, text in refusals}:
-            raise PutAllError(rows.take(list(errors)), errors, scores, late)
-        if late and not allow_late:
-            raise LateRowsError(late, scores)
-        return scores
+        report = await self._session.run(native.put_all(*encoded, time_unit, lineage, options))
+        return _loads.conclude(rows, report, replay=replay, allow_late=allow_late, lineage=lineage)
 
     async def update_all(
         self, frame: Any, *, timezone: Zone = None, time_unit: TimeUnit = None, affinity: str | None = None
@@ -97,6 +89,8 @@ class AsyncMap:
             part = f", of which the affinity `{info['affinity']}` is a part" if columns else ""
             raise InvalidError("the frame has no column to set", f"give at least one column beside the key{part}")
         report = await self._session.run(native.update_all(keys, columns, time_unit))
+        if report["updated"]:
+            _label_columns.warn_undeclared([name for name, _ in columns if name in info["window_inputs"]])
         return _updates.conclude(rows, info["key"], report)
 
     def _encode(
@@ -140,19 +134,25 @@ class AsyncMap:
         native = await self._open()
         return await self._session.run(native.predict((key, None), dict(row), timezone or self._timezone, time_unit))
 
-    async def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
+    async def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
         """See `Map.get_features`."""
-        text = _entity(entity)
+        text = _entity(value)
         at_ms = None if at is None else normalize(at, self._timezone)[1]
-        return await self._session.run((await self._open()).get_features(text, at_ms))
+        return await self._session.run((await self._open()).get_features(text, entity, at_ms))
 
-    async def forget(self, entity: str | int) -> bool:
+    async def forget(self, value: str | int, *, entity: str | None = None) -> bool:
         """See `Map.forget`."""
-        return await self._session.run((await self._open()).forget(_entity(entity)))
+        return await self._session.run((await self._open()).forget(_entity(value), entity))
 
     async def forget_idle(self, idle: Seconds) -> int:
         """See `Map.forget_idle`."""
         return await self._session.run((await self._open()).forget_idle(duration("idle", idle)))
+
+    async def backfill(self, *, recompute: bool = False) -> None:
+        """See `Map.backfill`."""
+        if refused := await self._session.run((await self._open()).backfill(recompute)):
+            count, reason = refused
+            warnings.warn(f"the backfill refused {count:,} rows, the first because: {reason}", stacklevel=2)
 
     async def size(self) -> int:
         """See `Map.size`."""

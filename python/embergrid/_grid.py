@@ -102,7 +102,8 @@ class Grid:
             ExportError: A step has no exact converter, a subclass overrides how it predicts, or the grid's predictions
                 differ, or a node was built without the backend. Nothing is deployed.
             InvalidError: A map that is bound to the alias stores a class that the model lacks, or cannot feed it; or
-                `classes` contradicts the model's own.
+                `classes` contradicts the model's own; or the model reads a label or its time in every map that has
+                all of its features.
 
         Example::
 
@@ -185,7 +186,7 @@ class Grid:
 
         Raises:
             InvalidError: The sample lacks the key or a feature, or has a column with the name of a score; or the
-                version lacks a class that a column holds.
+                version lacks a class that a column holds, or reads a label of the map.
             ConflictError: The map has another key, or another binding writes one of the score columns.
 
         Example::
@@ -200,13 +201,27 @@ class Grid:
             )
         )
 
-    def create_map(self, name: str, *, timezone: Zone = None, **schema: Any) -> Map:
+    def create_map(
+        self, name: str, *, sample: Any = None, labels: str | Sequence[str] = (), timezone: Zone = None, **schema: Any
+    ) -> Map:
         """Creates or alters a map. The arguments are the entries of a schema file.
 
         Rolling features that the map has and the arguments lack are retired: new rows have null there. `ttl` and
         `max_idle`, and `lateness` and `keep` of `rolling`, become what the arguments say, or their defaults. The map's
         `defined` tells whether it was created, changed or unchanged. An alteration also comes as a warning, which says
-        what holds for stored rows and windows.
+        what holds for stored rows and windows. Added features start a job, which `Map.backfill` waits for.
+
+        Args:
+            sample: Rows as they will be written. Their columns are added to `columns`, with the types that they have
+                here; all but the affinity and the event time are nullable. The rows are not stored.
+            labels: The columns whose values become known after a row was scored. No model or feature may read them.
+                A `bool` label gets the column `LABEL_at`, the time at which it became true.
+            timezone: The zone of times that have none, in all writes through the returned map.
+            schema: Among others `computed`, a list of `{"name": .., "expr": ..}`; and `context`, with `windows` of
+                other entities, `lookups` in other maps, and the `deadline_ms` of their reads.
+
+        Raises:
+            InvalidError: An entry is not valid, or an expression reads a label. Nothing is changed.
 
         Example::
 
@@ -218,8 +233,19 @@ class Grid:
                 ttl="90d",
                 rolling={"entity": "user", "time": "time", "features": [{"name": "n", "agg": "count", "over": "1h"}]},
             )
+
+            frauds = {"name": "merchant_frauds", "agg": "count", "over": "30d"}
+            grid.create_map(
+                "payments",
+                key={"name": "id", "type": "i64", "affinity": "card"},
+                sample=frame,
+                labels=["is_fraud"],
+                rolling={"entity": "card", "time": "time"},
+                context={"windows": [{"entity": "merchant", "on": "is_fraud", "features": [frauds]}]},
+                computed=[{"name": "is_suspect", "expr": "merchant_frauds > 2"}],
+            )
         """
-        return Map(complete(self._grid.create_map(name, timezone=timezone, **schema)))
+        return Map(complete(self._grid.create_map(name, sample=sample, labels=labels, timezone=timezone, **schema)))
 
     def map(self, name: str, *, timezone: Zone = None) -> Map:
         """Opens a map, or raises `NotFoundError`. `timezone` is the zone of written times that have none."""

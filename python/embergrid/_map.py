@@ -64,11 +64,15 @@ class Map:
         affinity: str | None = None,
         allow_late: bool = False,
         lineage: bool = False,
+        history: bool | None = None,
+        label_delay: str | Seconds | None = None,
+        replay: bool = True,
     ) -> Any:
         """Stores and scores the rows of a frame. For duplicate keys the last row wins.
 
         A map with rolling features gets them by event time, then key; each entity keeps that order through retries.
-        Rows that it has already keep the features of their first write, and a warning counts them.
+        Rows that it has already keep the features of their first write, and a warning counts them. Another counts
+        the rows whose context could not be read in time.
 
         Args:
             frame: A frame of pandas or polars, an Arrow table, or a list of dicts (returned as pandas). The key is the
@@ -79,14 +83,20 @@ class Map:
             allow_late: Whether to accept rows that are too late to get rolling features.
             lineage: Adds the columns `__model.BINDING` and `__unscored.BINDING` to the result: see `Rows`. Without
                 them, a warning says why scores are null.
+            history: For a map with context. True stores the rows as `pending`, then waits for a `backfill`, which
+                replays them in order of time and scores them; it needs the grant `admin`. False writes them live,
+                where rows in flight do not count each other. None writes live, but refuses a frame that begins more
+                than `lateness` ago.
+            label_delay: For true labels without a time: how long after the event they became known, such as `"7d"`.
+            replay: With `history`, False leaves the rows `pending`: load all parts of a history before its replay.
 
         Returns:
             The same kind of frame, in the same order and with the same index: one column for each score.
 
         Raises:
-            InvalidError: The frame's columns do not fit the map, one that a model reads is missing, or several keys are
-                empty. Nothing is stored.
-            PutAllError: Some rows were refused. The others are stored.
+            InvalidError: The frame's columns do not fit the map, one that a model reads is missing, several keys are
+                empty, old rows need `history`, or a label of history has no time. Nothing is stored.
+            PutAllError: Some rows were refused. The others are stored; as history, they stay `pending`.
             LateRowsError: All rows are stored, but some with nulls for their rolling features.
 
         Example::
@@ -95,7 +105,15 @@ class Map:
         """
         return complete(
             self._rows.put_all(
-                frame, timezone=timezone, time_unit=time_unit, affinity=affinity, allow_late=allow_late, lineage=lineage
+                frame,
+                timezone=timezone,
+                time_unit=time_unit,
+                affinity=affinity,
+                allow_late=allow_late,
+                lineage=lineage,
+                history=history,
+                label_delay=label_delay,
+                replay=replay,
             )
         )
 
@@ -107,6 +125,9 @@ class Map:
         A row keeps its other columns, its rolling features and its expiry. The last duplicate key wins. A frame may
         lack the map's affinity column: then the map's keys are scanned, once for each GiB of packed updates. Where
         the affinity is no column, only absent keys are looked up so. The arguments are those of `put_all`.
+
+        A label that turns true counts from now on, or from its time in the column `LABEL_at`. Setting a nullable
+        column that windows read gives a warning: they do not count the new value.
 
         Returns:
             The number of applied updates, and the keys that no row or several rows have. These also give a warning.
@@ -144,22 +165,40 @@ class Map:
         """The row with the rolling features and the scores of the current models. Nothing is stored or counted."""
         return complete(self._rows.predict(key, row, timezone=timezone, time_unit=time_unit))
 
-    def get_features(self, entity: str | int, *, at: datetime | None = None) -> Row:
-        """The rolling features of an entity, for windows that end now or `at` that time.
+    def get_features(self, value: str | int, *, entity: str | None = None, at: datetime | None = None) -> Row:
+        """The features of the entity with this value, for windows that end now or `at` that time.
+
+        Args:
+            entity: The `entity` of context windows. Default: that of `rolling`.
 
         Example::
 
             payments.get_features("c-17")["count_1h"]
+            payments.get_features("m-4", entity="merchant")["merchant_frauds"]
         """
-        return complete(self._rows.get_features(entity, at=at))
+        return complete(self._rows.get_features(value, entity=entity, at=at))
 
-    def forget(self, entity: str | int) -> bool:
-        """Drops an entity's rolling-feature state, and returns whether it had any. Its rows are kept."""
-        return complete(self._rows.forget(entity))
+    def forget(self, value: str | int, *, entity: str | None = None) -> bool:
+        """Drops an entity's window state, and returns whether it had any. Its rows are kept. See `get_features`."""
+        return complete(self._rows.forget(value, entity=entity))
 
     def forget_idle(self, idle: Seconds) -> int:
         """Forgets all entities that have been idle for at least this long, and returns their number."""
         return complete(self._rows.forget_idle(idle))
+
+    def backfill(self, *, recompute: bool = False) -> None:
+        """Replays and scores `pending` rows, and fills added features and computed columns. Waits until it is done.
+
+        The job runs in the cluster, and continues if this call is interrupted. It needs the grant `admin`.
+
+        Args:
+            recompute: Computes the windows of all rows again, and replaces the values that were served, without
+                confirmation. Lookups and scores stay. It is refused where rows may have expired.
+
+        Raises:
+            ConflictError: The job failed, or was cancelled or paused.
+        """
+        complete(self._rows.backfill(recompute=recompute))
 
     def size(self) -> int:
         """The number of rows."""

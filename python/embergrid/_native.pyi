@@ -33,6 +33,7 @@ class MapInfo(TypedDict):
     affinity: str | None
     columns: list[dict[str, Any]]
     model_inputs: list[str]
+    window_inputs: list[str]
 
 class OutputInfo(TypedDict):
     name: str
@@ -42,6 +43,23 @@ class OutputInfo(TypedDict):
     words: list[str]
     selectors: list[str]
     width: int
+
+class HistoryOptions(TypedDict):
+    history: bool | None
+    label_delay: str | None
+    replay: bool
+
+class Scores(TypedDict):
+    columns: list[OutputColumn]
+    nulls: tuple[int, int, str] | None
+
+class LoadReport(TypedDict):
+    scores: Scores
+    refusals: list[tuple[int, str, str]]
+    late: list[int]
+    missed: list[int]
+    existed: int
+    is_pending: bool
 
 class UpdateReport(TypedDict):
     updated: int
@@ -105,10 +123,16 @@ class Map:
     def refresh(self) -> Call[MapInfo]: ...
     def put(
         self, key: _Key, row: Row, ttl: timedelta | None, timezone: Zone, time_unit: TimeUnit
-    ) -> Call[tuple[int, Row, dict[str, int], dict[str, str], bool]]: ...
+    ) -> Call[tuple[int, Row, dict[str, int], dict[str, str], bool, bool]]: ...
     def put_all(
-        self, keys: Keys, columns: list[tuple[str, InputColumn]], time_unit: TimeUnit, with_lineage: bool
-    ) -> Call[tuple[list[OutputColumn], list[tuple[int, str, str]], list[int], int, tuple[int, int, str] | None]]: ...
+        self,
+        keys: Keys,
+        columns: list[tuple[str, InputColumn]],
+        time_unit: TimeUnit,
+        with_lineage: bool,
+        options: HistoryOptions,
+    ) -> Call[LoadReport]: ...
+    def backfill(self, recompute: bool) -> Call[tuple[int, str] | None]: ...
     def update_all(
         self, keys: Keys, columns: list[tuple[str, InputColumn]], time_unit: TimeUnit
     ) -> Call[UpdateReport]: ...
@@ -116,8 +140,8 @@ class Map:
     def remove(self, key: _Key) -> Call[StoredRow | None]: ...
     def execute(self, key: _Key, update: str) -> Call[StoredRow]: ...
     def predict(self, key: _Key, row: dict[str, Any], timezone: Any, time_unit: TimeUnit) -> Call[StoredRow]: ...
-    def get_features(self, entity: str, at_ms: int | None) -> Call[Row]: ...
-    def forget(self, entity: str) -> Call[bool]: ...
+    def get_features(self, value: str, entity: str | None, at_ms: int | None) -> Call[Row]: ...
+    def forget(self, value: str, entity: str | None) -> Call[bool]: ...
     def forget_idle(self, idle: timedelta) -> Call[int]: ...
     def size(self) -> Call[int]: ...
     def query(self, predicate: str, limit: int | None) -> Call[list[OutputColumn]]: ...

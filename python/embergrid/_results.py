@@ -34,6 +34,7 @@ class Put:
         model_versions: By score column, the version of the model that computed it.
         unscored: By score column, why it is null.
         too_late: Whether the row came too late to get rolling features.
+        missed: Whether a read of its context was missed. Those columns are null, and `__context` names the sections.
     """
 
     version: int
@@ -41,6 +42,7 @@ class Put:
     model_versions: dict[str, int]
     unscored: dict[str, str]
     too_late: bool
+    missed: bool
 
 
 @dataclass(slots=True)
@@ -123,6 +125,7 @@ class Rows:
 
     Where keys have affinities, the column `__affinity` holds them. For each binding, `__model.BINDING` has the model
     and version of its scores, such as `fraud@2`, and `__unscored.BINDING` the reason if they are null, else "".
+    In a map with context, `__context` is `served`, `missed:SECTIONS`, `pending` (awaits `backfill`) or `replayed`.
     """
 
     def __init__(self, table: pa.Table) -> None:

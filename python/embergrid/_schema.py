@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import pyarrow as pa
 
+from . import _label_columns
 from ._columns import Column, TypedColumn
 from ._frames import Frame, listed
 from ._model import ModelVersion, Score
@@ -20,6 +22,31 @@ def feature_columns(model: ModelVersion, sample: Frame, present: Resource | None
         TypedColumn(name, pa.nulls(0), kinds[name]) if name in kinds else sample.column(name, "feature")
         for name in model.features
     ]
+
+
+def define(schema: dict[str, Any], sample: Frame | None, labels: Sequence[str]) -> dict[str, Any]:
+    """The spec of `create_map`: the given entries, the sample's other columns, and the declaration of the labels."""
+    if sample is None and not labels:
+        return schema
+    columns = list(schema.get("columns") or [])
+    if sample is not None:
+        key, rolling = schema.get("key") or {}, schema.get("rolling") or {}
+        declared = {each.get("name") for each in [key, *columns, *(schema.get("scores") or [])]}
+        inferred = [name for name in sample.data_names if name not in declared]
+        required = {key.get("affinity"), rolling.get("time")}
+        # A column of label times may have no value yet, and so no type.
+        times = {f"{label}_at" for label in labels} | {*_label_columns.types(columns)}
+        columns += [
+            _data_column(name, sample, {}) | {"nullable": name not in required}
+            for name in inferred
+            if name not in times
+        ]
+    return schema | {"columns": _label_columns.declare(columns, labels)}
+
+
+def has_columns(present: Resource, names: Collection[str]) -> bool:
+    """Whether all of these names are columns of the map."""
+    return _column_types(present).keys() >= {*names}
 
 
 def plan(
@@ -54,7 +81,7 @@ def _column_types(present: Resource | None) -> dict[str, str]:
         return {}
     declared = present["spec"].get("columns", []) + present["spec"].get("scores", [])
     rolling: dict[str, str] = present["status"]["rolling_columns"]
-    return {column["name"]: column["type"] for column in declared} | rolling
+    return {column["name"]: column["type"] for column in declared} | _label_columns.types(declared) | rolling
 
 
 def _key_type(sample: Frame, key: str) -> str:

@@ -1,13 +1,19 @@
 //! Bulk load: a frame is stored in its order, or in that of its events, and the next batch is packed while the nodes score this one.
 
 use bytes::Bytes;
-use embergrid_base::row::{EmptyKeys, EventOrder, SortKey, event_order};
-use embergrid_client::{Error, Key, Map, Put, Result, RetryingWriter, Scalar, TimeUnit, Timestamp};
+use embergrid_base::row::{
+    EmptyKeys, EventOrder, SortKey, enrichment::label_time, event_order, with_affinity,
+};
+use embergrid_client::{
+    Client, Description, Error, Key, LoadMode, LoadOptions, LoadPlan, Map, Put, Result, RetryingWriter, Row,
+    RowRef, Scalar, Schema, TimeUnit, Timestamp,
+};
 use pyo3::prelude::*;
 
 use crate::{
-    columns::{InputColumn, OutputColumn, Packer},
-    lineage::{self, Origin},
+    backfill,
+    columns::{InputColumn, Packer},
+    scores::Scores,
     value,
 };
 
@@ -50,13 +56,16 @@ struct Batch {
 }
 
 impl Batch {
-    async fn pack(rows: &[usize], keys: &Keys, packer: &Packer<'_>) -> Batch {
+    async fn pack(plan: &LoadPlan, rows: &[usize], keys: &Keys, packer: &Packer<'_>) -> Batch {
         let (mut batch, mut bytes) = (Batch::default(), 0);
         for (count, &row) in rows.iter().take(BATCH_ROWS).enumerate() {
             if count % YIELD_ROWS == 0 {
                 tokio::task::yield_now().await;
             }
-            let entry = keys.get(row).and_then(|key| Ok((key, packer.pack(row)?)));
+            let entry = keys.get(row).and_then(|key| {
+                let packed = packer.pack(row)?;
+                Ok((key, plan.date_labels(&packed)?.map_or(packed, Bytes::from)))
+            });
             bytes += entry.as_ref().map_or(0, |(_, packed)| packed.len());
             batch.refusals.push(entry.map(|entry| batch.packed.push(entry)).err());
             if bytes >= BATCH_BYTES {
@@ -70,53 +79,132 @@ impl Batch {
 /// The position of a row, and the class and text of its error.
 pub(crate) type Refusal = (usize, &'static str, String);
 
-/// The number of rows that were stored without a score, and the position and the reason of the first.
-type NullScores = (usize, usize, String);
+/// The arguments of `put_all` that concern history.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct HistoryOptions {
+    history: Option<bool>,
+    label_delay: Option<String>,
+    replay: bool,
+}
 
-/// Stores a frame. Returns the score columns, `with_lineage` followed by their origin; the refusals; the positions of the rows
-/// that were too late for features; the number of rows that kept the features of an earlier write; and the null scores.
+impl HistoryOptions {
+    fn parse(&self) -> Result<LoadOptions> {
+        let mode = match self.history {
+            None => LoadMode::Auto,
+            Some(true) => LoadMode::History,
+            Some(false) => LoadMode::Live,
+        };
+        let label_delay = self.label_delay.as_deref().map(LoadOptions::parse_label_delay).transpose();
+        Ok(LoadOptions { mode, label_delay: label_delay.map_err(|error| error.within("label_delay"))? })
+    }
+}
+
+/// The report of a load. Rows are named by their positions.
+#[derive(IntoPyObject)]
+pub(crate) struct LoadReport {
+    scores: Scores,
+    refusals: Vec<Refusal>,
+    /// The rows that were too late for features.
+    late: Vec<usize>,
+    /// The rows that missed a read of their context.
+    missed: Vec<usize>,
+    /// The number of rows that kept the features of an earlier write.
+    existed: usize,
+    /// Whether the rows still await their replay.
+    is_pending: bool,
+}
+
+impl LoadReport {
+    fn new(puts: &[Result<Put>], scores: Scores, is_pending: bool) -> Self {
+        let positions = |is_wanted: fn(&Put) -> bool| {
+            Vec::from_iter((0..puts.len()).filter(|row| puts[*row].as_ref().is_ok_and(is_wanted)))
+        };
+        let refusals = puts.iter().enumerate().filter_map(|(row, put)| {
+            put.as_ref().err().map(|error| (row, error.class.name(), error.to_string()))
+        });
+        LoadReport {
+            scores,
+            refusals: refusals.collect(),
+            late: positions(|put| put.too_late),
+            missed: positions(|put| put.missed),
+            existed: puts.iter().flatten().filter(|put| put.overwrote).count(),
+            is_pending,
+        }
+    }
+}
+
+/// Stores a frame. History is replayed only if no row was refused, because a replay never revises a row.
 pub(crate) async fn put_all(
-    map: Map,
+    (client, map): (Client, Map),
     keys: Keys,
     columns: Vec<(String, InputColumn)>,
     time_unit: Option<TimeUnit>,
     with_lineage: bool,
-) -> Result<(Vec<OutputColumn>, Vec<Refusal>, Vec<usize>, usize, Option<NullScores>)> {
-    let schema = map.description().require_schema()?.clone();
+    options: HistoryOptions,
+) -> Result<LoadReport> {
+    let description = map.description();
+    let (schema, plan) = (description.require_schema()?, description.plan_load(options.parse()?)?);
     keys.check_empty()?;
-    let packer = Packer::new(&schema, columns)?.with_time_unit(time_unit);
-    let order = match &map.description().event_order {
+    let packer = Packer::new(schema, columns)?.with_time_unit(time_unit).with_writable(plan.writable());
+    check(&description, &plan, keys.rows, &packer).await?;
+    let order = match &description.event_order {
         Some(order) => sort(order, &keys, &packer).await,
         None => (0..keys.rows).collect(),
     };
-    let mut puts: Vec<_> = order.iter().zip(store(map.clone(), &order, &keys, &packer).await?).collect();
+    let mut puts: Vec<_> =
+        order.iter().zip(store(map.clone(), &plan, &order, &keys, &packer).await?).collect();
     puts.sort_unstable_by_key(|(row, _)| **row);
     let puts: Vec<_> = puts.into_iter().map(|(_, put)| put).collect();
-    let scores = schema.columns().iter().filter(|column| column.is_score).map(|column| {
-        let values = puts.iter().map(|put| put.as_ref().ok()?.score(&column.name));
-        OutputColumn::new(&column.name, column.kind, values.map(|value| value.unwrap_or(Scalar::Null)))
-    });
-    let refusals = puts.iter().enumerate().filter_map(|(row, put)| {
-        put.as_ref().err().map(|error| (row, error.class.name(), error.to_string()))
-    });
-    let late = (0..puts.len()).filter(|row| puts[*row].as_ref().is_ok_and(|put| put.too_late));
-    let mut table: Vec<_> = scores.collect();
-    if with_lineage {
-        let origins: Vec<_> =
-            puts.iter().map(|put| put.as_ref().map(Origin::of_put).unwrap_or_default()).collect();
-        table.extend(
-            map.description().bindings.iter().flat_map(|binding| lineage::columns(binding, &origins)),
-        );
+    let is_pending = plan.mode() == LoadMode::History && description.has_context;
+    if !(is_pending && options.replay && puts.iter().all(Result::is_ok)) {
+        let scores = Scores::of_puts(&map.description(), &puts, with_lineage)?;
+        return Ok(LoadReport::new(&puts, scores, is_pending));
     }
-    let existed = puts.iter().flatten().filter(|put| put.overwrote).count();
-    Ok((table, refusals.collect(), late.collect(), existed, null_scores(&puts)))
+    backfill::run(&client, &description.name, false).await?;
+    let rows = match description.bindings.is_empty() {
+        true => vec![None; keys.rows],
+        false => read_back(&map, schema, &keys, &packer).await?,
+    };
+    Ok(LoadReport::new(&puts, Scores::of_rows(&map.description(), &rows, with_lineage)?, false))
 }
 
-fn null_scores(puts: &[Result<Put>]) -> Option<NullScores> {
-    let mut unscored =
-        puts.iter().enumerate().filter_map(|(row, put)| Some((row, put.as_ref().ok()?.unscored.first()?)));
-    let (row, first) = unscored.next()?;
-    Some((1 + unscored.count(), row, first.reason.clone()))
+/// Refuses a frame whose times or labels do not fit the plan, before anything is stored.
+async fn check(map: &Description, plan: &LoadPlan, rows: usize, packer: &Packer<'_>) -> Result<()> {
+    if !map.has_context && map.labels.is_empty() {
+        return Ok(());
+    }
+    let schema = map.require_schema()?;
+    let labels =
+        map.labels.iter().flat_map(|label| [schema.column(label), schema.column(&label_time(label))]);
+    let wanted =
+        Vec::from_iter(labels.chain([map.event_order.as_ref().map(EventOrder::time_column)]).flatten());
+    for row in 0..rows {
+        if row % YIELD_ROWS == 0 {
+            tokio::task::yield_now().await;
+        }
+        // A row that cannot be packed is refused individually.
+        let Ok(packed) = packer.pack_partial(row, |column| wanted.contains(&column)) else { continue };
+        let dated = plan.check_age(&packed).and_then(|()| plan.date_labels(&packed));
+        dated.map_err(|error| error.within(format_args!("position {row}")))?;
+    }
+    Ok(())
+}
+
+/// Reads the stored rows of a frame, in its order.
+async fn read_back(map: &Map, schema: &Schema, keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Option<Row>>> {
+    let mut rows = Vec::with_capacity(keys.rows);
+    for first in (0..keys.rows).step_by(BATCH_ROWS) {
+        let mut batch = Vec::with_capacity(BATCH_ROWS);
+        for row in first..keys.rows.min(first + BATCH_ROWS) {
+            let packed = packer.pack_partial(row, |column| schema.affinity() == Some(column))?;
+            batch.push(with_affinity(keys.get(row)?, RowRef::trusted(schema, &packed)?)?);
+        }
+        for row in map.get_all_raw(batch).await? {
+            rows.push(row?);
+        }
+    }
+    Ok(rows)
 }
 
 /// The positions of the rows in the order of their events. It packs only their times and entities.
@@ -135,12 +223,18 @@ async fn sort(order: &EventOrder, keys: &Keys, packer: &Packer<'_>) -> Vec<usize
 }
 
 /// Stores the rows at these positions; the results come in the same order.
-async fn store(map: Map, order: &[usize], keys: &Keys, packer: &Packer<'_>) -> Result<Vec<Result<Put>>> {
-    let mut writer = RetryingWriter::new(map, BATCH_ROWS);
+async fn store(
+    map: Map,
+    plan: &LoadPlan,
+    order: &[usize],
+    keys: &Keys,
+    packer: &Packer<'_>,
+) -> Result<Vec<Result<Put>>> {
+    let mut writer = RetryingWriter::new(map, BATCH_ROWS).with_mode(plan.mode());
     let mut puts = Vec::with_capacity(keys.rows);
-    let mut batch = Batch::pack(order, keys, packer).await;
+    let mut batch = Batch::pack(plan, order, keys, packer).await;
     while puts.len() < keys.rows {
-        let packing = Batch::pack(&order[puts.len() + batch.refusals.len()..], keys, packer);
+        let packing = Batch::pack(plan, &order[puts.len() + batch.refusals.len()..], keys, packer);
         let (answers, next) = tokio::join!(writer.put_in_order(&batch.packed), packing);
         let mut answers = answers?.into_iter();
         let outage = RetryingWriter::outage(answers.as_slice());

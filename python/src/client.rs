@@ -65,7 +65,7 @@ impl Client {
                 ))
                 .hint("this package works with maps that have columns"));
             }
-            Ok(Map(ForkSafe::new(map)))
+            Ok(Map { map: ForkSafe::new(map), client: ForkSafe::new(client) })
         })
     }
 

@@ -76,17 +76,23 @@ pub(crate) struct Packer<'s> {
     /// Each with its index in the schema.
     columns: Vec<(usize, InputColumn)>,
     time_unit: Option<TimeUnit>,
+    writable: &'s [usize],
 }
 
 impl<'s> Packer<'s> {
     pub(crate) fn new(schema: &'s Schema, columns: Vec<(String, InputColumn)>) -> Result<Self> {
         let columns = columns.into_iter().map(|(name, column)| Ok((schema.require(&name)?, column)));
-        Ok(Packer { schema, columns: columns.collect::<Result<_>>()?, time_unit: None })
+        Ok(Packer { schema, columns: columns.collect::<Result<_>>()?, time_unit: None, writable: &[] })
     }
 
     /// Sets the unit of numbers in timestamp columns.
     pub(crate) fn with_time_unit(self, time_unit: Option<TimeUnit>) -> Self {
         Packer { time_unit, ..self }
+    }
+
+    /// Lets rows set these derived columns, as history may.
+    pub(crate) fn with_writable(self, writable: &'s [usize]) -> Self {
+        Packer { writable, ..self }
     }
 
     pub(crate) fn pack(&self, row: usize) -> Result<Bytes> {
@@ -99,7 +105,8 @@ impl<'s> Packer<'s> {
     }
 
     fn build(&self, row: usize, is_wanted: impl Fn(usize) -> bool) -> Result<Builder<'s>> {
-        let mut builder = Builder::new(self.schema).with_time_unit(self.time_unit);
+        let mut builder =
+            Builder::new(self.schema).with_time_unit(self.time_unit).with_writable(self.writable);
         for (at, column) in self.columns.iter().filter(|(at, _)| is_wanted(*at)) {
             let value =
                 column.get(row).map_err(|error| in_column(error, &self.schema.columns()[*at].name))?;

@@ -20,6 +20,8 @@ pub(crate) struct MapInfo {
     columns: Vec<ColumnInfo>,
     /// The columns that clients write and models read.
     model_inputs: Vec<String>,
+    /// The nullable columns that clients write and windows read.
+    window_inputs: Vec<String>,
 }
 
 #[derive(IntoPyObject)]
@@ -57,15 +59,15 @@ impl MapInfo {
             .columns()
             .iter()
             .map(|column| ColumnInfo { name: column.name.clone(), is_score: column.is_score });
+        let names = |indices: &[usize]| {
+            Vec::from_iter(indices.iter().filter_map(|at| Some(schema.columns().get(*at)?.name.clone())))
+        };
         Ok(MapInfo {
             key: map.key_name.clone(),
             affinity: schema.affinity().map(|at| schema.columns()[at].name.clone()),
             columns: columns.collect(),
-            model_inputs: map
-                .model_inputs
-                .iter()
-                .filter_map(|at| Some(schema.columns().get(*at)?.name.clone()))
-                .collect(),
+            model_inputs: names(&map.model_inputs),
+            window_inputs: names(&map.window_inputs),
         })
     }
 }

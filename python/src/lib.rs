@@ -3,6 +3,7 @@
 //! Every request is a lazy [`Call`](runtime::Call), which Python waits for or starts in the background. No thread of this module
 //! ever attaches to the interpreter, so none can outlive it or an event loop. `embergrid/_native.pyi` has the signatures.
 
+mod backfill;
 mod bulk;
 mod client;
 mod columns;
@@ -11,6 +12,7 @@ mod inference;
 mod lineage;
 mod map;
 mod runtime;
+mod scores;
 mod subscription;
 mod update;
 mod value;

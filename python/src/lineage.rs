@@ -44,6 +44,11 @@ impl<'a> Origin<'a> {
         self.unscored.iter().flat_map(each).collect()
     }
 
+    /// The reason for the first of its null scores.
+    pub(crate) fn first_reason(&self) -> Option<&'a str> {
+        self.unscored.first().map(|unscored| unscored.reason.as_str())
+    }
+
     fn model(&self, of: &Binding) -> Option<String> {
         let (binding, version) = self.scored.iter().find(|(binding, _)| binding.name == of.name)?;
         Some(format!("{}@{version}", binding.model))

@@ -14,7 +14,8 @@ use pyo3::{
 };
 
 use crate::{
-    bulk::{self, Keys},
+    backfill,
+    bulk::{self, HistoryOptions, Keys},
     columns::{InputColumn, OutputColumn, in_column},
     describe::{MapInfo, key_kind},
     exception,
@@ -26,16 +27,19 @@ use crate::{
 };
 
 #[pyclass(frozen)]
-pub(crate) struct Map(pub(crate) ForkSafe<embergrid_client::Map>);
+pub(crate) struct Map {
+    pub(crate) map: ForkSafe<embergrid_client::Map>,
+    pub(crate) client: ForkSafe<embergrid_client::Client>,
+}
 
 #[pymethods]
 impl Map {
     fn schema_id(&self) -> Option<u32> {
-        self.0.description().schema.as_ref().map(|schema| schema.id().0)
+        self.map.description().schema.as_ref().map(|schema| schema.id().0)
     }
 
     fn refresh(&self) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { MapInfo::new(&*map.refresh().await?) })
     }
 
@@ -47,7 +51,7 @@ impl Map {
         timezone: &Bound<'_, PyAny>,
         time_unit: PyTimeUnit,
     ) -> PyResult<Call> {
-        let map = self.0.clone();
+        let map = self.map.clone();
         let row = pack(&map.description(), &key.0, row, timezone, time_unit.0)?;
         Ok(Call::new(async move {
             Ok(PyPut(match ttl {
@@ -64,23 +68,34 @@ impl Map {
         timezone: &Bound<'_, PyAny>,
         time_unit: PyTimeUnit,
     ) -> PyResult<Call> {
-        let map = self.0.clone();
+        let map = self.map.clone();
         let row = pack(&map.description(), &key.0, row, timezone, time_unit.0)?;
         Ok(Call::new(async move { map.predict_raw(key.0, row).await.map(PyRow) }))
     }
 
-    fn get_features(&self, entity: String, at_ms: Option<i64>) -> Call {
-        let map = self.0.clone();
-        Call::new(async move { map.get_features_at(entity, at_ms.map(Timestamp)).await.map(PyFeatures) })
+    fn get_features(&self, value: String, entity: Option<String>, at_ms: Option<i64>) -> Call {
+        let map = self.map.clone();
+        let at = at_ms.map(Timestamp);
+        Call::new(async move {
+            Ok(PyFeatures(match entity {
+                Some(entity) => map.get_features_of(&entity, value, at).await?,
+                None => map.get_features_at(value, at).await?,
+            }))
+        })
     }
 
-    fn forget(&self, entity: String) -> Call {
-        let map = self.0.clone();
-        Call::new(async move { map.forget(entity).await })
+    fn forget(&self, value: String, entity: Option<String>) -> Call {
+        let map = self.map.clone();
+        Call::new(async move {
+            match entity {
+                Some(entity) => map.forget_of(&entity, value).await,
+                None => map.forget(value).await,
+            }
+        })
     }
 
     fn forget_idle(&self, idle: Duration) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { map.forget_idle(idle).await })
     }
 
@@ -90,36 +105,43 @@ impl Map {
         columns: Vec<(String, InputColumn)>,
         time_unit: PyTimeUnit,
         with_lineage: bool,
+        options: HistoryOptions,
     ) -> Call {
-        Call::new(bulk::put_all(self.0.clone(), keys, columns, time_unit.0, with_lineage))
+        let target = (self.client.clone(), self.map.clone());
+        Call::new(bulk::put_all(target, keys, columns, time_unit.0, with_lineage, options))
+    }
+
+    fn backfill(&self, recompute: bool) -> Call {
+        let (client, name) = (self.client.clone(), self.map.name());
+        Call::new(async move { backfill::run(&client, &name, recompute).await })
     }
 
     fn update_all(&self, keys: Keys, columns: Vec<(String, InputColumn)>, time_unit: PyTimeUnit) -> Call {
-        Call::new(update::update_all(self.0.clone(), keys, columns, time_unit.0))
+        Call::new(update::update_all(self.map.clone(), keys, columns, time_unit.0))
     }
 
     fn get(&self, key: PyKey) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { Ok(map.get_raw(key.0).await?.map(PyRow)) })
     }
 
     fn remove(&self, key: PyKey) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { Ok(map.remove(key.0).await?.map(PyRow)) })
     }
 
     fn execute(&self, key: PyKey, update: String) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { map.execute_on_key(key.0, &update).await.map(PyRow) })
     }
 
     fn size(&self) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move { map.size().await })
     }
 
     fn query(&self, predicate: String, limit: Option<u64>) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move {
             let rows = match limit {
                 // On the wire 0 means no limit.
@@ -135,7 +157,7 @@ impl Map {
     }
 
     fn subscribe(&self, predicate: String, kinds: Vec<String>, snapshot: bool, from: Option<String>) -> Call {
-        let map = self.0.clone();
+        let map = self.map.clone();
         Call::new(async move {
             let kinds = kinds.iter().map(|name| name.parse()).collect::<Result<_>>()?;
             let what = Subscribe {
@@ -188,7 +210,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     let rows: Vec<_> = rows.iter().map(|(_, row)| RowRef::new(schema, row.bytes())).collect::<Result<_>>()?;
     let key_name = map.key_name.as_deref().unwrap_or("__key");
     let mut table = vec![OutputColumn::new(key_name, key_kind(map), keys().map(value::payload))];
-    for (at, column) in schema.columns().iter().enumerate() {
+    for (at, column) in schema.columns().iter().enumerate().filter(|(_, column)| !column.is_internal()) {
         table.push(OutputColumn::new(&column.name, column.kind, rows.iter().map(|row| row.value(at))));
     }
     if schema.affinity().is_none() && keys().any(|key| key.affinity().is_some()) {
@@ -199,7 +221,7 @@ fn table(map: &Description, rows: &[(Key, Row)]) -> Result<Vec<OutputColumn>> {
     Ok(table)
 }
 
-/// In Python `(version, scores, model_versions, unscored, too_late)`.
+/// In Python `(version, scores, model_versions, unscored, too_late, missed)`.
 struct PyPut(Put);
 
 impl<'py> IntoPyObject<'py> for PyPut {
@@ -212,11 +234,12 @@ impl<'py> IntoPyObject<'py> for PyPut {
         let reasons = origin.reasons();
         let nulls = reasons.keys().map(|column| (*column, Scalar::Null));
         let scores = value::to_dict(py, self.0.scores.iter().flat_map(Score::values).chain(nulls))?;
-        (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late).into_bound_py_any(py)
+        (self.0.version.0, scores, origin.model_versions(), reasons, self.0.too_late, self.0.missed)
+            .into_bound_py_any(py)
     }
 }
 
-/// In Python a dict of the row's rolling features.
+/// In Python a dict of an entity's features.
 struct PyFeatures(Row);
 
 impl<'py> IntoPyObject<'py> for PyFeatures {

@@ -175,8 +175,7 @@ impl<'py> IntoPyObject<'py> for PyRow {
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         static CLASS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
         let (row, origin) = (self.0.columns().map_err(exception)?, Origin::of_row(&self.0));
-        let values =
-            to_dict(py, row.schema().columns().iter().map(|column| column.name.as_str()).zip(row.values()))?;
+        let values = to_dict(py, row.named_values())?;
         let stored = CLASS.import(py, "embergrid._results", "StoredRow")?.call1((values,))?;
         stored.setattr("model_versions", origin.model_versions())?;
         stored.setattr("unscored", origin.reasons())?;
