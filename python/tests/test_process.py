@@ -1,8 +1,9 @@
-"""The package among processes: the packed command, its own node, fork, signals, TLS, and the notebook."""
+"""The package among processes: the packed command, its own node, fork, signals, TLS, and the notebooks."""
 
 import asyncio
 import json
 import multiprocessing
+import os
 import signal
 import socket
 import subprocess
@@ -29,10 +30,14 @@ def wait_until_closed(address):
     pytest.fail(f"a node still listens at {address}")
 
 
+def notebook_code(name):
+    cells = json.loads((Path(__file__).parent.parent / name).read_text())["cells"]
+    return "\n".join("".join(cell["source"]) for cell in cells if cell["cell_type"] == "code")
+
+
 def test_the_notebook_runs_in_ten_lines_on_the_packed_command(monkeypatch):
     monkeypatch.delenv("EMBERGRID_BINARY")
-    cells = json.loads((Path(__file__).parent.parent / "quickstart.ipynb").read_text())["cells"]
-    code = "\n".join("".join(cell["source"]) for cell in cells if cell["cell_type"] == "code")
+    code = notebook_code("quickstart.ipynb")
     assert len([line for line in code.splitlines() if line]) <= 10
     names = {}
     exec(code, names)
@@ -42,6 +47,15 @@ def test_the_notebook_runs_in_ten_lines_on_the_packed_command(monkeypatch):
     wait_until_closed(grid.address)
     with pytest.raises(embergrid.UnavailableError):
         embergrid.connect(grid.address, timeout=1)
+
+
+@pytest.mark.filterwarnings("ignore:.* stored rows lack the score")
+def test_the_context_notebook_shows_a_lift_and_no_skew(monkeypatch):
+    monkeypatch.setenv("PATH", str(COMMAND.parent), prepend=os.pathsep)
+    monkeypatch.setenv("NOTEBOOK_CARDS", "50")
+    names = {}
+    exec(notebook_code("context.ipynb"), names)
+    assert len(names["served"]) > 500
 
 
 def test_a_local_node_ends_with_a_process_that_is_killed():
