@@ -9,6 +9,7 @@ mod backup;
 mod bad_input;
 mod bounds;
 mod burn;
+mod context;
 mod doors;
 mod drain;
 mod durability;

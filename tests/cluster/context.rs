@@ -1,0 +1,470 @@
+//! Context, labels and computed columns through the SDK. Deadlines are so long that only a lost partition misses a read.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use embergrid_base::types::KeyRef;
+use embergrid_client::{AccessToken, Class, Client, Key, LoadMode, LoadOptions, Map, Row, Timestamp};
+use embergrid_node::runtime::{Durability, Grid, Options};
+use serde_json::{Value, json};
+
+use crate::{
+    jobs_failover::over,
+    node,
+    nodes::{Cluster, options, soon},
+    rolling::number,
+    scoring::{model, text},
+};
+
+const CARDS: i64 = 7;
+const MERCHANTS: i64 = 5;
+const MINUTE_MS: i64 = 60_000;
+
+const CUSTOMERS: &str = r#"format = 1
+map = "customers"
+key = { name = "id", type = "i64" }
+columns = [{ name = "age", type = "i64" }]"#;
+
+const PAYMENTS: &str = r#"format = 1
+map = "payments"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [
+  { name = "card", type = "i64" },
+  { name = "merchant", type = "i64", nullable = true },
+  { name = "payer", type = "i64", nullable = true },
+  { name = "time", type = "timestamp" },
+  { name = "amount", type = "f64" },
+  { name = "is_fraud", type = "bool", nullable = true, label = true },
+]
+computed = [{ name = "weight", expr = "amount * (seen_1d + 1)" }]
+[rolling]
+entity = "card"
+time = "time"
+keep = 1000
+features = [{ name = "n", agg = "count", over = "1d" }]
+[context]
+deadline_ms = 60000
+[[context.windows]]
+entity = "merchant"
+features = [{ name = "seen", agg = "count", over = ["1m", "1d"] }]
+[[context.windows]]
+entity = "merchant"
+on = "is_fraud"
+features = [{ name = "frauds", agg = "count", over = "1d" }]
+[[context.lookups]]
+name = "customer"
+map = "customers"
+key = "payer"
+columns = ["age"]
+"#;
+
+/// The schema of payments with one edit.
+fn edited(from: &str, to: &str) -> String {
+    assert!(PAYMENTS.contains(from), "{from}");
+    PAYMENTS.replacen(from, to, 1)
+}
+
+/// A map of payments. Payment `id` is `id` seconds after `start`; cards and merchants take turns.
+struct Payments {
+    map: Map,
+    start: Timestamp,
+}
+
+impl Payments {
+    async fn create(client: &Client, name: &str, start: Timestamp) -> Self {
+        client.create_map("customers", Some(CUSTOMERS)).await.unwrap();
+        client.create_map(name, Some(&edited("payments", name))).await.unwrap();
+        Payments { map: client.map(name).await.unwrap(), start }
+    }
+
+    fn time(&self, id: i64) -> Timestamp {
+        Timestamp(self.start.0 + 1_000 * id)
+    }
+
+    fn row(&self, id: i64) -> Value {
+        let (card, merchant, time) = (id % CARDS, id % MERCHANTS, self.time(id).to_string());
+        json!({ "card": card, "merchant": merchant, "payer": card, "time": time, "amount": 2.0 })
+    }
+
+    async fn get(&self, id: i64) -> Row {
+        self.map.get_raw(key(id)).await.unwrap().unwrap()
+    }
+
+    /// Writes one payment at a time.
+    async fn pay(&self, ids: impl IntoIterator<Item = i64>) {
+        for id in ids {
+            assert!(!soon(self.map.put(id, &self.row(id))).await.unwrap().missed, "{id}");
+        }
+    }
+
+    async fn pay_at_once(&self, ids: Range<i64>) {
+        let puts = soon(self.map.put_all(ids.map(|id| (id, self.row(id))))).await.unwrap();
+        puts.into_iter().for_each(|put| drop(put.unwrap()));
+    }
+
+    async fn label(&self, id: i64, at: Timestamp) -> embergrid_client::Result<Row> {
+        let update = format!("SET is_fraud = true, is_fraud_at = TIMESTAMP '{at}'");
+        self.map.execute_on_key(key(id), &update).await
+    }
+
+    /// All rows, in the order of their ids.
+    async fn rows(&self) -> Vec<Row> {
+        let rows = soon(self.map.query("", None).await.unwrap().all()).await.unwrap();
+        let mut rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
+        rows.sort_by_key(|row| number(row, "time"));
+        rows
+    }
+
+    /// The present value of a feature of a merchant.
+    async fn feature(&self, merchant: i64, name: &str) -> Option<i64> {
+        number(&self.map.get_features_of("merchant", merchant, None).await.unwrap(), name)
+    }
+
+    /// Checks a count of a merchant once it is high enough: a reply does not wait for deliveries if its primary steps down.
+    async fn check_count(&self, merchant: i64, name: &str, expected: i64) {
+        soon(async {
+            while self.feature(merchant, name).await < Some(expected) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        assert_eq!(self.feature(merchant, name).await, Some(expected), "{name} of {merchant}");
+    }
+
+    /// Checks that the histories of the merchants have each of the first `count` payments once.
+    async fn check_histories(&self, count: i64) {
+        for merchant in 0..MERCHANTS {
+            self.check_count(merchant, "seen_1d", count / MERCHANTS).await;
+        }
+    }
+
+    /// Checks that the map has the first `count` payments, and that each has counted exactly those before it.
+    async fn check_rows(&self, count: i64) {
+        let rows = self.rows().await;
+        assert_eq!(rows.len() as i64, count);
+        for (id, row) in (0_i64..).zip(&rows) {
+            let seen = id / MERCHANTS;
+            let expected = [id / CARDS, seen, seen.min(60 / MERCHANTS - 1), 2 * (seen + 1)];
+            assert_eq!(numbers(row, ["n", "seen_1d", "seen_1m", "weight"]), expected.map(Some), "{id}");
+        }
+    }
+}
+
+fn key(id: i64) -> (i64, i64) {
+    (id % CARDS, id)
+}
+
+/// Booleans are 0 and 1.
+fn numbers<const N: usize>(row: &Row, columns: [&str; N]) -> [Option<i64>; N] {
+    columns.map(|column| number(row, column))
+}
+
+fn status(row: &Row) -> &str {
+    let row = row.columns().unwrap();
+    row.value(row.schema().column("__context").unwrap()).as_str().unwrap()
+}
+
+/// Three nodes, with payments that begin half an hour ago, which is within the lateness.
+async fn start_with(options: Options) -> (Cluster, Client, Payments) {
+    let cluster = Cluster::found_with(3, options).await;
+    cluster.wait_until_healthy().await;
+    let (client, now) = (cluster.client(0).await, cluster.grid(0).time_of_day());
+    let payments = Payments::create(&client, "payments", Timestamp(now.0 - 30 * MINUTE_MS)).await;
+    (cluster, client, payments)
+}
+
+async fn start() -> (Cluster, Client, Payments) {
+    start_with(options()).await
+}
+
+async fn finish(client: &Client, job: u32) {
+    let job = over(client, job).await;
+    assert_eq!((&*job.state, job.refused), ("done", 0), "{job:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_sees_everything_that_was_acknowledged_before_it() {
+    let (_cluster, client, payments) = start().await;
+    payments.pay(0..70).await;
+    payments.check_rows(70).await;
+    let first = payments.get(0).await;
+    assert_eq!((status(&first), numbers(&first, ["customer", "customer_age"])), ("served", [Some(0), None]));
+
+    let customers = client.map("customers").await.unwrap();
+    for id in 70..80 {
+        customers.put(id % CARDS, &json!({ "age": id })).await.unwrap();
+        payments.pay([id]).await;
+        assert_eq!(numbers(&payments.get(id).await, ["customer", "customer_age"]), [Some(1), Some(id)]);
+    }
+
+    // An overwrite and an update keep the context and are no events. Computed columns follow them.
+    payments.pay([10]).await;
+    let updated = payments.map.execute_on_key(key(10), "SET amount = 5").await.unwrap();
+    assert_eq!(numbers(&updated, ["customer", "seen_1d", "weight"]), [0, 2, 15].map(Some));
+    let tried = payments.map.predict(80, &payments.row(80)).await.unwrap();
+    assert_eq!(numbers(&tried, ["customer", "seen_1d", "weight"]), [1, 16, 34].map(Some));
+
+    let anonymous = json!({ "card": 80 % CARDS, "time": payments.time(80).to_string(), "amount": 2.0 });
+    assert!(!payments.map.put(80, &anonymous).await.unwrap().missed);
+    assert_eq!(numbers(&payments.get(80).await, ["customer", "seen_1d", "weight"]), [None; 3]);
+    payments.check_histories(80).await;
+
+    assert!(payments.map.forget_of("merchant", 0).await.unwrap());
+    assert_eq!(
+        [payments.feature(0, "seen_1d").await, payments.feature(1, "seen_1d").await],
+        [0, 16].map(Some)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_label_counts_once_from_the_time_at_which_it_became_known() {
+    let (_cluster, _client, payments) = start().await;
+    payments.pay(0..10).await;
+    let known = payments.time(15);
+    let labelled = payments.label(0, known).await.unwrap();
+    assert_eq!(numbers(&labelled, ["is_fraud_at", "frauds"]), [known.0, 0].map(Some));
+    payments.pay([10, 15, 16]).await;
+    for (id, frauds) in [(10, 0), (15, 1), (16, 0)] {
+        assert_eq!(number(&payments.get(id).await, "frauds"), Some(frauds), "{id}");
+    }
+
+    // A repeat of the payment keeps the label. One that is taken back and set again keeps its time.
+    payments.pay([0]).await;
+    assert_eq!(number(&payments.get(0).await, "is_fraud"), Some(1));
+    payments.map.execute_on_key(key(0), "SET is_fraud = false").await.unwrap();
+    assert_eq!(number(&payments.label(0, payments.time(99)).await.unwrap(), "is_fraud_at"), Some(known.0));
+    assert_eq!(payments.feature(0, "frauds").await, Some(1));
+
+    let dated = payments.map.execute_on_key(key(5), "SET is_fraud = true").await.unwrap();
+    let now = Timestamp(number(&dated, "is_fraud_at").unwrap());
+    assert!(now.0 >= payments.start.0 + 29 * MINUTE_MS, "{now}");
+    payments.check_count(0, "frauds", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn histories_stay_exact_when_a_node_is_killed_during_concurrent_writes() {
+    let (mut cluster, _client, payments) = start().await;
+    tokio::join!(payments.pay_at_once(0..700), async {
+        soon(async { while !payments.map.contains_key(key(50)).await.unwrap() {} }).await;
+        cluster.kill(2);
+    });
+    payments.pay_at_once(700..770).await;
+    payments.check_histories(770).await;
+
+    let rows = payments.rows().await;
+    assert_eq!(rows.len(), 770);
+    for (id, row) in (0_i64..).zip(&rows) {
+        // Events in flight may miss each other, but only at the merchant.
+        assert_eq!((status(row), number(row, "n")), ("served", Some(id / CARDS)), "{id}");
+        assert!((0..=id / MERCHANTS).contains(&number(row, "seen_1d").unwrap()), "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn histories_and_marks_survive_a_restart_of_all_nodes() {
+    let (mut cluster, _client, payments) = start().await;
+    payments.pay(0..35).await;
+    payments.label(0, payments.time(1)).await.unwrap();
+
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.restart_together(&[0, 1, 2]).await;
+    cluster.wait_until_healthy().await;
+    payments.pay(35..40).await;
+    payments.check_rows(40).await;
+    // Each card now pays each merchant, so every outbox that was read from disk is delivered.
+    payments.pay(40..75).await;
+    payments.check_histories(75).await;
+    assert_eq!(payments.feature(0, "frauds").await, Some(1));
+}
+
+/// The first number whose key is on the node, and the first whose key is not.
+fn on_and_off(cluster: &Cluster, node: usize, key: impl Fn(i64) -> Key) -> [i64; 2] {
+    let grid = cluster.grid(node);
+    let is_on = |number: i64| grid.primary_of(grid.partition_of(&key(number))) == Some(grid.me());
+    [true, false].map(|wanted| (0..1_000).find(|number| is_on(*number) == wanted).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_partition_gives_nulls_and_gets_its_events_after_a_reset() {
+    let (mut cluster, client, payments) =
+        start_with(Options { backup_count: 0, durability: Durability::Off, ..options() }).await;
+    let [_, card] = on_and_off(&cluster, 2, |card| Key::of_entity(card.to_string().as_bytes()).unwrap());
+    let [lost_payer, payer] = on_and_off(&cluster, 2, Key::from);
+    let history = |merchant: i64| Key::new(KeyRef::Bytes(merchant.to_string().as_bytes()), None).unwrap();
+    let [lost_merchant, merchant] = on_and_off(&cluster, 2, history);
+    cluster.kill(2);
+    cluster.restart(2).await;
+    let has_lost = |grid: &Grid| grid.catalog().configurations().iter().any(|held| held.is_lost());
+    cluster.wait_until("the partitions of the restarted node are lost", has_lost).await;
+
+    let (map, time) = (&payments.map, payments.start.to_string());
+    let row = |merchant: i64, payer: i64| json!({ "card": card, "merchant": merchant, "payer": payer, "time": time, "amount": 2.0 });
+    let columns = ["customer", "seen_1d", "frauds", "weight"];
+    assert!(map.put(1, &row(merchant, lost_payer)).await.unwrap().missed);
+    let stored = map.get_raw((card, 1)).await.unwrap().unwrap();
+    assert_eq!(
+        (status(&stored), numbers(&stored, columns)),
+        ("missed:customer", [None, Some(0), Some(0), Some(2)])
+    );
+    let tried = map.predict(2, &row(lost_merchant, payer)).await.unwrap();
+    assert_eq!((status(&tried), numbers(&tried, columns)), ("missed:merchant", [Some(0), None, None, None]));
+
+    // The reply to this write waits a whole deadline for its delivery.
+    client.create_map("payments", Some(&edited("deadline_ms = 60000", "deadline_ms = 1"))).await.unwrap();
+    assert!(map.put(2, &row(lost_merchant, payer)).await.unwrap().missed);
+    client.reset_lost(false).await.unwrap();
+    cluster.wait_until_healthy().await;
+    payments.check_count(lost_merchant, "seen_1d", 1).await;
+    assert_eq!(number(&map.get_raw((card, 2)).await.unwrap().unwrap(), "seen_1d"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_that_loses_a_node_equals_one_live_writer() {
+    const COUNT: i64 = 140;
+    /// A multiple of the number of merchants: a label has the time of a payment to its merchant.
+    const DELAY_S: i64 = 20;
+    let is_fraud = |id: i64| (0..COUNT).contains(&id) && id % 9 == 0;
+    let (mut cluster, client, recent) = start().await;
+    let start = Timestamp(recent.start.0 - 120 * MINUTE_MS);
+    let live = Payments::create(&client, "live", start).await;
+    for second in 0..COUNT + DELAY_S {
+        if is_fraud(second - DELAY_S) {
+            live.label(second - DELAY_S, live.time(second)).await.unwrap();
+        }
+        live.pay((second < COUNT).then_some(second)).await;
+    }
+
+    let loaded = Payments { start, ..recent };
+    let rows = || {
+        (0..COUNT).rev().map(|id| {
+            let mut row = loaded.row(id);
+            row["is_fraud"] = json!(is_fraud(id).then_some(true));
+            (id, row)
+        })
+    };
+    let label_delay = Some(Duration::from_secs(DELAY_S as u64));
+    let refusal =
+        loaded.map.load(rows(), LoadOptions { mode: LoadMode::Auto, label_delay }).await.unwrap_err();
+    assert_eq!((refusal.class, loaded.map.size().await.unwrap()), (Class::Invalid, 0), "{refusal}");
+    let puts = loaded.map.load(rows(), LoadOptions { mode: LoadMode::History, label_delay }).await.unwrap();
+    puts.into_iter().for_each(|put| drop(put.unwrap()));
+    assert!(loaded.rows().await.iter().all(|row| status(row) == "pending"));
+
+    let job = client.start_backfill("payments").await.unwrap().job;
+    cluster.kill(2);
+    finish(&client, job).await;
+    loaded.check_rows(COUNT).await;
+    loaded.check_histories(COUNT).await;
+    for (replayed, served) in loaded.rows().await.iter().zip(&live.rows().await) {
+        let columns = ["time", "n", "seen_1m", "seen_1d", "frauds", "weight", "is_fraud", "is_fraud_at"];
+        assert_eq!((status(replayed), numbers(replayed, columns)), ("replayed", numbers(served, columns)));
+        assert_eq!(number(replayed, "customer"), None, "the lookup is not static");
+    }
+    assert_eq!(loaded.feature(0, "frauds").await, Some(4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_feature_and_a_computed_column_are_added_while_writes_go_on() {
+    let (_cluster, client, payments) = start().await;
+    payments.pay(0..40).await;
+    let feature = r#"{ name = "spent", agg = "sum", of = "amount", over = "1d" }, { name = "seen""#;
+    let added = edited(r#"{ name = "seen""#, feature)
+        .replace("computed = [", r#"computed = [{ name = "total", expr = "spent + amount" }, "#);
+    tokio::join!(payments.pay(40..140), async {
+        client.create_map("payments", Some(&added)).await.unwrap();
+    });
+    finish(&client, client.jobs().await.unwrap()[0].job).await;
+    payments.pay(140..145).await;
+
+    payments.check_rows(145).await;
+    for (id, row) in (0_i64..).zip(&payments.rows().await) {
+        let spent = 2 * (id / MERCHANTS);
+        assert_eq!(numbers(row, ["spent", "total"]), [spent, spent + 2].map(Some), "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_recompute_replaces_windows_that_were_served() {
+    let (_cluster, client, payments) = start().await;
+    payments.pay((0..70).rev()).await;
+    client.map("customers").await.unwrap().put(0, &json!({ "age": 30 })).await.unwrap();
+    let is_first = |row: &Row| numbers(row, ["n", "seen_1d"]) == [Some(0); 2];
+    assert!(payments.rows().await.iter().all(is_first));
+
+    finish(&client, client.start_recompute("payments").await.unwrap().job).await;
+    payments.check_rows(70).await;
+    payments.check_histories(70).await;
+    assert_eq!(number(&payments.get(0).await, "customer"), Some(0), "lookups stay");
+
+    client.create_map("payments", Some(&edited("columns = [", "ttl = \"90d\"\ncolumns = ["))).await.unwrap();
+    let refusal = client.start_recompute("payments").await.unwrap_err();
+    assert!(refusal.message.contains("ttl"), "{refusal}");
+}
+
+/// The specs of all resources, by kind and name.
+async fn specs(client: &Client) -> BTreeMap<(String, String), String> {
+    let resources = client.resources(None).await.unwrap();
+    resources.into_iter().map(|each| ((each.kind, each.name), each.spec.to_string())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_definitions_change_nothing() {
+    let (admin, directory) = (AccessToken::new([7; 32]), tempfile::tempdir().unwrap());
+    let node = node::start_with_users(admin.clone(), directory.path().join("audit.log")).await;
+    let connect = |token| {
+        let options = embergrid_client::Options::new([&node.address]);
+        Client::with_options(embergrid_client::Options { token: Some(token), ..options })
+    };
+    let client = connect(admin).await.unwrap();
+    let owner = client.add_user("owner", ["admin:payments", "read:payments"]).await.unwrap();
+    client.create_map("customers", Some(CUSTOMERS)).await.unwrap();
+    let screening =
+        text("cluster/screening.schema.toml").replace("nullable = true", "nullable = true, label = true");
+    client.create_map("screening", Some(&screening)).await.unwrap();
+    client.deploy(model()).await.unwrap();
+    let before = specs(&client).await;
+
+    let lookup = |at| format!("[[context.lookups]]\nname = 'list{at}'\nmap = 'customers'\nkey = 'payer'\n");
+    for (schema, expected) in [
+        (edited(r#"name = "n","#, r#"name = "n", where = "is_fraud","#), "is_fraud"),
+        (edited(r#"name = "seen","#, r#"name = "seen", of = "is_fraud_at","#), "is_fraud_at"),
+        (edited("amount * (seen_1d + 1)", "is_fraud IS TRUE"), "is_fraud"),
+        (edited(r#"amount * (seen_1d + 1)""#, r#"other" }, { name = "other", expr = "weight""#), "weight"),
+        (edited(r#"map = "customers""#, r#"map = "clients""#), "clients"),
+        (edited(r#"key = "payer""#, r#"key = "CAST(payer AS TEXT)""#), "i64"),
+        (PAYMENTS.to_owned() + &(0..14).map(lookup).collect::<String>(), "16"),
+    ] {
+        let refusal = client.create_map("payments", Some(&schema)).await.unwrap_err();
+        assert!(refusal.to_string().contains(expected), "{refusal} lacks {expected}");
+    }
+    let refusal = connect(owner).await.unwrap().create_map("payments", Some(PAYMENTS)).await.unwrap_err();
+    assert!(refusal.class == Class::Denied && refusal.message.contains("customers"), "{refusal}");
+    let leak = text("cluster/screening.binding.toml").replace("19.3", "length(diagnosis)");
+    let refusal = client.apply_binding(&leak).await.unwrap_err();
+    assert!(refusal.message.contains("label") && refusal.message.contains("diagnosis"), "{refusal}");
+    assert_eq!(specs(&client).await, before);
+
+    client.create_map("payments", Some(PAYMENTS)).await.unwrap();
+    let refusal = client.drop_map("customers").await.unwrap_err();
+    assert!(refusal.class == Class::Conflict && refusal.message.contains("payments"), "{refusal}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_labels_change_nothing() {
+    let (_cluster, _client, payments) = start().await;
+    payments.pay([0]).await;
+    let before = payments.get(0).await;
+    let undecided = format!("SET is_fraud_at = TIMESTAMP '{}'", payments.time(1));
+    for (refusal, class, expected) in [
+        (payments.label(5, payments.time(6)).await, Class::NotFound, "no row"),
+        (payments.label(0, payments.time(-1)).await, Class::Invalid, "not after the row's own time"),
+        (payments.label(0, payments.time(0)).await, Class::Invalid, "not after the row's own time"),
+        (payments.label(0, payments.time(86_400)).await, Class::Invalid, "in the future"),
+        (payments.map.execute_on_key(key(0), &undecided).await, Class::Invalid, "is not true"),
+    ] {
+        let refusal = refusal.unwrap_err();
+        assert!(refusal.class == class && refusal.message.contains(expected), "{refusal} lacks {expected}");
+    }
+    assert_eq!(payments.get(0).await.bytes(), before.bytes());
+    assert_eq!((payments.map.size().await.unwrap(), payments.feature(0, "frauds").await), (1, Some(0)));
+}
