@@ -48,6 +48,7 @@ pub mod docs {
 
     /// [the protocol]: protocol
     /// [the glossary]: glossary
+    /// [context]: context
     #[doc = include_str!("docs/architecture.md")]
     pub mod architecture {}
 
@@ -62,8 +63,17 @@ pub mod docs {
     #[doc = include_str!("docs/models.md")]
     pub mod models {}
 
+    /// [Rolling features]: rolling
+    /// [history]: history
+    /// [protocol]: protocol
+    /// [expressions]: reference::expressions
+    /// [metrics]: reference::metrics
+    #[doc = include_str!("docs/context.md")]
+    pub mod context {}
+
     /// [expressions]: reference::expressions
     /// [HTTP]: reference::http
+    /// [context]: context
     #[doc = include_str!("docs/rolling.md")]
     pub mod rolling {}
 
