@@ -1,11 +1,11 @@
 //! The description of a map: schema and bindings.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::score::Binding;
 use crate::wire::{key_kind, present_schema, v1};
 use embergrid_base::{
-    row::{EventOrder, Schema},
+    row::{EventOrder, Schema, enrichment::label_time},
     types::{Error, KeyKind, MapId, Result},
 };
 
@@ -28,6 +28,19 @@ pub struct Description {
     pub model_inputs: Vec<usize>,
     /// The order in which bulk writes admit its rows, if it has rolling features.
     pub event_order: Option<EventOrder>,
+    /// The allowed lateness of its events, if it has rolling features.
+    pub lateness: Option<Duration>,
+    /// The label columns.
+    pub labels: Vec<String>,
+    /// Whether writes read windows of other entities, or other maps. Only then does history need a backfill.
+    pub has_context: bool,
+    /// The nullable columns that clients write and windows read, by their index in the schema.
+    pub window_inputs: Vec<usize>,
+    /// The labels and their times, by their index in the schema.
+    pub(super) label_columns: Vec<usize>,
+    /// The derived columns that a row of history may bring.
+    pub(super) history_columns: Vec<usize>,
+    entities: Vec<v1::EntityDescription>,
     /// The former definitions of its bindings, which the lineage of rows may name.
     former: Vec<Arc<Binding>>,
 }
@@ -37,8 +50,11 @@ impl Description {
         let schema = present_schema(&wire.schemas)?;
         let former = wire.bindings.iter().flat_map(|binding| &binding.former);
         let former = former.map(|former| Arc::new(Binding::new(former.clone()))).collect();
+        let label_names = wire.labels.iter().flat_map(|label| [label.clone(), label_time(label)]);
+        let label_columns = label_names.filter_map(|name| schema.as_ref()?.column(&name)).collect();
         Ok(Description {
             former,
+            label_columns,
             id: MapId(wire.id),
             name: wire.name,
             key_name: (!wire.key_name.is_empty()).then_some(wire.key_name),
@@ -49,7 +65,13 @@ impl Description {
                 .and_then(|(schema, time)| EventOrder::new(schema, &time)),
             schema,
             bindings: wire.bindings.into_iter().map(|binding| Arc::new(Binding::new(binding))).collect(),
-            model_inputs: wire.model_inputs.into_iter().map(|column| column as usize).collect(),
+            model_inputs: indices(&wire.model_inputs),
+            lateness: wire.lateness_ms.map(Duration::from_millis),
+            labels: wire.labels,
+            has_context: wire.has_context,
+            window_inputs: indices(&wire.window_inputs),
+            history_columns: indices(&wire.history_columns),
+            entities: wire.entities,
         })
     }
 
@@ -64,4 +86,13 @@ impl Description {
     pub(super) fn binding(&self, id: u32) -> Option<&Arc<Binding>> {
         self.bindings.iter().chain(&self.former).find(|binding| binding.id.0 == id)
     }
+
+    /// The features of an entity of the context or, without a name, the rolling features.
+    pub(super) fn features_of(&self, entity: Option<&str>) -> Option<&[String]> {
+        self.entities.iter().find(|known| known.name.as_deref() == entity).map(|known| &*known.features)
+    }
+}
+
+fn indices(columns: &[u32]) -> Vec<usize> {
+    columns.iter().map(|column| *column as usize).collect()
 }

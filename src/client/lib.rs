@@ -9,6 +9,7 @@
 //! |---|---|
 //! | connect, and open a map | [`Client::connect`], [`Client::with_options`], [`Client::map`] |
 //! | write rows and get their scores | [`Map::put`], [`Put::score`], [`Map::put_all`], [`RetryingWriter::new`] |
+//! | load history | [`Map::load`], [`Client::start_backfill`] |
 //! | read | [`Map::get`], [`Map::query`], [`Map::get_features`] |
 //! | change some columns | [`Map::update_all`], [`Map::execute_on_key`] |
 //! | follow changes | [`Map::subscribe`] |
@@ -47,6 +48,7 @@ mod discovery;
 mod encode;
 mod jobs;
 mod key;
+mod load;
 mod map;
 mod options;
 mod predict;
@@ -72,7 +74,7 @@ pub use description::Description;
 // Types in the SDK's signatures, re-exported so that users depend on one crate.
 pub use embergrid_base::{
     resource,
-    row::{Expiry, Kind, Patch, Patcher, RowRef, Scalar, Schema},
+    row::{Expiry, Kind, LoadMode, LoadOptions, LoadPlan, Patch, Patcher, RowRef, Scalar, Schema},
     types::{AccessToken, Backoff, Class, Error, Key, KeyKind, Result, RowVersion, TimeUnit, Timestamp},
 };
 pub use key::IntoKey;

@@ -12,8 +12,8 @@ use embergrid_base::types::{Key, Result, Timestamp};
 impl Map {
     /// The rolling features of an entity as of now: what its next event would get.
     ///
-    /// The row has the features and their time; its other columns are null, and so is `unseen`, which needs an event. An
-    /// entity without events has counts of 0.
+    /// The row has the features and their time. It lacks context and computed columns; its other columns are null, and so is
+    /// `unseen`, which needs an event. An entity without events has counts of 0.
     ///
     /// # Errors
     /// `invalid` if the map has no rolling features.
@@ -37,8 +37,39 @@ impl Map {
     /// As [`get_features`](Self::get_features), for windows that end at this time; now if there is none. All features are null
     /// if it is more than the map's lateness before the entity's newest event.
     pub async fn get_features_at(&self, entity: impl ToString, at: Option<Timestamp>) -> Result<Row> {
-        let key = Key::of_entity(entity.to_string().as_bytes())?;
-        self.call_for_row(key, Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) })).await
+        self.read_features(None, entity.to_string(), at).await
+    }
+
+    /// As [`get_features_at`](Self::get_features_at), for another entity: the features of all sections of context windows whose
+    /// `entity` is `entity_name`. Features that await their backfill are null.
+    ///
+    /// # Errors
+    /// `invalid` if the map has no such section, or `value` is not of the entity's type.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(payments: embergrid_client::Map) -> embergrid_client::Result<()> {
+    /// let merchant = payments.get_features_of("merchant", "m-4", None).await?;
+    /// for (name, value) in merchant.columns()?.features() {
+    ///     println!("{name} = {value}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn get_features_of(
+        &self,
+        entity_name: &str,
+        value: impl ToString,
+        at: Option<Timestamp>,
+    ) -> Result<Row> {
+        self.read_features(Some(entity_name), value.to_string(), at).await
+    }
+
+    async fn read_features(&self, entity: Option<&str>, value: String, at: Option<Timestamp>) -> Result<Row> {
+        let op = v1::FeaturesOp { at_ms: at.map(|at| at.0), entity: entity.map(str::to_owned) };
+        let row = self.call_for_row(Key::of_entity(value.as_bytes())?, Verb::Features(op)).await?;
+        let description =
+            self.description_for(|description| description.features_of(entity).is_some()).await?;
+        row.retain_features(description.features_of(entity).unwrap_or_default())
     }
 
     /// Forgets an entity: drops what rolling features keep of it, on every replica. Its rows stay, and its next event is its

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::score::{Binding, Unscored};
 use embergrid_base::{
-    row::{self, RowRef, Schema},
+    row::{self, Builder, CREATED, Column, RowRef, Schema, Writer},
     types::{Error, Result, RowVersion},
 };
 
@@ -80,6 +80,26 @@ impl Row {
     /// Reads the columns into a struct, by name. Fails for a plain map.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T> {
         row::from_row(self.columns()?)
+    }
+
+    /// Drops the derived columns other than `features`, whose nulls would look like values that were read.
+    pub(super) fn retain_features(self, features: &[String]) -> Result<Row> {
+        let is_kept =
+            |column: &Column| !column.is_derived || column.name == CREATED || features.contains(&column.name);
+        let whole = self.columns()?;
+        let all = whole.schema().columns();
+        if all.iter().all(is_kept) {
+            return Ok(self);
+        }
+        let (columns, values): (Vec<_>, Vec<_>) =
+            all.iter().cloned().zip(whole.values()).filter(|(column, _)| is_kept(column)).unzip();
+        let schema = Schema::new(whole.schema().id(), columns)?;
+        let mut builder = Builder::of(&schema, Writer::Grid);
+        for (at, value) in values.into_iter().enumerate().filter(|(_, value)| !value.is_null()) {
+            builder.set(at, value)?;
+        }
+        let value = builder.finish_partial()?.into();
+        Ok(Row { value, schema: Some(Arc::new(schema)), ..self })
     }
 }
 

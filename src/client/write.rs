@@ -1,12 +1,12 @@
 //! Writes: `put` and its conditional variants, `remove`, `set_ttl`, `execute_on_key`.
 
-use std::{cell::LazyCell, collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::{
-    Description, IntoKey, Map, RetryingWriter,
+    Description, IntoKey, Map,
     calls::Answer,
     connection::EncodedOps,
     map,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::wire::v1::{self, PutMode, op::Verb, reply};
 use embergrid_base::{
-    row::{EmptyKeys, RowRef, Scalar, require_inputs, to_row},
+    row::{LoadOptions, Scalar},
     types::{Class, Error, Result, RowVersion},
 };
 
@@ -37,6 +37,9 @@ pub struct Put {
     pub too_late: bool,
     /// Whether the put replaced a row of a map with rolling features: it does not count as an event, and the row keeps the features of its first write.
     pub overwrote: bool,
+    /// Whether a section of the row's context could not be read, so that its columns are null. The column `__context` names the
+    /// sections. A write that keeps the row's context reports it again.
+    pub missed: bool,
 }
 
 impl Put {
@@ -60,20 +63,6 @@ impl Put {
     pub fn is_scored(&self) -> bool {
         !self.scores.is_empty() && self.unscored.is_empty()
     }
-}
-
-/// Packs a row of a batch, and adds the writable columns that it does not name to `omitted`.
-fn pack_whole(map: &Description, value: &impl Serialize, omitted: &mut BTreeSet<usize>) -> Result<Bytes> {
-    let schema = map.require_schema()?;
-    let packed = to_row(schema, value)?;
-    let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
-    let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
-    for (at, column) in schema.columns().iter().enumerate() {
-        if !column.is_generated() && row.is_null(at) && !omitted.contains(&at) && !is_named(&column.name) {
-            omitted.insert(at);
-        }
-    }
-    Ok(packed.into())
 }
 
 impl Map {
@@ -155,7 +144,8 @@ impl Map {
     ///
     /// # Errors
     /// Nothing is stored if a row does not fit the schema, if it lacks a field that a model reads (`None` is a value), or if
-    /// several keys are empty.
+    /// several keys are empty. Nor is it in a map with context if a row is more than the map's lateness old: call
+    /// [`load`](Self::load), which says whether the rows are history.
     ///
     /// # Examples
     /// ```no_run
@@ -173,23 +163,7 @@ impl Map {
         K: IntoKey,
         T: Serialize,
     {
-        let (description, mut empty_keys) = (self.description(), EmptyKeys::default());
-        let mut omitted = BTreeSet::new();
-        let packed = entries.into_iter().map(|(key, value)| {
-            let key = key.into_key()?;
-            empty_keys.check(&key)?;
-            Ok((key, pack_whole(&description, &value, &mut omitted)?))
-        });
-        let packed: Vec<_> = packed.collect::<Result<_>>()?;
-        if !omitted.is_empty() {
-            // Bindings and aliases may have changed since the description was fetched.
-            let present = self.refresh().await?;
-            let schema = description.require_schema()?;
-            require_inputs(present.require_schema()?, &present.model_inputs, |_, name| {
-                schema.column(name).is_some_and(|at| !omitted.contains(&at))
-            })?;
-        }
-        self.put_all_raw(packed).await
+        self.load(entries, LoadOptions::default()).await
     }
 
     /// Stores packed rows, or a plain map's bytes, as [`put_all`](Self::put_all) does.
@@ -197,12 +171,7 @@ impl Map {
         &self,
         entries: impl IntoIterator<Item = (K, Bytes)>,
     ) -> Result<Vec<Result<Put>>> {
-        if self.description().event_order.is_some() {
-            let rows = entries.into_iter().map(|(key, value)| Ok((key.into_key()?, value)));
-            let rows: Vec<_> = rows.collect::<Result<_>>()?;
-            return RetryingWriter::new(self.clone(), rows.len()).without_retries().put(&rows).await;
-        }
-        self.put_all_as(PutMode::Always, entries).await
+        self.load_raw(entries, LoadOptions::default()).await
     }
 
     /// As [`set_raw`](Self::set_raw), but the row is scored even if the write changes nothing that its bindings read.
@@ -218,7 +187,7 @@ impl Map {
         self.put_all_as(PutMode::Rescore, entries).await
     }
 
-    async fn put_all_as<K: IntoKey>(
+    pub(super) async fn put_all_as<K: IntoKey>(
         &self,
         mode: PutMode,
         entries: impl IntoIterator<Item = (K, Bytes)>,
@@ -324,6 +293,7 @@ fn put(description: &Result<Arc<Description>>, written: v1::Written) -> Result<P
         unscored: written.unscored.into_iter().map(Unscored::new).collect(),
         too_late: written.too_late,
         overwrote: written.overwrote,
+        missed: written.missed,
     };
     if written.old.is_some() || !written.scores.is_empty() {
         let description = description.as_ref().map_err(Clone::clone)?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Map, Put};
 use crate::wire::v1::{self, op::Verb};
 use embergrid_base::{
-    row::{Patch, SortKey, event_order},
+    row::{LoadMode, Patch, SortKey, event_order},
     session::{Attempt, BulkWrite, Sequencer},
     types::{Backoff, Class, Error, Key, Result},
 };
@@ -30,6 +30,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_mi
 #[derive(Debug)]
 pub struct RetryingWriter {
     map: Map,
+    mode: v1::PutMode,
     pace: Pace,
     sequencer: Sequencer,
 }
@@ -60,7 +61,15 @@ impl RetryingWriter {
     /// ```
     pub fn new(map: Map, max_batch: usize) -> Self {
         let (max_batch, sequencer) = (max_batch.max(1), Sequencer::new(fastrand::u64(..)));
-        RetryingWriter { map, pace: Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS }, sequencer }
+        let pace = Pace { max_batch, batch: max_batch, max_stalls: MAX_STALLS };
+        RetryingWriter { map, mode: v1::PutMode::Always, pace, sequencer }
+    }
+
+    /// Writes rows as history, or live, which is the default. The writer checks no rows: pass them through a
+    /// [`LoadPlan`](crate::LoadPlan) first.
+    #[must_use]
+    pub fn with_mode(self, mode: LoadMode) -> Self {
+        RetryingWriter { mode: put_mode(mode), ..self }
     }
 
     /// Disables retries beyond those of the session.
@@ -96,7 +105,10 @@ impl RetryingWriter {
             }
             None => in_given_order(rows),
         };
-        self.pace.send(&self.map, write, rows, put).await
+        let mode = self.mode;
+        self.pace
+            .send(&self.map, write, rows, move |value: &Bytes, attempt: &Attempt| put(value, mode, attempt))
+            .await
     }
 
     /// Detects an outage: returns the first error if every row of a call failed with a transient one. Callers should stop then,
@@ -108,7 +120,11 @@ impl RetryingWriter {
 
     /// Applies patches; their answers come in their order. Of two with one key the later is applied after the earlier.
     pub(super) async fn patch(&mut self, patches: &[(Key, Patch)]) -> Result<Vec<Result<Put>>> {
-        self.pace.send(&self.map, in_given_order(patches), patches, |patch, _| patch.clone().into()).await
+        self.pace
+            .send(&self.map, in_given_order(patches), patches, |patch: &Patch, _: &Attempt| {
+                patch.clone().into()
+            })
+            .await
     }
 }
 
@@ -119,7 +135,7 @@ impl Pace {
         map: &Map,
         mut write: BulkWrite<'_, Put>,
         rows: &[(Key, T)],
-        verb: fn(&T, &Attempt) -> Verb,
+        verb: impl Fn(&T, &Attempt) -> Verb,
     ) -> Result<Vec<Result<Put>>> {
         let (mut stalls, mut overloads, mut backoff) = (0, 0, RETRY);
         while let Some(batch) = write.next_batch(self.batch) {
@@ -156,8 +172,15 @@ fn in_given_order<T>(rows: &[(Key, T)]) -> BulkWrite<'static, Put> {
     BulkWrite::new(rows.iter().map(|(key, _)| key.clone()).collect(), (0..rows.len()).collect(), None)
 }
 
-fn put(value: &Bytes, attempt: &Attempt) -> Verb {
-    let put = v1::PutOp { value: value.clone(), ..Default::default() };
+pub(super) fn put_mode(mode: LoadMode) -> v1::PutMode {
+    match mode {
+        LoadMode::Auto | LoadMode::Live => v1::PutMode::Always,
+        LoadMode::History => v1::PutMode::History,
+    }
+}
+
+fn put(value: &Bytes, mode: v1::PutMode, attempt: &Attempt) -> Verb {
+    let put = v1::PutOp { value: value.clone(), mode: mode.into(), ..Default::default() };
     Verb::Put(put.with_precedence(attempt.precedence))
 }
 

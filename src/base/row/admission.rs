@@ -46,6 +46,16 @@ pub fn check(schema: &Schema, row: RowRef<'_>, writer: Writer) -> Result<()> {
     })
 }
 
+/// As [`check`] for a client's row of history, which may bring the derived columns `writable`.
+pub fn check_history(schema: &Schema, row: RowRef<'_>, writable: &[usize]) -> Result<()> {
+    check(schema, row, Writer::Grid)?;
+    let mut generated = schema.data_columns()..schema.columns().len();
+    match generated.find(|at| !row.is_null(*at) && !writable.contains(at)) {
+        Some(forged) => Err(convert::generated_written(&schema.columns()[forged])),
+        None => Ok(()),
+    }
+}
+
 /// The refusal of the first column at fault.
 fn first(schema: &Schema, at_fault: impl Fn(usize) -> bool, refusal: fn(&Column) -> Error) -> Error {
     let found = schema.columns().iter().enumerate().find(|(i, _)| at_fault(*i));

@@ -35,7 +35,8 @@ pub fn with_affinity(key: Key, row: RowRef<'_>) -> Result<Key> {
 pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
     let Some(at) = schema.affinity() else { return Ok(()) };
     if let Some(affinity) = key.affinity() {
-        return check_affinity(&schema.columns()[at], affinity);
+        let Column { name, kind, .. } = &schema.columns()[at];
+        return check_entity(name, *kind, affinity);
     }
     let column = &schema.columns()[at].name;
     Err(Error::invalid(format!("the key {key} lacks its affinity, the row's `{column}`")).hint(format!(
@@ -43,22 +44,18 @@ pub fn require_affinity(schema: &Schema, key: &Key) -> Result<()> {
     )))
 }
 
-/// Affinities are compared as text, so an integer has one spelling: `17.0` and `017` would find nothing of `17`.
-fn check_affinity(column: &Column, affinity: &[u8]) -> Result<()> {
+/// Refuses an affinity that is no value of the entity `name`, which is of type `kind`. Affinities are compared as text, so an
+/// integer has one spelling: `17.0` and `017` would find nothing of `17`.
+pub fn check_entity(name: &str, kind: Kind, affinity: &[u8]) -> Result<()> {
     let is_decimal = match affinity {
         [b'0'] => true,
         [b'-', b'1'..=b'9', rest @ ..] | [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
         _ => false,
     };
-    if is_decimal || column.kind == Kind::Str {
+    if is_decimal || matches!(kind, Kind::Str | Kind::Bytes) {
         return Ok(());
     }
     let shown = String::from_utf8_lossy(affinity);
-    Err(Error::invalid(format!(
-        "`{}` is not a valid value of `{}`, which is {}",
-        shown_name(&shown),
-        column.name,
-        column.kind
-    ))
-    .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
+    Err(Error::invalid(format!("`{}` is not a valid value of `{name}`, which is {kind}", shown_name(&shown)))
+        .hint("write an integer without a decimal point, a plus sign or leading zeros, such as 17"))
 }

@@ -11,6 +11,8 @@ use crate::types::{Error, Result, TimeUnit};
 pub struct Builder<'s> {
     schema: &'s Schema,
     writer: Writer,
+    /// The generated columns that a client may set nevertheless.
+    writable: &'s [usize],
     time_unit: Option<TimeUnit>,
     /// The offset of the fixed section.
     fixed_at: usize,
@@ -42,6 +44,7 @@ impl<'s> Builder<'s> {
         Builder {
             schema,
             writer,
+            writable: &[],
             time_unit: None,
             fixed_at: layout.fixed_at,
             head,
@@ -54,6 +57,13 @@ impl<'s> Builder<'s> {
     #[must_use]
     pub fn with_time_unit(mut self, unit: Option<TimeUnit>) -> Self {
         self.time_unit = unit;
+        self
+    }
+
+    /// Lets a client set these generated columns, as a row of history may.
+    #[must_use]
+    pub fn with_writable(mut self, columns: &'s [usize]) -> Self {
+        self.writable = columns;
         self
     }
 
@@ -80,7 +90,11 @@ impl<'s> Builder<'s> {
             return Ok(());
         }
         let value = convert::fit(column, value, self.time_unit)?;
-        if column.is_generated() && self.writer == Writer::Client && !value.is_null() {
+        if column.is_generated()
+            && self.writer == Writer::Client
+            && !value.is_null()
+            && !self.writable.contains(&i)
+        {
             return Err(convert::generated_written(column));
         }
         match slot.span() {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Kind;
+use super::{BACKFILL, Kind};
 use crate::types::SchemaId;
 
 /// A named, typed column.
@@ -58,6 +58,11 @@ impl Column {
     /// Whether the grid fills it, and clients cannot.
     pub fn is_generated(&self) -> bool {
         self.is_score || self.is_derived
+    }
+
+    /// Whether it is the grid's bookkeeping, which exports, tables and JSON rows leave out.
+    pub fn is_internal(&self) -> bool {
+        self.is_derived && self.name == BACKFILL
     }
 
     /// Lets it be null.

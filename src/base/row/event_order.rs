@@ -27,6 +27,11 @@ impl EventOrder {
         Some(EventOrder { time: schema.column(time)?, schema: schema.clone() })
     }
 
+    /// The column of event times.
+    pub fn time_column(&self) -> usize {
+        self.time
+    }
+
     /// Whether the sort key depends on this column.
     pub fn reads(&self, column: usize) -> bool {
         column == self.time || self.schema.affinity() == Some(column)

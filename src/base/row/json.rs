@@ -46,10 +46,10 @@ fn serialize_f64<S: Serializer>(value: f64, serializer: S) -> std::result::Resul
     }
 }
 
-/// The JSON form: an object of all columns in schema order, nulls included.
+/// The JSON form: an object of all but the internal columns in schema order, nulls included.
 impl Serialize for RowRef<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        serializer.collect_map(self.schema().columns().iter().map(|column| &column.name).zip(self.values()))
+        serializer.collect_map(self.named_values())
     }
 }
 
@@ -61,8 +61,7 @@ pub fn scalar_to_json(value: Scalar<'_>) -> Value {
 
 /// The JSON form of a row as a tree.
 pub fn to_json(row: RowRef<'_>) -> Map<String, Value> {
-    let names = row.schema().columns().iter().map(|column| column.name.clone());
-    names.zip(row.values().map(scalar_to_json)).collect()
+    row.named_values().map(|(name, value)| (name.to_owned(), scalar_to_json(value))).collect()
 }
 
 /// The float that `"NaN"`, `"Infinity"` or `"-Infinity"` stands for.

@@ -20,9 +20,17 @@ pub fn read_json(
     schema: &Schema,
     time_unit: Option<TimeUnit>,
     text: &[u8],
+    other: impl FnMut(&str, Value) -> bool,
+) -> Result<Vec<u8>> {
+    read_json_into(|| Builder::new(schema).with_time_unit(time_unit), text, other)
+}
+
+/// As [`read_json`], with the settings of a builder. `builder` must return an empty row; it may be called twice.
+pub fn read_json_into<'s>(
+    builder: impl Fn() -> Builder<'s>,
+    text: &[u8],
     mut other: impl FnMut(&str, Value) -> bool,
 ) -> Result<Vec<u8>> {
-    let builder = || Builder::new(schema).with_time_unit(time_unit);
     with_bare_words(text, |text| read(builder(), text, &mut other, None, None))
         .map_err(|error| not_an_object(&error))?
 }

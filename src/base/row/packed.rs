@@ -109,6 +109,14 @@ impl<'a> RowRef<'a> {
         (0..row.schema.columns().len()).map(move |i| row.value(i))
     }
 
+    /// The values of all columns but [internal](super::Column::is_internal) ones, in order, with their names.
+    pub fn named_values(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
+        let columns = self.schema.columns().iter().zip(self.values());
+        columns
+            .filter(|(column, _)| !column.is_internal())
+            .map(|(column, value)| (column.name.as_str(), value))
+    }
+
     /// The rolling features, the context with its status, and the computed columns, with their names.
     pub fn features(&self) -> impl Iterator<Item = (&'a str, Scalar<'a>)> + use<'a> {
         let columns = self.schema.columns().iter().zip(self.values());

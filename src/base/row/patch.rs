@@ -78,6 +78,35 @@ fn check_assignment(column: &Column, is_null: bool) -> Result<()> {
     if is_null && !column.nullable { Err(convert::missing(column)) } else { Ok(()) }
 }
 
+/// Detects updates that set a column which windows read. Such a column may be a label that the schema does not declare.
+#[derive(Debug)]
+pub struct UndeclaredLabels {
+    schema: Arc<Schema>,
+    unreported: Vec<usize>,
+}
+
+impl UndeclaredLabels {
+    /// For a map whose windows read these nullable columns.
+    pub fn new(schema: Arc<Schema>, window_inputs: &[usize]) -> Self {
+        UndeclaredLabels { schema, unreported: window_inputs.to_vec() }
+    }
+
+    /// A warning for each such column among those that a patch has [`assigned`](Patch::assigned), once for each column.
+    pub fn check(&mut self, assigned: &[u8]) -> Vec<String> {
+        let schema = &self.schema;
+        let is_set =
+            |at: &mut usize| schema.slot(*at).and_then(|slot| slot_bit(assigned, slot)) == Some(true);
+        let warning = |at: usize| {
+            format!(
+                "windows read the column `{}`, and count only the value of a row's first write; if it becomes known later, \
+                 declare it with `label = true`, or features that are loaded from a file will know the future",
+                schema.columns()[at].name
+            )
+        };
+        self.unreported.extract_if(.., is_set).map(warning).collect()
+    }
+}
+
 /// Makes the patches of one map from rows that lack columns.
 #[derive(Clone, Debug)]
 pub struct Patcher {

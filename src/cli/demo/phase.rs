@@ -121,6 +121,7 @@ mod tests {
             unscored: Vec::new(),
             too_late: false,
             overwrote: false,
+            missed: false,
         };
         Answer { key: Key::from(key), due: at(due), answered: at(answered), put: Ok(put) }
     }

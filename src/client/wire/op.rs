@@ -153,7 +153,8 @@ mod tests {
                     want_old,
                     ttl_ms,
                     after: ttl_ms,
-                    token: expected_version
+                    token: expected_version,
+                    redact: want_old
                 }))
             ),
             (prop::option::of(any::<u64>()), any::<bool>()).prop_map(|(expected_version, want_old)| Some(

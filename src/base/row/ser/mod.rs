@@ -23,7 +23,11 @@ use crate::types::Error;
 /// Packs a struct or a map with string keys: a field for each column, matched by name. A field that is no column is
 /// refused with the nearest name; a column without a field is null.
 pub fn to_row<T: Serialize + ?Sized>(schema: &Schema, value: &T) -> Result<Vec<u8>, Error> {
-    let mut builder = Builder::new(schema);
+    to_row_into(Builder::new(schema), value)
+}
+
+/// As [`to_row`], with the settings of an empty `builder`.
+pub fn to_row_into<T: Serialize + ?Sized>(mut builder: Builder<'_>, value: &T) -> Result<Vec<u8>, Error> {
     value.serialize(Fields { builder: &mut builder, key: None, next: 0 }).map_err(|refusal| refusal.0)?;
     builder.finish()
 }

@@ -1,0 +1,297 @@
+//! The rules of a load, shared by files, frames and batches: history or live, and the times of labels (protocol rule 67).
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    Kind, RowRef, Scalar, Schema, duration, enrichment::label_time, rolling_file::MAX_DAYS, with_scores,
+};
+use crate::types::{Error, Result, Timestamp};
+
+/// The treatment of a load's rows in a map with context.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LoadMode {
+    /// Live, but refused if the map has context and the load begins more than the map's lateness ago.
+    #[default]
+    Auto,
+    /// Each row reads its context and is scored as it is written. Rows that are in flight together do not count each other
+    /// in the windows of other entities.
+    Live,
+    /// New rows are stored without context and scores, and get both from a backfill. It requires the grant `admin`.
+    History,
+}
+
+/// The options of a load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoadOptions {
+    /// History or live.
+    pub mode: LoadMode,
+    /// Gives each true label without a time its row's event time plus this delay, but no later than the start of the load.
+    /// It must be at least a millisecond.
+    pub label_delay: Option<Duration>,
+}
+
+impl LoadOptions {
+    /// Parses a label delay such as `7d`.
+    ///
+    /// # Errors
+    /// `invalid` unless it is an integer with a unit, and at most as long as the longest window.
+    pub fn parse_label_delay(text: &str) -> Result<Duration> {
+        duration::parse(text, MAX_DAYS).map(|ms| Duration::from_millis(ms.unsigned_abs()))
+    }
+}
+
+/// The properties of a map that its loads depend on.
+#[derive(Clone, Debug)]
+pub struct LoadTarget<'a> {
+    /// The current schema; none for a plain map.
+    pub schema: Option<&'a Arc<Schema>>,
+    /// The column of event times, and their allowed lateness; none without `[rolling]`.
+    pub events: Option<(usize, Duration)>,
+    /// The label columns.
+    pub labels: &'a [String],
+    /// Whether writes read a context.
+    pub has_context: bool,
+    /// The derived columns that a row of history may bring.
+    pub history_columns: Vec<usize>,
+}
+
+/// The options of one load, checked against its map.
+#[derive(Clone, Debug)]
+pub struct LoadPlan {
+    mode: LoadMode,
+    started: Timestamp,
+    schema: Option<Arc<Schema>>,
+    time: Option<usize>,
+    /// The greatest age of the load's rows, in milliseconds; none if any age is accepted.
+    max_age_ms: Option<i64>,
+    /// The labels that need a time if they are true, each with the column of that time.
+    labels: Vec<(usize, usize)>,
+    delay_ms: Option<i64>,
+    writable: Vec<usize>,
+}
+
+impl LoadPlan {
+    /// Plans a load that starts at `now`.
+    ///
+    /// # Errors
+    /// `invalid` if the label delay is zero, or the map lacks the event times or the labels that it applies to.
+    pub fn new(target: LoadTarget<'_>, options: LoadOptions, now: Timestamp) -> Result<Self> {
+        let LoadOptions { mode, label_delay } = options;
+        let is_history = mode == LoadMode::History;
+        let labels = if is_history || label_delay.is_some() { target.bool_labels() } else { Vec::new() };
+        let delay_ms = label_delay.map(millis);
+        if let Some(delay_ms) = delay_ms {
+            check_delay(delay_ms, target.events.is_some(), !labels.is_empty())?;
+        }
+        let is_ambiguous = target.has_context && mode == LoadMode::Auto;
+        Ok(LoadPlan {
+            mode,
+            started: now,
+            schema: target.schema.cloned(),
+            time: target.events.map(|(time, _)| time),
+            max_age_ms: target.events.filter(|_| is_ambiguous).map(|(_, lateness)| millis(lateness)),
+            labels,
+            delay_ms,
+            writable: if is_history { target.history_columns } else { Vec::new() },
+        })
+    }
+
+    /// History or live.
+    pub fn mode(&self) -> LoadMode {
+        self.mode
+    }
+
+    /// The derived columns that the rows may bring: see [`Builder::with_writable`](super::Builder::with_writable).
+    pub fn writable(&self) -> &[usize] {
+        &self.writable
+    }
+
+    /// Checks the age of a packed row. Call it before anything is written: for all rows, or for the first of a stream.
+    ///
+    /// # Errors
+    /// `invalid` if the row is so old that the load must say whether it is history.
+    pub fn check_age(&self, row: &[u8]) -> Result<()> {
+        let (Some(schema), Some(max_age_ms)) = (&self.schema, self.max_age_ms) else { return Ok(()) };
+        match self.time_of(RowRef::trusted(schema, row)?) {
+            Some(time) if self.started.0.saturating_sub(time) > max_age_ms => Err(Error::invalid(format!(
+                "the event time {} is more than the map's lateness of {} ago: the load must say whether it is history or live",
+                Timestamp(time),
+                duration::format(max_age_ms)
+            ))
+            .hint(
+                "`--history` replays old rows in the order of their times, `--live` scores delayed rows now; over HTTP and in \
+                 Python set `history` to true or false, in Rust call `Map::load`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The packed row with a time for each true label that lacks one; none if the row is unchanged.
+    ///
+    /// # Errors
+    /// `invalid` if a row of history has such a label, and the load has no label delay.
+    pub fn date_labels(&self, row: &[u8]) -> Result<Option<Vec<u8>>> {
+        let Some(schema) = self.schema.as_ref().filter(|_| !self.labels.is_empty()) else { return Ok(None) };
+        let values = RowRef::trusted(schema, row)?;
+        let mut times = Vec::new();
+        for &(label, time) in &self.labels {
+            if values.value(label) != Scalar::Bool(true) || !values.is_null(time) {
+                continue;
+            }
+            let Some((event, delay_ms)) = self.time_of(values).zip(self.delay_ms) else {
+                return Err(undated(&schema.columns()[label].name));
+            };
+            // The row's own time may be a little ahead of the clock.
+            let at = event.saturating_add(delay_ms).min(self.started.0).max(event.saturating_add(1));
+            times.push((time, Scalar::Timestamp(Timestamp(at))));
+        }
+        (!times.is_empty()).then(|| with_scores(schema, row, &times)).transpose()
+    }
+
+    fn time_of(&self, row: RowRef<'_>) -> Option<i64> {
+        row.i64(self.time?)
+    }
+}
+
+impl LoadTarget<'_> {
+    /// The labels of type `bool`, each with the column of its time.
+    fn bool_labels(&self) -> Vec<(usize, usize)> {
+        let columns = |name: &String| {
+            let schema = self.schema?;
+            let label = schema.column(name).filter(|at| schema.columns()[*at].kind == Kind::Bool)?;
+            Some((label, schema.column(&label_time(name))?))
+        };
+        self.labels.iter().filter_map(columns).collect()
+    }
+}
+
+fn millis(duration: Duration) -> i64 {
+    duration.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+fn check_delay(delay_ms: i64, has_events: bool, has_labels: bool) -> Result<()> {
+    if delay_ms == 0 {
+        Err(Error::invalid("the label delay must be above zero")
+            .hint("a label becomes known after its event: give its usual delay, such as `7d`"))
+    } else if !has_labels {
+        Err(Error::invalid("a label delay needs a label of type bool, and the map has none")
+            .hint("declare the column with `label = true`, or leave out the delay"))
+    } else if !has_events {
+        Err(Error::invalid("a label delay needs event times, and the map has no [rolling]")
+            .hint("give each true label its time instead"))
+    } else {
+        Ok(())
+    }
+}
+
+fn undated(label: &str) -> Error {
+    Error::invalid(format!("the label `{label}` is true, but `{}` is missing", label_time(label))).hint(
+        "history needs the time at which a label became known: add it, or give `--label-delay 7d`, over HTTP and in the SDKs \
+         `label_delay`",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        row::{Builder, Column, Writer, check, check_history},
+        types::SchemaId,
+    };
+
+    const NOW: i64 = 1_700_000_000_000;
+    const LATENESS: i64 = 60_000;
+    const AGE: usize = 3;
+
+    fn schema() -> Arc<Schema> {
+        let columns = vec![
+            Column::new("time", Kind::Timestamp),
+            Column::new("is_fraud", Kind::Bool).nullable(),
+            Column::new("is_fraud_at", Kind::Timestamp).nullable(),
+            Column::derived("customer_age", Kind::I64),
+            Column::derived("n", Kind::I64),
+        ];
+        Arc::new(Schema::new(SchemaId(1), columns).unwrap())
+    }
+
+    fn plan_for(mode: LoadMode, delay_ms: Option<u64>, change: fn(&mut LoadTarget<'_>)) -> Result<LoadPlan> {
+        let (schema, labels) = (schema(), ["is_fraud".to_owned()]);
+        let mut target = LoadTarget {
+            schema: Some(&schema),
+            events: Some((0, Duration::from_millis(LATENESS.unsigned_abs()))),
+            labels: &labels,
+            has_context: true,
+            history_columns: vec![AGE],
+        };
+        change(&mut target);
+        let options = LoadOptions { mode, label_delay: delay_ms.map(Duration::from_millis) };
+        LoadPlan::new(target, options, Timestamp(NOW))
+    }
+
+    fn plan(mode: LoadMode, delay_ms: Option<u64>) -> LoadPlan {
+        plan_for(mode, delay_ms, |_| ()).unwrap()
+    }
+
+    fn row(time: i64, is_fraud: bool, known: Option<i64>) -> Vec<u8> {
+        let schema = schema();
+        let mut row = Builder::new(&schema);
+        row.set(0, Scalar::Timestamp(Timestamp(time))).unwrap();
+        row.set(1, Scalar::Bool(is_fraud)).unwrap();
+        row.set(2, known.map_or(Scalar::Null, |at| Scalar::Timestamp(Timestamp(at)))).unwrap();
+        row.finish().unwrap()
+    }
+
+    #[test]
+    fn an_old_load_into_a_map_with_context_must_name_its_mode() {
+        let (recent, old) = (row(NOW - LATENESS, false, None), row(NOW - LATENESS - 1, false, None));
+        assert_eq!(plan(LoadMode::Auto, None).check_age(&recent), Ok(()));
+        let refusal = plan(LoadMode::Auto, None).check_age(&old).unwrap_err().to_string();
+        assert!(refusal.contains("lateness of 1m") && refusal.contains("--history"), "{refusal}");
+        let without_context = plan_for(LoadMode::Auto, None, |target| target.has_context = false).unwrap();
+        for plan in [plan(LoadMode::Live, None), plan(LoadMode::History, None), without_context] {
+            assert_eq!(plan.check_age(&old), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_delay_dates_true_labels_after_their_rows_and_up_to_now() {
+        let plan = plan(LoadMode::History, Some(100));
+        for (time, known) in [(NOW - 500, NOW - 400), (NOW - 50, NOW), (NOW + 5, NOW + 6)] {
+            assert_eq!(plan.date_labels(&row(time, true, None)), Ok(Some(row(time, true, Some(known)))));
+        }
+        assert_eq!(plan.date_labels(&row(NOW - 500, false, None)), Ok(None));
+        assert_eq!(plan.date_labels(&row(NOW - 500, true, Some(NOW - 7))), Ok(None));
+    }
+
+    #[test]
+    fn only_history_needs_the_times_of_its_labels() {
+        let undated = row(NOW - 500, true, None);
+        assert_eq!(plan(LoadMode::Live, None).date_labels(&undated), Ok(None));
+        let refusal = plan(LoadMode::History, None).date_labels(&undated).unwrap_err();
+        assert_eq!(refusal.message, "the label `is_fraud` is true, but `is_fraud_at` is missing");
+    }
+
+    #[test]
+    fn a_delay_that_cannot_apply_is_refused() {
+        let refusal = |delay_ms, change: fn(&mut LoadTarget<'_>)| {
+            plan_for(LoadMode::History, Some(delay_ms), change).unwrap_err().message
+        };
+        assert!(refusal(0, |_| ()).contains("above zero"));
+        assert!(refusal(1, |target| target.labels = &[]).contains("label of type bool"));
+        assert!(refusal(1, |target| target.events = None).contains("[rolling]"));
+    }
+
+    #[test]
+    fn only_history_brings_the_columns_of_lookups() {
+        let (schema, history) = (schema(), plan(LoadMode::History, None));
+        assert!(plan(LoadMode::Live, None).writable().is_empty());
+        let mut builder = Builder::new(&schema).with_writable(history.writable());
+        builder.set(0, Scalar::Timestamp(Timestamp(NOW))).unwrap();
+        builder.set(AGE, Scalar::I64(41)).unwrap();
+        assert!(builder.set_named("n", Scalar::I64(1)).is_err());
+        let packed = builder.finish().unwrap();
+        let row = RowRef::new(&schema, &packed).unwrap();
+        assert_eq!(check_history(&schema, row, history.writable()), Ok(()));
+        assert!(check_history(&schema, row, &[]).is_err() && check(&schema, row, Writer::Client).is_err());
+    }
+}

@@ -1,0 +1,140 @@
+//! Loads: many rows in one call, as history or live.
+
+use std::{cell::LazyCell, collections::BTreeSet, time::SystemTime};
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::{Description, IntoKey, Map, Put, RetryingWriter, writer::put_mode};
+use embergrid_base::{
+    row::{
+        Builder, EmptyKeys, EventOrder, LoadOptions, LoadPlan, LoadTarget, RowRef, require_inputs,
+        to_row_into,
+    },
+    types::{Key, Result, Timestamp},
+};
+
+impl Map {
+    /// Stores rows as [`put_all`](Self::put_all) does, as history or live.
+    ///
+    /// In a map with context, new rows of history have no context and no scores until a
+    /// [backfill](crate::Client::start_backfill) replays them. This call does not start it: load all history first. Such rows
+    /// may bring the columns of lookups that are not static.
+    ///
+    /// # Errors
+    /// Those of `put_all`. Nothing is stored either if the label delay does not apply to the map, or if a row of history has a
+    /// true label without a time and there is no label delay.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn example(client: embergrid_client::Client, rows: Vec<(i64, serde_json::Value)>) -> embergrid_client::Result<()> {
+    /// use embergrid_client::{LoadMode, LoadOptions};
+    ///
+    /// let label_delay = Some(LoadOptions::parse_label_delay("7d")?);
+    /// let payments = client.map("payments").await?;
+    /// for put in payments.load(rows, LoadOptions { mode: LoadMode::History, label_delay }).await? {
+    ///     put?;
+    /// }
+    /// client.start_backfill("payments").await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn load<K, T>(
+        &self,
+        entries: impl IntoIterator<Item = (K, T)>,
+        options: LoadOptions,
+    ) -> Result<Vec<Result<Put>>>
+    where
+        K: IntoKey,
+        T: Serialize,
+    {
+        let (description, mut empty_keys) = (self.description(), EmptyKeys::default());
+        let (plan, mut omitted) = (description.plan_load(options)?, BTreeSet::new());
+        let packed = entries.into_iter().map(|(key, value)| {
+            let key = key.into_key()?;
+            empty_keys.check(&key)?;
+            Ok((key, pack_whole(&description, &plan, &value, &mut omitted)?))
+        });
+        let packed: Vec<_> = packed.collect::<Result<_>>()?;
+        if !omitted.is_empty() {
+            // Bindings and aliases may have changed since the description was fetched.
+            let present = self.refresh().await?;
+            let schema = description.require_schema()?;
+            require_inputs(present.require_schema()?, &present.model_inputs, |_, name| {
+                schema.column(name).is_some_and(|at| !omitted.contains(&at))
+            })?;
+        }
+        self.send_load(&plan, packed).await
+    }
+
+    /// Stores packed rows, or a plain map's bytes, as [`load`](Self::load) does.
+    pub async fn load_raw<K: IntoKey>(
+        &self,
+        entries: impl IntoIterator<Item = (K, Bytes)>,
+        options: LoadOptions,
+    ) -> Result<Vec<Result<Put>>> {
+        let plan = self.description().plan_load(options)?;
+        let rows = entries.into_iter().map(|(key, value)| Ok((key.into_key()?, value)));
+        let rows: Vec<_> = rows.collect::<Result<_>>()?;
+        self.send_load(&plan, rows).await
+    }
+
+    async fn send_load(&self, plan: &LoadPlan, mut rows: Vec<(Key, Bytes)>) -> Result<Vec<Result<Put>>> {
+        for (index, (_, row)) in rows.iter_mut().enumerate() {
+            let dated = plan.check_age(row).and_then(|()| plan.date_labels(row));
+            if let Some(dated) = dated.map_err(|error| error.within(format_args!("entry {index}")))? {
+                *row = dated.into();
+            }
+        }
+        if self.description().event_order.is_none() {
+            return self.put_all_as(put_mode(plan.mode()), rows).await;
+        }
+        RetryingWriter::new(self.clone(), rows.len())
+            .with_mode(plan.mode())
+            .without_retries()
+            .put(&rows)
+            .await
+    }
+}
+
+impl Description {
+    /// Plans a load that starts now, for callers that send it in parts through a [`RetryingWriter`].
+    ///
+    /// # Errors
+    /// `invalid` if the label delay is zero, or the map has no `[rolling]` or no label of type `bool`.
+    pub fn plan_load(&self, options: LoadOptions) -> Result<LoadPlan> {
+        let target = LoadTarget {
+            schema: self.schema.as_ref(),
+            events: self.event_order.as_ref().map(EventOrder::time_column).zip(self.lateness),
+            labels: &self.labels,
+            has_context: self.has_context,
+            history_columns: self.history_columns.clone(),
+        };
+        LoadPlan::new(target, options, now())
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "a load compares event times with the caller's clock")]
+fn now() -> Timestamp {
+    let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    Timestamp(elapsed.as_millis().try_into().unwrap_or(i64::MAX))
+}
+
+/// Packs a row of a load, and adds the columns that it does not name, and that a model might read, to `omitted`.
+fn pack_whole(
+    map: &Description,
+    plan: &LoadPlan,
+    value: &impl Serialize,
+    omitted: &mut BTreeSet<usize>,
+) -> Result<Bytes> {
+    let schema = map.require_schema()?;
+    let packed = to_row_into(Builder::new(schema).with_writable(plan.writable()), value)?;
+    let (row, fields) = (RowRef::trusted(schema, &packed)?, LazyCell::new(|| serde_json::to_value(value)));
+    let is_named = |name: &str| (*fields).as_ref().is_ok_and(|fields| fields.get(name).is_some());
+    for (at, column) in schema.columns().iter().enumerate() {
+        let is_null_input = !column.is_generated() && row.is_null(at) && !map.label_columns.contains(&at);
+        if is_null_input && !omitted.contains(&at) && !is_named(&column.name) {
+            omitted.insert(at);
+        }
+    }
+    Ok(packed.into())
+}
