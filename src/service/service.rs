@@ -111,15 +111,19 @@ impl Service {
         if outcome.applied { Ok(outcome) } else { Err(no_row(map, key)) }
     }
 
-    /// The rolling features of an entity at a time, or now, as a row.
+    /// The features of an entity at a time, or now, as a row: the context windows of `entity_name`, or else the rolling features.
     pub async fn features(
         &self,
         caller: &Caller,
         map: &MapView,
+        entity_name: Option<&str>,
         entity: &str,
         at: Option<Timestamp>,
     ) -> Result<Outcome> {
-        let verb = Verb::Features(v1::FeaturesOp { at_ms: at.map(|at| at.0) });
+        let verb = Verb::Features(v1::FeaturesOp {
+            at_ms: at.map(|at| at.0),
+            entity: entity_name.map(str::to_owned),
+        });
         self.write(caller, (map, &Key::of_entity(entity.as_bytes())?), verb, 0).await
     }
 

@@ -6,15 +6,18 @@ use serde_json::json;
 use crate::{context::Context, failure::Result};
 use embergrid_base::{row::features_to_json, types::Timestamp};
 
-/// Read the rolling features that an entity's next event would get.
+/// Read the rolling features, or the context windows, that an entity's next event would get.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map features payments card-17")]
 pub(super) struct Features {
     /// The map's name.
     map: String,
-    /// The entity: a value of the map's affinity column.
+    /// A value of the map's affinity column, or of the entity that `--entity` names.
     #[arg(allow_hyphen_values = true)]
-    entity: String,
+    value: String,
+    /// Read the context windows with this `entity` instead of the rolling features.
+    #[arg(long)]
+    entity: Option<String>,
     /// The end of the windows: an RFC 3339 time, or a date for its midnight in UTC [default: now].
     #[arg(long, value_name = "TIME", value_parser = Timestamp::from_time_or_date)]
     at: Option<Timestamp>,
@@ -22,15 +25,17 @@ pub(super) struct Features {
 
 impl Features {
     pub(super) async fn run(self, context: &Context) -> Result {
-        let row = context.map(&self.map).await?.get_features_at(&self.entity, self.at).await?;
+        let map = context.map(&self.map).await?;
+        let row = match &self.entity {
+            Some(entity) => map.get_features_of(entity, &self.value, self.at).await?,
+            None => map.get_features_at(&self.value, self.at).await?,
+        };
         let row = row.columns()?;
         if self.at.is_some() && row.features().all(|(_, value)| value.is_null()) {
             context.output.note("features are null if `--at` precedes the entity's newest event by more than the map's lateness");
         }
         let features = features_to_json(row);
         let lines: Vec<String> = row.features().map(|(name, value)| format!("{name} = {value}")).collect();
-        Ok(context
-            .output
-            .answer(&json!({ "entity": self.entity, "features": features }), lines.join("\n"))?)
+        Ok(context.output.answer(&json!({ "entity": self.value, "features": features }), lines.join("\n"))?)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use embergrid_base::{
-    row::{RowRef, Scalar, Schema},
+    row::{Kind, RowRef, Scalar, Schema},
     types::{Error, Key, KeyRef, MapId, Result, SchemaId, Timestamp},
 };
 
@@ -78,6 +78,11 @@ impl Section {
             SectionKind::Windows(windows) => Some(windows),
             SectionKind::Lookup(_) => None,
         }
+    }
+
+    /// The type of its entity or lookup key; none if that is always null.
+    pub fn key_kind(&self) -> Option<Kind> {
+        self.key.kind()
     }
 
     /// The table that holds the records that it reads.

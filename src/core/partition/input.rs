@@ -152,10 +152,12 @@ pub enum Op {
         /// Counted from now; for ever if none.
         ttl: Option<Ttl>,
     },
-    /// Reads the rolling features of the key's entity.
+    /// Reads the features of the entity that is the key's affinity.
     Features {
         /// The event time that the windows end at; now if none.
         at: Option<Timestamp>,
+        /// The name of the entity in the context windows; none for the rolling features.
+        entity: Option<String>,
     },
 }
 

@@ -94,8 +94,8 @@ pub(super) enum Decision<'a> {
     Remove(Record),
     /// This row's expiry changes.
     SetTtl(Record, Option<Ttl>),
-    /// The features of the entity are read.
-    Features(Option<Timestamp>),
+    /// The features of the entity are read, at this time and under this name.
+    Features(Option<Timestamp>, Option<&'a str>),
 }
 
 /// A write that waits for its scores.
@@ -137,7 +137,7 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) ->
             Some(record) => Decision::Patch(record.clone(), patch),
             None => Decision::Answer(Ok(not_applied(None, false))),
         },
-        Op::Features { at } => Decision::Features(*at),
+        Op::Features { at, entity } => Decision::Features(*at, entity.as_deref()),
         Op::SetTtl { ttl } => match current {
             Some(record) => Decision::SetTtl(record.clone(), *ttl),
             None => Decision::Answer(Ok(not_applied(None, false))),

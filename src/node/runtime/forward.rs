@@ -78,7 +78,7 @@ enum PackedOp {
     Update(String),
     Patch(Patch),
     SetTtl(Option<Ttl>),
-    Features(Option<Timestamp>),
+    Features(Option<Timestamp>, Option<String>),
     RemoveUnchanged {
         version: RowVersion,
         value_hash: u64,
@@ -194,7 +194,7 @@ impl Packed {
             Op::Update(update) => PackedOp::Update(update.text().to_owned()),
             Op::Patch(patch) => PackedOp::Patch(patch),
             Op::SetTtl { ttl } => PackedOp::SetTtl(ttl),
-            Op::Features { at } => PackedOp::Features(at),
+            Op::Features { at, entity } => PackedOp::Features(at, entity),
         };
         let left_us = deadline_us.map(|deadline_us| deadline_us.saturating_sub(now_us));
         Packed { partition, id, acknowledged_below, map, key, op, left_us, precedence }
@@ -205,10 +205,8 @@ impl Packed {
             PackedOp::Put { value: Raw(value), .. } => value.len(),
             PackedOp::Update(text) => text.len(),
             PackedOp::Patch(patch) => patch.size(),
-            PackedOp::Remove { .. }
-            | PackedOp::RemoveUnchanged { .. }
-            | PackedOp::SetTtl(_)
-            | PackedOp::Features(_) => 0,
+            PackedOp::Features(_, entity) => entity.as_ref().map_or(0, String::len),
+            PackedOp::Remove { .. } | PackedOp::RemoveUnchanged { .. } | PackedOp::SetTtl(_) => 0,
         };
         size_of::<Self>() + value
     }
@@ -224,7 +222,7 @@ impl Packed {
             PackedOp::Update(text) => Op::Update(Arc::new(update(view, map, &text, now.wall)?)),
             PackedOp::Patch(patch) => Op::Patch(patch),
             PackedOp::SetTtl(ttl) => Op::SetTtl { ttl },
-            PackedOp::Features(at) => Op::Features { at },
+            PackedOp::Features(at, entity) => Op::Features { at, entity },
         };
         let deadline_us = left_us.map(|left_us| now.mono_us.saturating_add(left_us));
         let origin = Origin::default();

@@ -8,11 +8,11 @@ use axum::{
 };
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{call::Call, decode, encode::respond, route::Need};
 use embergrid_base::{
-    row::{RowRef, features_to_json},
+    row::{RowRef, scalar_to_json},
     types::{Class, Error, Key, Result},
 };
 use embergrid_client::wire::v1::{self, PutMode};
@@ -79,12 +79,14 @@ pub(super) async fn predict(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn features(call: Call) -> Result<Response> {
-    let (map, entity) = (call.map()?, call.segment("entity"));
-    let record = computed(call.service.features(&call.caller, &map, entity, call.parse("at")?).await?)?;
+    let (map, name, entity) = (call.map()?, call.text("entity"), call.segment("entity"));
+    let record = computed(call.service.features(&call.caller, &map, name, entity, call.parse("at")?).await?)?;
+    let map = call.service.latest(&map);
     let schema = map.map.schema().ok_or_else(|| Error::internal("a plain map has features"))?;
-    respond(
-        &json!({ "entity": entity, "features": features_to_json(RowRef::trusted(schema, record.value())?) }),
-    )
+    let (row, wanted) = (RowRef::trusted(schema, record.value())?, map.feature_names(name));
+    let features = row.features().filter(|(name, _)| wanted.contains(name));
+    let features: Value = features.map(|(name, value)| (name, scalar_to_json(value))).collect();
+    respond(&json!({ "entity": entity, "features": features }))
 }
 
 pub(super) async fn forget(call: Call) -> Result<Response> {

@@ -64,8 +64,8 @@ fn one_row() -> Vec<Route> {
             .takes("Row")
             .gives(200, "Stored"),
         Route::new("GET features", "/v1/maps/{map}/features/{entity}", Read, rows::features)
-            .says("The rolling features of an entity: what its next event would get.")
-            .query(&["at"])
+            .says("The rolling features of an entity, or the context windows of another: what its next event would get.")
+            .query(&["at", "entity"])
             .gives(200, "Features"),
         Route::new("DELETE features", "/v1/maps/{map}/features/{entity}", Update, rows::forget)
             .says("Forgets an entity: drops what rolling features and context windows keep of it. Its rows stay.")

@@ -75,7 +75,8 @@ impl<'a> Operation<'a> {
             Verb::Put(put) => put.value.len(),
             Verb::Execute(execute) => PARSED_BYTES * execute.update.len(),
             Verb::Patch(patch) => patch.assigned.len() + patch.values.len(),
-            Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Features(_) => 0,
+            Verb::Features(features) => features.entity.as_ref().map_or(0, String::len),
+            Verb::Get(_) | Verb::Remove(_) | Verb::SetTtl(_) => 0,
         };
         self.key.packed().len() + payload
     }
@@ -125,7 +126,9 @@ impl<'a> BatchContext<'a> {
         if !matches!(verb, Verb::Features(_)) {
             check_key(map, &key)?;
         }
-        if let Some(schema) = map.map.schema() {
+        // The value of another entity has that entity's type, which the partition checks.
+        let is_other_entity = matches!(&verb, Verb::Features(op) if op.entity.is_some());
+        if let Some(schema) = map.map.schema().filter(|_| !is_other_entity) {
             row::require_affinity(schema, &key)?;
         }
         let precedence = if let Verb::Put(put) = &verb { put.precedence() } else { Precedence::default() };
@@ -142,7 +145,7 @@ impl<'a> BatchContext<'a> {
             }
             Verb::Remove(op) => remove(op)?,
             Verb::SetTtl(op) => Op::SetTtl { ttl: ttl(op.ttl_ms) },
-            Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp) },
+            Verb::Features(op) => Op::Features { at: op.at_ms.map(Timestamp), entity: op.entity },
             Verb::Execute(op) => update(map, &op.update, self.grid.cluster_time())?,
             Verb::Patch(op) => patch(map, op.into())?,
         };

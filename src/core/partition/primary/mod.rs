@@ -20,6 +20,7 @@ mod entities;
 mod events;
 mod eviction;
 mod expiration;
+mod features;
 mod forget;
 mod idle_entities;
 mod idle_rows;

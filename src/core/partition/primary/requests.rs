@@ -39,7 +39,7 @@ enum Step {
     Complete(Completion),
     /// The row gets its rolling features and its scores. It replaces this record.
     Compute(Write, Arc<MapView>, Option<Record>),
-    ReadFeatures(Arc<MapView>, Option<Timestamp>),
+    ReadFeatures(Arc<MapView>, Option<Timestamp>, Option<String>),
 }
 
 impl<'a> Requests<'a> {
@@ -186,7 +186,10 @@ impl<'a> Requests<'a> {
                     Err(error) => Completion::refusal(error),
                 }
             }
-            Step::ReadFeatures(map, at) => {
+            Step::ReadFeatures(map, at, Some(entity)) => {
+                Completion::Answer(self.log().read_entity(&map, &op.request, &entity, at).map_err(Box::new))
+            }
+            Step::ReadFeatures(map, at, None) => {
                 let events = Events::of(&mut self.operations().log, &map).ok_or_else(|| no_features(&map));
                 Completion::Answer(events.and_then(|events| events.read(&op.request, at)).map_err(Box::new))
             }
@@ -249,7 +252,10 @@ impl<'a> Requests<'a> {
                     Err(error) => Step::Complete(Completion::refusal(error)),
                 }
             }
-            Decision::Features(at) => Step::ReadFeatures(view.clone(), at),
+            Decision::Features(at, entity) => match view.check_feature_entity(entity) {
+                Ok(()) => Step::ReadFeatures(view.clone(), at, entity.map(str::to_owned)),
+                Err(error) => Step::Complete(Completion::refusal(error)),
+            },
             Decision::Remove(old) => Step::Complete(Completion::Change(Change::Remove { map: *map, old })),
             Decision::SetTtl(old, ttl) => {
                 let new = Record::new(&Parts { expires_at: log.expires_at(ttl), ..old.parts() });

@@ -53,7 +53,7 @@ impl Work for Terminal {
         let op = match dice.below(20) {
             0 | 1 => Op::Remove { expected: None, want_old: false },
             2 => Op::SetTtl { ttl },
-            3 => Op::Features { at: dice.percent(50).then_some(Timestamp(payment.time)) },
+            3 => Op::Features { at: dice.percent(50).then_some(Timestamp(payment.time)), entity: None },
             4 => put(PutMode::DryRun),
             5 => put(PutMode::IfPresent),
             6..10 => put(PutMode::IfAbsent),

@@ -7,7 +7,7 @@ fn dry_run(map: &mut Payments, row: &str) -> Vec<String> {
 }
 
 fn features(map: &mut Payments, ms: Option<i64>) -> Vec<String> {
-    map.request(about("a0", Op::Features { at: ms.map(|ms| Timestamp(WALL + ms)) }))
+    map.request(about("a0", Op::Features { at: ms.map(|ms| Timestamp(WALL + ms)), entity: None }))
 }
 
 #[test]
