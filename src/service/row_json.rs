@@ -146,6 +146,8 @@ pub struct Written<'a> {
     too_late: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overwrote: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    missed: bool,
 }
 
 impl<'a> Written<'a> {
@@ -156,7 +158,7 @@ impl<'a> Written<'a> {
             None => (Vec::new(), Vec::new()),
         };
         let Outcome { version, too_late, overwrote, .. } = *outcome;
-        Ok(Written { version, scores, unscored, too_late, overwrote })
+        Ok(Written { version, scores, unscored, too_late, overwrote, missed: map.missed_read(outcome) })
     }
 
     /// The result of a put through the SDK.
@@ -167,6 +169,7 @@ impl<'a> Written<'a> {
             unscored: put.unscored.iter().map(Unscored::from).collect(),
             too_late: put.too_late,
             overwrote: put.overwrote,
+            missed: put.missed,
         }
     }
 }

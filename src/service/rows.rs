@@ -47,8 +47,8 @@ pub fn wire_key(key: &Key) -> v1::Key {
     v1::Key { payload: Some(payload), affinity: key.affinity().map(Bytes::copy_from_slice) }
 }
 
-/// The value to store: as the client has packed it, or packed here by the map's schema.
-pub fn value(map: &MapView, wire: Option<v1::Row>) -> Result<Bytes> {
+/// The value to store: as the client has packed it, or packed here by the map's schema for a put of this mode.
+pub fn value(map: &MapView, wire: Option<v1::Row>, mode: v1::PutMode) -> Result<Bytes> {
     match wire.and_then(|row| row.form) {
         Some(Form::Packed(packed)) => Ok(packed),
         Some(Form::Columns(columns)) => {
@@ -56,14 +56,15 @@ pub fn value(map: &MapView, wire: Option<v1::Row>) -> Result<Bytes> {
                 Error::invalid(format!("the map `{}` is plain: its values are bytes", map.map.name))
                     .hint("give the value as `row.packed`")
             })?;
-            pack(schema, &columns.values)
+            let writable = if mode == v1::PutMode::History { map.history_columns() } else { Vec::new() };
+            pack(schema, &writable, &columns.values)
         }
         None => Err(Error::invalid("the request has no row").hint("give `row` one of `columns`, `packed`")),
     }
 }
 
-fn pack(schema: &Schema, values: &HashMap<String, v1::Value>) -> Result<Bytes> {
-    let mut builder = Builder::new(schema);
+fn pack(schema: &Schema, writable: &[usize], values: &HashMap<String, v1::Value>) -> Result<Bytes> {
+    let mut builder = Builder::new(schema).with_writable(writable);
     for (name, value) in values {
         let column = schema.require(name)?;
         let vector;
@@ -117,8 +118,9 @@ pub fn view(map: &MapView, record: &Record) -> Result<v1::RowView> {
 }
 
 fn columns(row: RowRef<'_>) -> v1::Columns {
-    let names = row.schema().columns().iter().map(|column| column.name.clone());
-    v1::Columns { values: names.zip(row.values().map(wire_value)).collect() }
+    v1::Columns {
+        values: row.named_values().map(|(name, value)| (name.to_owned(), wire_value(value))).collect(),
+    }
 }
 
 fn wire_value(scalar: Scalar<'_>) -> v1::Value {

@@ -10,6 +10,10 @@ pub const MAX_SECTIONS: usize = 16;
 /// The default of `deadline_ms`.
 pub const DEFAULT_DEADLINE_MS: u32 = 50;
 
+/// The hint for an update that finds no row in a map with labels.
+pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its key and affinity, and \
+                                     keep the map's `ttl` longer than the delay of its labels";
+
 /// The labels, the context and the computed columns of a map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrichment {

@@ -61,6 +61,7 @@ impl Score {
             ignored: self.ignore_columns,
             model_inputs: description.model_inputs.clone(),
             writer: Writer::Client,
+            writable: Vec::new(),
             dialect: Dialect::default(),
         };
         let lines = rows::read_path(&self.rows, Format::of(&self.rows)?, &shape)?;

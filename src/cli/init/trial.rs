@@ -122,6 +122,7 @@ impl Trial {
             model_inputs: Vec::new(),
             // An export has the rolling features that were served, and the scores to expect.
             writer: Writer::Grid,
+            writable: Vec::new(),
             dialect: dir.rows().1,
         };
         Ok(Trial { binding: Arc::new(binding), outputs: version.outputs, shape })

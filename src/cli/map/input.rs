@@ -49,6 +49,7 @@ impl Input {
             ignored: self.ignore_columns.clone(),
             model_inputs: map.model_inputs.clone(),
             writer: Writer::Client,
+            writable: Vec::new(),
             dialect: self.dialect.dialect(),
         })
     }

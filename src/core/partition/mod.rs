@@ -36,6 +36,7 @@ mod job;
 mod kept;
 mod key_locks;
 mod limits;
+mod loads;
 mod log;
 mod operation;
 mod pending;

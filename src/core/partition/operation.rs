@@ -131,7 +131,9 @@ pub(super) fn decide<'a>(op: &'a Op, current: Option<&Record>, map: &MapView) ->
         },
         Op::Update(update) => match current {
             Some(record) => Decision::Update(record.clone(), update.clone()),
-            None => Decision::Answer(Err(Box::new(Error::not_found("there is no row to update")))),
+            None => Decision::Answer(Err(Box::new(
+                map.explain_missing_row(Error::not_found("there is no row to update")),
+            ))),
         },
         Op::Patch(patch) => match current {
             Some(record) => Decision::Patch(record.clone(), patch),

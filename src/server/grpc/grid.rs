@@ -130,8 +130,9 @@ pub(super) fn open_map<'a>(
 
 async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Result<v1::PutReply> {
     let map = open_map(service, caller, "Grid/Put", Action::Write, &request.map)?;
+    let mode = request.mode();
     let put = v1::PutOp {
-        value: rows::value(&map, request.row)?,
+        value: rows::value(&map, request.row, mode)?,
         mode: request.mode,
         expected_version: request.expected_version,
         want_old: true,
@@ -149,6 +150,7 @@ async fn put(service: &Service, caller: &Caller, request: v1::PutRequest) -> Res
         unscored: outcome.record.as_ref().map(|record| unscored(&map, record)).unwrap_or_default(),
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
+        missed: map.missed_read(&outcome),
     })
 }
 

@@ -14,13 +14,17 @@ use super::{
     decode,
     encode::{self, Page},
     error,
+    route::Need,
     rows::{put_options, written},
 };
 use embergrid_base::{
-    row::{EmptyKeys, EventOrder, KeyLookup, Patcher, event_order},
+    row::{
+        EmptyKeys, EventOrder, KeyLookup, LoadMode, LoadOptions, LoadPlan, Patcher, UndeclaredLabels,
+        event_order,
+    },
     types::{Error, Key, Result},
 };
-use embergrid_client::wire::v1::{self, op::Verb};
+use embergrid_client::wire::v1::{self, PutMode, op::Verb};
 use embergrid_core::partition::MapView;
 use embergrid_node::runtime::ReceiveShare;
 use embergrid_service::offload::offload;
@@ -37,24 +41,49 @@ const MAX_MALFORMED: usize = 1_000;
 const PROBED_KEYS: usize = 1_024;
 
 pub(super) async fn put(call: Call) -> Result<Response> {
-    let (options, unit) = (put_options(&call)?, call.parse("time_unit")?);
+    let ((options, plan), unit) = (plan_load(&call)?, call.parse("time_unit")?);
     let (mut inputs, mut empty_keys) = (None, EmptyKeys::default());
     let decode = move |view: &MapView, text: &[u8]| {
-        let (key, value) = match decode::keyed_value(&view.map, unit, text) {
+        let (key, value) = match decode::keyed_value(&view.map, unit, plan.writable(), text) {
             Ok(row) => row,
             Err(malformed) => return Ok(Err(malformed)),
         };
         decode::require_members(&view.map, inputs.get_or_insert_with(|| view.model_inputs()), text, &value)?;
+        plan.check_age(&value)?;
+        let value = plan.date_labels(&value)?.map_or(value, Into::into);
         Ok(empty_keys.check(&key).map(|()| (key, Verb::Put(v1::PutOp { value, ..options.clone() }))))
     };
     let encode: Encode = |page, map, key, done| page.push(&keyed(key, written(map, key, &done.written()?)?));
-    let batch = Batch::read(call, decode, encode).await?;
+    let mut batch = Batch::read(call, decode, encode).await?;
+    batch.missed = batch.map.has_context().then_some(0);
     let map = &batch.map.map;
     let rolling = map.schema().zip(map.rolling.as_ref());
     match rolling.and_then(|(schema, rolling)| EventOrder::new(schema, &rolling.time)) {
         Some(order) => batch.write_events(order).await,
         None => batch.write("").await,
     }
+}
+
+/// The put of each row without its value, and the plan of the load.
+fn plan_load(call: &Call) -> Result<(v1::PutOp, LoadPlan)> {
+    let mut put = put_options(call)?;
+    let mode = match call.parse("history")? {
+        None => LoadMode::Auto,
+        Some(false) => LoadMode::Live,
+        Some(true) if put.mode() == PutMode::Always => {
+            call.check(Need::Define)?;
+            put.set_mode(PutMode::History);
+            LoadMode::History
+        }
+        Some(true) => {
+            return Err(Error::invalid("a load of history takes neither a condition nor `rescore`")
+                .hint("omit one of them"));
+        }
+    };
+    let label_delay = call.text("label_delay").map(LoadOptions::parse_label_delay).transpose();
+    let label_delay = label_delay.map_err(|error| error.within("the parameter `label_delay`"))?;
+    let (map, now) = (call.map()?, call.service.grid().time_of_day());
+    Ok((put, LoadPlan::new(map.load_target(), LoadOptions { mode, label_delay }, now)?))
 }
 
 pub(super) async fn update(call: Call) -> Result<Response> {
@@ -66,11 +95,14 @@ pub(super) async fn update(call: Call) -> Result<Response> {
     };
     let encode: Encode = |page, map, key, done| match done.written()? {
         outcome if outcome.applied => page.push(&keyed(key, written(map, key, &outcome)?)),
-        _ => Err(no_row(map, key)),
+        _ => Err(map.explain_missing_row(no_row(map, key))),
     };
     let mut batch = Batch::read(call, decode, encode).await?;
     batch.complete_keys().await.map_err(|error| error.within("nothing was done"))?;
-    batch.write("").await
+    let warnings = batch.label_warnings()?;
+    let members =
+        if warnings.is_empty() { String::new() } else { format!(r#""warnings":{},"#, json!(warnings)) };
+    batch.write(&members).await
 }
 
 pub(super) async fn remove(call: Call) -> Result<Response> {
@@ -189,6 +221,8 @@ struct Batch {
     /// The results of the next ones.
     results: VecDeque<Result<Done>>,
     failed: usize,
+    /// The number of rows that have missed a read; none unless it is a load into a map with context.
+    missed: Option<usize>,
 }
 
 impl Batch {
@@ -210,7 +244,30 @@ impl Batch {
         });
         let decoded = decoding.await?;
         let bulk = Bulk::new(call.service.clone(), call.caller.clone(), map.clone());
-        Ok(Batch { call, map, bulk, decoded, encode, answered: 0, results: VecDeque::new(), failed: 0 })
+        Ok(Batch {
+            call,
+            map,
+            bulk,
+            decoded,
+            encode,
+            answered: 0,
+            results: VecDeque::new(),
+            failed: 0,
+            missed: None,
+        })
+    }
+
+    /// The warnings about updated columns that may be undeclared labels.
+    fn label_warnings(&self) -> Result<Vec<String>> {
+        let mut undeclared =
+            UndeclaredLabels::new(schema_to_update(&self.map)?.clone(), &self.map.window_inputs);
+        let mut warnings = Vec::new();
+        for (_, verb) in &self.decoded.operations {
+            if let Verb::Patch(patch) = verb {
+                warnings.extend(undeclared.check(&patch.assigned));
+            }
+        }
+        Ok(warnings)
     }
 
     /// Completes the keys that lack their affinity, with one scan for all.
@@ -221,7 +278,9 @@ impl Batch {
             return Ok(());
         }
         self.call.service.find_keys(&self.call.caller, &self.map, &mut found).await?;
-        self.decoded.map_keys(|key| complete_key(&found, &self.map, key));
+        let map = &self.map;
+        self.decoded
+            .map_keys(|key| complete_key(&found, map, key).map_err(|error| map.explain_missing_row(error)));
         Ok(())
     }
 
@@ -274,7 +333,8 @@ impl Batch {
     /// each with a comma.
     async fn write(mut self, members: &str) -> Result<Response> {
         let page = self.next_page(usize::MAX).await?;
-        let head = format!(r#"{{"failed":{},{members}"rows":["#, self.failed);
+        let missed = self.missed.map(|missed| format!(r#""missed":{missed},"#)).unwrap_or_default();
+        let head = format!(r#"{{"failed":{},{members}{missed}"rows":["#, self.failed);
         let status = if self.failed == 0 { StatusCode::OK } else { StatusCode::MULTI_STATUS };
         // The writes are done, so their response is sent even if it exceeds the budget.
         drop(self.decoded.memory.take(page.bytes()));
@@ -309,6 +369,9 @@ impl Batch {
     fn answer(&mut self, result: Result<Done>, page: &mut Page) -> Result<()> {
         let (key, _) = &self.decoded.operations[self.answered];
         self.answered += 1;
+        if let (Some(missed), Ok(Done::Written(outcome))) = (&mut self.missed, &result) {
+            *missed += usize::from(self.map.missed_read(outcome));
+        }
         result.and_then(|done| (self.encode)(page, &self.map, key, done)).or_else(|error| {
             self.failed += 1;
             page.push(&keyed(key, error::to_json(&error)))

@@ -7,7 +7,10 @@ use serde_json::{Value, value::RawValue};
 
 use super::json::{List, for_each_member};
 use embergrid_base::{
-    row::{Patch, Patcher, RowRef, Shallow, read_json, read_partial_json, require_inputs, with_bare_words},
+    row::{
+        Builder, Patch, Patcher, RowRef, Shallow, read_json, read_json_into, read_partial_json,
+        require_inputs, with_bare_words,
+    },
     types::{Error, Key, Result, TimeUnit, shown_name},
 };
 use embergrid_client::wire::MAX_FRAME_BYTES;
@@ -29,8 +32,13 @@ pub(super) fn value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<By
     }
 }
 
-/// A row of a batch, which holds its key among its columns.
-pub(super) fn keyed_value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Result<(Key, Bytes)> {
+/// A row of a batch, which holds its key among its columns. It may bring the derived columns `writable`.
+pub(super) fn keyed_value(
+    map: &Map,
+    unit: Option<TimeUnit>,
+    writable: &[usize],
+    text: &[u8],
+) -> Result<(Key, Bytes)> {
     let Some(schema) = map.schema() else {
         let mut value = None;
         let key = key_of(map, text, |name, text| name == VALUE && value.replace(text).is_none())?;
@@ -38,7 +46,8 @@ pub(super) fn keyed_value(map: &Map, unit: Option<TimeUnit>, text: &[u8]) -> Res
         return Ok((key, plain_value(&parse(value.get().as_bytes())?)?.into()));
     };
     let mut members = KeyMembers::default();
-    let row = read_json(schema, unit, text, |name, value| members.offer(map, name, value))?;
+    let builder = || Builder::new(schema).with_writable(writable).with_time_unit(unit);
+    let row = read_json_into(builder, text, |name, value| members.offer(map, name, value))?;
     Ok((members.key(map)?, row.into()))
 }
 

@@ -82,7 +82,7 @@ fn many_rows() -> Vec<Route> {
     vec![
         Route::new("POST rows", "/v1/maps/{map}/rows", Write, batch::put)
             .says("Writes a batch of rows. Returns the version and the scores of each.")
-            .query(&["if", "ttl_ms", "rescore", "time_unit"])
+            .query(&["if", "ttl_ms", "rescore", "time_unit", "history", "label_delay"])
             .takes("Records")
             .gives(200, "BatchPut")
             .gives(207, "BatchPut"),

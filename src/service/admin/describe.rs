@@ -34,10 +34,11 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         MapKind::Plain => Vec::new(),
         MapKind::Feature { schemas } => schemas.iter().map(|schema| schema.as_ref().into()).collect(),
     };
-    let model_inputs = match view.maps.get(&map.id).filter(|_| view.version == catalog.version) {
-        Some(compiled) => compiled.model_inputs(),
-        None => MapView::compile(catalog, map)?.model_inputs(),
+    let compiled = match view.maps.get(&map.id).filter(|_| view.version == catalog.version) {
+        Some(compiled) => compiled.clone(),
+        None => Arc::new(MapView::compile(catalog, map)?),
     };
+    let indices = |columns: &[usize]| -> Vec<u32> { columns.iter().map(|column| *column as u32).collect() };
     Ok(v1::MapDescription {
         id: map.id.0,
         name: map.name.clone(),
@@ -46,8 +47,24 @@ fn map(catalog: &Catalog, view: &View, map: &Arc<Map>) -> Result<v1::MapDescript
         schemas,
         bindings: catalog.bindings_of(map.id).map(|bound| binding(bound)).collect(),
         event_time: map.rolling.as_ref().map(|rolling| rolling.time.clone()),
-        model_inputs: model_inputs.into_iter().map(|column| column as u32).collect(),
+        model_inputs: indices(&compiled.model_inputs()),
+        lateness_ms: map.rolling.as_ref().map(|rolling| rolling.lateness_ms.unsigned_abs()),
+        labels: map.enrichment.labels.clone(),
+        has_context: compiled.has_context(),
+        history_columns: indices(&compiled.history_columns()),
+        window_inputs: indices(&compiled.window_inputs),
+        entities: entities(&compiled),
     })
+}
+
+/// The entity of the rolling features, and those of the context windows.
+fn entities(map: &MapView) -> Vec<v1::EntityDescription> {
+    let own = map.rolling.is_some().then_some(None);
+    let describe = |name: Option<&str>| v1::EntityDescription {
+        name: name.map(str::to_owned),
+        features: map.feature_names(name).into_iter().map(str::to_owned).collect(),
+    };
+    own.into_iter().chain(map.entities().into_iter().map(Some)).map(describe).collect()
 }
 
 fn binding(binding: &Binding) -> v1::BindingDescription {

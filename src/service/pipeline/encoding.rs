@@ -33,6 +33,7 @@ pub(super) fn written(map: &MapView, outcome: Result<Outcome>, with_row: bool) -
         unscored,
         too_late: outcome.too_late,
         overwrote: outcome.overwrote,
+        missed: map.missed_read(&outcome),
     })
 }
 

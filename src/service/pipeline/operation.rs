@@ -139,8 +139,8 @@ impl<'a> BatchContext<'a> {
                 return Ok(Checked::Read { map: id, key, only_version: get.only_version });
             }
             Verb::Put(put) => {
-                check_value(map, &key, &put.value)?;
                 let mode = put_mode(put.mode, put.expected_version)?;
+                check_value(map, &key, &put.value, mode)?;
                 Op::Put { value: put.value, mode, want_old: put.want_old, ttl: ttl(put.ttl_ms) }
             }
             Verb::Remove(op) => remove(op)?,
@@ -195,14 +195,17 @@ fn check_key(map: &MapView, key: &Key) -> Result<()> {
     }
 }
 
-fn check_value(map: &MapView, key: &Key, value: &[u8]) -> Result<()> {
+fn check_value(map: &MapView, key: &Key, value: &[u8], mode: PutMode) -> Result<()> {
     match map.map.schema() {
         Some(schema) => {
             let row = RowRef::new(schema, value)?;
             if schema.affinity().is_some() {
                 row::with_affinity(key.clone(), row)?;
             }
-            row::check(schema, row, Writer::Client)
+            match mode {
+                PutMode::History => row::check_history(schema, row, &map.history_columns()),
+                _ => row::check(schema, row, Writer::Client),
+            }
         }
         None if value.len() > MAX_ROW_BYTES => Err(Error::invalid(format!(
             "the value has {} bytes, more than the limit of {MAX_ROW_BYTES}",
@@ -250,6 +253,7 @@ fn put_mode(mode: i32, expected_version: u64) -> Result<PutMode> {
         Ok(v1::PutMode::IfVersion) => Ok(PutMode::IfVersion(RowVersion(expected_version))),
         Ok(v1::PutMode::Rescore) => Ok(PutMode::Rescore),
         Ok(v1::PutMode::DryRun) => Ok(PutMode::DryRun),
+        Ok(v1::PutMode::History) => Ok(PutMode::History),
         Err(_) => Err(Error::invalid(format!("this node does not know the put mode {mode}"))
             .hint("is the client newer than the node?")),
     }

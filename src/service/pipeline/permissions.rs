@@ -18,6 +18,7 @@ pub(super) struct Permissions {
 struct MapPermissions {
     read: bool,
     write: bool,
+    admin: bool,
 }
 
 /// The permission that an operation requires.
@@ -27,6 +28,8 @@ enum Need {
     Write,
     /// Both read and write, because the answer reveals the existing row.
     Update,
+    /// Both write and admin, because history is stored without decisions.
+    LoadHistory,
 }
 
 impl Permissions {
@@ -49,7 +52,7 @@ impl Permissions {
         let need = need(&operation.verb);
         if !permissions.allow(need) {
             let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
-            self.caller.check_indirect(operation.kind().name(), need.action(&map.map.name))?;
+            self.caller.check_indirect(operation.kind().name(), need.action(permissions, &map.map.name))?;
         }
         if !permissions.read && withhold_old(&mut operation.verb) {
             // The operation has changed, so forwarding must encode it again.
@@ -63,6 +66,7 @@ impl Permissions {
         let permissions = MapPermissions {
             read: self.caller.may(Action::Read(name)),
             write: self.caller.may(Action::Write(name)),
+            admin: self.caller.may(Action::Define(name)),
         };
         self.last = Some((id, permissions));
         Ok(permissions)
@@ -75,15 +79,18 @@ impl MapPermissions {
             Need::Read => self.read,
             Need::Write => self.write,
             Need::Update => self.read && self.write,
+            Need::LoadHistory => self.write && self.admin,
         }
     }
 }
 
 impl Need {
-    fn action(self, map: &str) -> Action<'_> {
+    /// The action that a client with these permissions is refused.
+    fn action(self, permissions: MapPermissions, map: &str) -> Action<'_> {
         match self {
             Need::Read => Action::Read(map),
-            Need::Write => Action::Write(map),
+            Need::LoadHistory if permissions.write => Action::Define(map),
+            Need::Write | Need::LoadHistory => Action::Write(map),
             Need::Update => Action::Update(map),
         }
     }
@@ -96,6 +103,7 @@ fn need(verb: &Verb) -> Need {
         Verb::Put(put) if [PutMode::Always as i32, PutMode::Rescore as i32].contains(&put.mode) => {
             Need::Write
         }
+        Verb::Put(put) if put.mode == PutMode::History as i32 => Need::LoadHistory,
         Verb::Remove(remove) if remove.expected_version.is_none() => Need::Write,
         // Setting a time to live needs an existing row, so its answer reveals whether there is one.
         Verb::Put(_) | Verb::Remove(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) => Need::Update,
@@ -121,6 +129,7 @@ mod tests {
         let put = |mode: i32| Verb::Put(v1::PutOp { mode, ..Default::default() });
         let remove = |expected_version| Verb::Remove(v1::RemoveOp { expected_version, ..Default::default() });
         assert_eq!(need(&put(0)), Need::Write);
+        assert_eq!(need(&put(PutMode::History.into())), Need::LoadHistory);
         // An unknown mode still counts as a condition.
         for mode in [1, 2, 3, 77, -1] {
             assert_eq!(need(&put(mode)), Need::Update, "{mode}");

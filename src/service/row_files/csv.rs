@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Cell, Cells, Fault, Line, Parsed, Record, Records, Shape, Source, WORDS, export};
 use embergrid_base::{
     row::{
-        Builder, EmptyKeys, Kind, Scalar, Schema, Writer, require_inputs,
+        Builder, EmptyKeys, Kind, Scalar, Schema, require_inputs,
         text::{set_elements, set_text},
     },
     types::{Error, Key, Result, nearest},
@@ -168,8 +168,9 @@ impl Plan {
         let schema = &shape.schema;
         if let Some(column) = schema.column(name) {
             return match &schema.columns()[column] {
-                described if described.is_generated() && shape.writer == Writer::Client => {
-                    let what = if described.is_score { "a score" } else { "a rolling feature" };
+                described if shape.is_read_only(column) => {
+                    let what =
+                        if described.is_score { "a score" } else { "a rolling feature, context or computed" };
                     Err(Error::invalid(format!("the column `{name}` is {what}: only the grid writes it"))
                         .hint(format!("leave it out with `--ignore-columns {name}`")))
                 }

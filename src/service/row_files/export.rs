@@ -1,7 +1,7 @@
 //! The layout of exported rows: the key, its affinity, all columns, the row's version, and the model behind each binding's scores.
 //!
 //! No column of a schema begins with `__`. The column `__version` marks a file as an export: when it is loaded, `""` is an
-//! empty string and not null, and computed columns are skipped.
+//! empty string and not null, and the columns that only the grid writes are skipped.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{Cell, Format, csv_line};
 use embergrid_base::{
-    row::Schema,
+    row::{Column, Schema},
     types::{Error, Key, Result},
 };
 use embergrid_client::{Description, Lineage, Row};
@@ -39,7 +39,7 @@ impl ExportLayout {
         let schema = map.require_schema()?.clone();
         let bindings: Vec<String> = map.bindings.iter().map(|binding| binding.name.clone()).collect();
         let mut names = vec![map.key_name.as_deref().unwrap_or("__key").to_owned(), AFFINITY.to_owned()];
-        names.extend(schema.columns().iter().map(|column| column.name.clone()));
+        names.extend(exported(&schema).map(|column| column.name.clone()));
         names.push(VERSION.to_owned());
         names.extend(bindings.iter().map(|name| format!("{MODEL}{name}")));
         Ok(ExportLayout { format, names, schema, bindings })
@@ -69,7 +69,7 @@ impl ExportLayout {
     fn values(&self, key: &Key, row: &Row) -> Result<Vec<String>> {
         let stored = row.columns()?;
         let mut values = vec![json(&key.payload())?, json(&key.affinity().map(affinity_text))?];
-        for column in self.schema.columns() {
+        for column in exported(&self.schema) {
             // Looked up by name: the schema may gain columns during the export.
             values.push(json(&stored.schema().column(&column.name).map(|at| stored.value(at)))?);
         }
@@ -80,6 +80,10 @@ impl ExportLayout {
         }
         Ok(values)
     }
+}
+
+fn exported(schema: &Schema) -> impl Iterator<Item = &Column> {
+    schema.columns().iter().filter(|column| !column.is_internal())
 }
 
 fn json(value: &impl Serialize) -> Result<String> {

@@ -19,7 +19,7 @@ use std::{
 
 pub use dialect::{Cells, Dialect, WORDS, civil};
 use embergrid_base::{
-    row::{Builder, Column, Schema, Writer},
+    row::{Builder, Schema, Writer},
     types::{Error, Key, KeyKind, Result},
 };
 pub use export::{ExportLayout, VERSION};
@@ -69,6 +69,8 @@ pub struct Shape {
     pub model_inputs: Vec<usize>,
     /// [`Writer::Grid`] reads rolling features and scores from the file, too.
     pub writer: Writer,
+    /// The derived columns that a client's file may bring nevertheless, as history may.
+    pub writable: Vec<usize>,
     /// The CSV dialect. Its time unit also applies to JSONL.
     pub dialect: Dialect,
 }
@@ -76,11 +78,20 @@ pub struct Shape {
 impl Shape {
     /// A builder for one row of the file.
     fn builder(&self) -> Builder<'_> {
-        Builder::of(&self.schema, self.writer).with_time_unit(self.dialect.time_unit)
+        Builder::of(&self.schema, self.writer)
+            .with_writable(&self.writable)
+            .with_time_unit(self.dialect.time_unit)
+    }
+
+    /// Whether the file cannot set a column, because only the grid does.
+    fn is_read_only(&self, column: usize) -> bool {
+        self.writer == Writer::Client
+            && self.schema.columns()[column].is_generated()
+            && !self.writable.contains(&column)
     }
 
     /// Whether a column of the file is skipped: it is ignored, unnamed (pandas' index), row metadata, or
-    /// a computed column of an export.
+    /// a generated column of an export.
     fn skips(&self, name: &str, is_export: bool) -> bool {
         // The command line has split a name at its commas.
         let parts = name.split(',');
@@ -88,9 +99,7 @@ impl Shape {
             || self.ignored.iter().any(|ignored| ignored == name)
             || self.ignored.windows(parts.clone().count()).any(|ignored| parts.clone().eq(ignored))
             || export::is_metadata(name)
-            || (is_export
-                && self.writer == Writer::Client
-                && self.schema.named(name).is_some_and(Column::is_generated))
+            || (is_export && self.schema.column(name).is_some_and(|column| self.is_read_only(column)))
     }
 }
 

@@ -19,6 +19,7 @@ fn shape() -> Shape {
         ignored: vec!["extra".to_owned()],
         model_inputs: Vec::new(),
         writer: Writer::Client,
+        writable: Vec::new(),
         dialect: Dialect::default(),
     }
 }

@@ -73,7 +73,7 @@ impl<'a, 'b> Enrichment<'a, 'b> {
         let status = self.first_status(&rewrite).text();
         let mut values: Features<'_> = labelled.values.iter().copied().collect();
         match (kept, enricher.context) {
-            (Some(old), _) => values.extend(derived_values(old)),
+            (Some(old), _) => values.extend(derived_values(old, rewrite.new)),
             (None, Some(context)) if enricher.active().next().is_some() => values.extend([
                 (context.status, Scalar::Str(&status)),
                 (context.progress, self.first_progress(&rewrite).scalar()),
@@ -158,10 +158,14 @@ impl<'a, 'b> Enrichment<'a, 'b> {
     }
 }
 
-/// The values that the grid has derived for a row.
-fn derived_values(row: RowRef<'_>) -> Features<'_> {
+/// The values that the grid has derived for a row, which `new` replaces. They include a null where `new` is a row of history that
+/// brings a value: only the write that creates a row may do so.
+fn derived_values<'a>(row: RowRef<'a>, new: RowRef<'_>) -> Features<'a> {
     let columns = row.schema().columns().iter().enumerate().filter(|(_, column)| column.is_derived);
-    columns.map(|(at, _)| (at, row.value(at))).filter(|(_, value)| !value.is_null()).collect()
+    columns
+        .map(|(at, _)| (at, row.value(at)))
+        .filter(|(at, value)| !value.is_null() || !new.is_null(*at))
+        .collect()
 }
 
 impl MapView {

@@ -1,0 +1,60 @@
+//! The properties of a map that loads and the replies to writes depend on.
+
+use std::time::Duration;
+
+use embergrid_base::{
+    row::{
+        LoadTarget, RowRef,
+        enrichment::{ContextStatus, LABEL_WITHOUT_ROW},
+    },
+    types::{Class, Error},
+};
+
+use super::{MapView, Outcome};
+use crate::enrich::{Section, SectionKind};
+
+impl MapView {
+    /// Whether writes read windows of other entities, or other maps.
+    pub fn has_context(&self) -> bool {
+        self.map.enrichment.active().next().is_some()
+    }
+
+    /// The columns of lookups that are not static. A replay cannot fill them, so a row of history may bring them.
+    pub fn history_columns(&self) -> Vec<usize> {
+        let is_changing =
+            |section: &&Section| matches!(&section.kind, SectionKind::Lookup(lookup) if !lookup.is_static);
+        let sections = self.enricher.iter().flat_map(|enricher| &enricher.sections);
+        sections.filter(is_changing).flat_map(Section::columns).collect()
+    }
+
+    /// The map as the target of a load.
+    pub fn load_target(&self) -> LoadTarget<'_> {
+        let lateness = self
+            .map
+            .rolling
+            .as_ref()
+            .map(|rolling| Duration::from_millis(rolling.lateness_ms.unsigned_abs()));
+        LoadTarget {
+            schema: self.map.schema(),
+            events: self.rolling.as_ref().map(|plan| plan.time).zip(lateness),
+            labels: &self.map.enrichment.labels,
+            has_context: self.has_context(),
+            history_columns: self.history_columns(),
+        }
+    }
+
+    /// Whether the row of a write lacks a section of its context, because a read was missed.
+    pub fn missed_read(&self, outcome: &Outcome) -> bool {
+        let (Some(enricher), Some(record)) = (&self.enricher, &outcome.record) else { return false };
+        let row = RowRef::trusted(&enricher.schema, record.value());
+        row.is_ok_and(|row| matches!(enricher.status(row), Some(ContextStatus::Missed(_))))
+    }
+
+    /// Adds a hint to the error of an update that has found no row, if the update may have been a label.
+    pub fn explain_missing_row(&self, error: Error) -> Error {
+        if error.class != Class::NotFound || self.map.enrichment.labels.is_empty() {
+            return error;
+        }
+        error.hint(LABEL_WITHOUT_ROW)
+    }
+}
