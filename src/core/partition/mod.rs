@@ -42,6 +42,7 @@ mod operation;
 mod pending;
 mod persistence;
 mod primary;
+mod redaction;
 mod replication;
 mod rescore_queue;
 mod revise;

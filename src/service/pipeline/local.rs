@@ -16,6 +16,7 @@ use super::{
     operation::{BatchContext, Checked, Operation, no_map},
 };
 use embergrid_base::types::{Error, Key, MapId, PartitionId};
+use embergrid_client::wire::v1::op::Verb;
 use embergrid_core::{
     partition::{MapView, Op, Request, View},
     store::PREFETCH_BATCH,
@@ -55,6 +56,8 @@ struct Write {
     bytes: usize,
     map: Arc<MapView>,
     has_row: bool,
+    /// Whether the answer is for a client that may not read.
+    redact: bool,
     kind: Kind,
     since_us: u64,
 }
@@ -103,6 +106,7 @@ impl LocalExecutor {
     ) {
         let (tag, kind, bytes, since_us) =
             (operation.tag, operation.kind(), operation.size(), context.now_us);
+        let redact = matches!(&operation.verb, Verb::Put(put) if put.redact);
         match context.check(operation, self.under_way.vacant_key()) {
             Ok(Checked::Read { map, key, only_version }) => {
                 self.reads.push_back(Read { tag, partition, map, key, only_version, since_us });
@@ -110,7 +114,15 @@ impl LocalExecutor {
             Ok(Checked::Write { map, request }) => {
                 let bytes = bytes + self.old_value_bytes(partition, &request);
                 let has_row = matches!(request.op, Op::Update(_)) || request.op.is_read();
-                self.under_way.insert(Write { tag, bytes, map: map.clone(), has_row, kind, since_us });
+                self.under_way.insert(Write {
+                    tag,
+                    bytes,
+                    map: map.clone(),
+                    has_row,
+                    redact,
+                    kind,
+                    since_us,
+                });
                 self.bytes += bytes;
                 self.requests.push((partition, request));
             }
@@ -180,6 +192,7 @@ impl LocalExecutor {
             let Some(write) = self.under_way.try_remove(slot as usize) else { continue };
             self.bytes -= write.bytes;
             self.tally.count(write.kind, Outcome::of(&outcome), now_us.saturating_sub(write.since_us));
+            let outcome = if write.redact { write.map.redact(outcome) } else { outcome };
             let answer = Answer::Written { outcome, map: &write.map, has_row: write.has_row };
             answers.push(write.tag, answer);
         }

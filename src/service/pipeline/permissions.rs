@@ -43,7 +43,7 @@ impl Permissions {
     }
 
     /// Refuses an operation that the client may not perform. If the client may not read, removes the old row
-    /// from the answer.
+    /// and the context from the answer.
     pub(super) fn restrict(&mut self, grid: &Grid, view: &View, operation: &mut Operation<'_>) -> Result<()> {
         let permissions = match self.last {
             Some((map, permissions)) if map == operation.map => permissions,
@@ -54,9 +54,23 @@ impl Permissions {
             let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
             self.caller.check_indirect(operation.kind().name(), need.action(permissions, &map.map.name))?;
         }
-        if !permissions.read && withhold_old(&mut operation.verb) {
+        if matches!(&operation.verb, Verb::Put(put) if put.mode == PutMode::DryRun as i32) {
+            self.check_lookups(grid, view, operation)?;
+        }
+        if !permissions.read && withhold(&mut operation.verb) {
             // The operation has changed, so forwarding must encode it again.
             operation.encoded = None;
+        }
+        Ok(())
+    }
+
+    /// Refuses a dry run unless the client may read every map that it looks up: it could list their rows by key, without a trace.
+    fn check_lookups(&self, grid: &Grid, view: &View, operation: &Operation<'_>) -> Result<()> {
+        let map = view.maps.get(&operation.map).ok_or_else(|| no_map(grid, operation.map))?;
+        for lookup in map.map.enrichment.lookups() {
+            self.caller.check(operation.kind().name(), Action::Read(&lookup.map)).map_err(|error| {
+                error.within(format_args!("a dry run shows the lookup `{}`", lookup.name))
+            })?;
         }
         Ok(())
     }
@@ -110,10 +124,14 @@ fn need(verb: &Verb) -> Need {
     }
 }
 
-/// Clears the request for the old row. Returns whether it was set.
-fn withhold_old(verb: &mut Verb) -> bool {
+/// Clears the request for the old row, and has the answer to a put redacted. Returns whether the operation has changed.
+fn withhold(verb: &mut Verb) -> bool {
     match verb {
-        Verb::Put(put) => std::mem::take(&mut put.want_old),
+        Verb::Put(put) => {
+            let is_changed = put.want_old || !put.redact;
+            (put.want_old, put.redact) = (false, true);
+            is_changed
+        }
         Verb::Remove(remove) => std::mem::take(&mut remove.want_old),
         Verb::Get(_) | Verb::SetTtl(_) | Verb::Execute(_) | Verb::Patch(_) | Verb::Features(_) => false,
     }
@@ -142,12 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn the_old_row_is_withheld_once() {
+    fn the_old_row_and_the_context_are_withheld_once() {
         for mut verb in [
+            Verb::Put(v1::PutOp::default()),
             Verb::Put(v1::PutOp { want_old: true, ..Default::default() }),
             Verb::Remove(v1::RemoveOp { want_old: true, ..Default::default() }),
         ] {
-            assert!(withhold_old(&mut verb) && !withhold_old(&mut verb));
+            assert!(withhold(&mut verb) && !withhold(&mut verb));
         }
     }
 }

@@ -116,7 +116,10 @@ impl Scoring<'_> {
                 scores.refuse(ticket, &error);
                 None
             }
-            Err(error) => Some(error),
+            Err(error) => Some(match scores.binding(ticket) {
+                Some(binding) => map.mark_refusal(binding, error),
+                None => error,
+            }),
         };
         if refusal.is_none() && !scores.is_complete() {
             return;
