@@ -13,9 +13,8 @@ pub(super) fn print(output: Output, key: &Key, row: &Row) -> Result {
     let mut lines = vec![format!("key      {}", json(&key.payload())), format!("version  {}", row.version.0)];
     match &stored.row {
         Contents::Columns(values) => {
-            let names = values.schema().columns().iter().map(|column| &column.name);
-            let width = names.clone().map(|name| name.chars().count()).max().unwrap_or_default();
-            let columns = names.zip(values.values());
+            let width = values.named_values().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
+            let columns = values.named_values();
             lines.extend(columns.map(|(name, value)| format!("  {name:width$}  {}", json(&value))));
         }
         value => lines.push(format!("value    {}", json(value))),

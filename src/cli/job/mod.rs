@@ -19,6 +19,8 @@ mod resume;
 mod score;
 mod show;
 
+pub(super) use self::progress::{check_outcome, follow};
+
 /// Score or backfill stored rows in the background, and manage those jobs.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid job score screening --binding screening-malignant")]
@@ -53,7 +55,7 @@ impl Job {
 }
 
 /// A one-line summary of a job.
-fn text(job: &JobDescription) -> String {
+pub(super) fn text(job: &JobDescription) -> String {
     let condition = job.r#where.as_ref().map(|condition| format!(" where {condition}")).unwrap_or_default();
     let reason = job.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let (task, done) = if !job.binding.is_empty() {
@@ -82,8 +84,13 @@ fn text(job: &JobDescription) -> String {
 /// Prints a job to stdout, and the error of its first refused row to stderr.
 fn answer(context: &Context, job: &JobDescription) -> Result {
     context.output.answer(&report::Job::from(job.clone()), text(job))?;
+    note_refusal(context, job);
+    Ok(())
+}
+
+/// Prints the error of a job's first refused row to stderr.
+pub(super) fn note_refusal(context: &Context, job: &JobDescription) {
     if let Some(refusal) = &job.refusal {
         context.output.note(format_args!("some rows were refused; the first error was: {refusal}"));
     }
-    Ok(())
 }

@@ -25,6 +25,11 @@ pub(super) async fn watch(
     };
     let job = follow(context, client, job, interrupt).await?;
     answer(context, &job)?;
+    check_outcome(&job)
+}
+
+/// Fails if the job has failed or was cancelled.
+pub(crate) fn check_outcome(job: &JobDescription) -> Result {
     match job.state.as_str() {
         "cancelled" => Err(Error::conflict(format!("job {} was cancelled", job.job)).into()),
         "failed" => Err(Error::conflict(format!(
@@ -38,7 +43,7 @@ pub(super) async fn watch(
 }
 
 /// Shows a progress bar until the job ends or the user interrupts.
-async fn follow(
+pub(crate) async fn follow(
     context: &Context,
     mut client: Client,
     mut job: JobDescription,

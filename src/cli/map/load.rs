@@ -8,18 +8,23 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::input::Input;
+use super::{
+    history::{self, HistoryArgs, Lines, apply_plan},
+    input::Input,
+};
 use crate::{
     clock::now,
     context::Context,
     failure::Result,
     figures::{count, duration},
     interrupt::Interrupt,
+    job,
     output::Output,
-    rows::{self, Fault, Line, OrderCheck, Parsed},
+    rows::{self, Fault, Line, OrderCheck, Parsed, Shape},
 };
 use embergrid_base::types::{self, Class, Error, Key};
-use embergrid_client::RetryingWriter;
+use embergrid_client::{Description, LoadMode, LoadPlan, RetryingWriter, wire::v1::JobDescription};
+use embergrid_service::report;
 
 /// The maximum number of rows per batch. Each batch is acknowledged before the next is sent, so that a later
 /// line with the same key wins.
@@ -41,6 +46,9 @@ const LEFT_OUT: &str = "rows that were stored after one that was left out lack i
 /// For a map with rolling features, a file is sorted by event time, then key; a large file is sorted in
 /// TMPDIR. Stdin is not sorted. Rows that are too late to get features are stored and counted, and the
 /// command then fails.
+///
+/// For a map with context, a load that begins more than the map's lateness ago needs `--history` or `--live`.
+/// History is replayed only if the load reaches the end of its input.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  embergrid map load screening models/breast-cancer/data.csv --key id")]
 pub(super) struct Load {
@@ -55,6 +63,8 @@ pub(super) struct Load {
     /// Succeed even if rows were too late to get rolling features.
     #[arg(long)]
     allow_late: bool,
+    #[command(flatten)]
+    history: HistoryArgs,
 }
 
 /// The counters of a load.
@@ -71,6 +81,8 @@ struct Loaded {
     late: u64,
     #[serde(skip)]
     first_late_line: Option<u64>,
+    /// Acknowledged, but a section of their context could not be read.
+    missed: u64,
     /// The number of rows that already existed in a map with rolling features, and the note about them.
     existed: u64,
     existed_note: Option<&'static str>,
@@ -99,6 +111,13 @@ impl fmt::Display for Loaded {
             write!(f, "{} too late for features, ", count(self.late))?;
         }
         write!(f, "in {}", duration(self.seconds))?;
+        if self.missed > 0 {
+            write!(
+                f,
+                "\n{} rows missed a read of their context: `__context` names the sections that are null",
+                count(self.missed)
+            )?;
+        }
         if let Some(note) = self.existed_note {
             write!(f, "\n{} rows existed: {note}", count(self.existed))?;
         }
@@ -119,38 +138,81 @@ impl Load {
         let interrupt = Interrupt::listen()?;
         let map = context.map(&self.map).await?;
         let description = map.description();
-        let (file, shape, format) = (&self.input.file, self.input.shape(&description)?, self.input.format()?);
-        let (lines, total) = if rows::is_stdin(file) {
-            (rows::read(Box::new(io::stdin()), format, &shape)?, None)
-        } else if rows::is_stream(file) {
-            (rows::read_path(file, format, &shape)?, None)
-        } else {
-            let lines = rows::read_path(file, format, &shape)?;
-            let mut order = description.event_order.clone().map(OrderCheck::new);
-            let inspect = |line: &Line| order.iter_mut().for_each(|order| order.push(line));
-            let total =
-                Batches::read(lines, interrupt.clone()).check(file, self.skip_errors, inspect).await?;
-            let mut lines = rows::read_path(file, format, &shape)?;
-            if let Some(order) = order {
-                lines = order.sort(lines);
-            }
-            (lines, Some(total))
-        };
+        let plan = description.plan_load(self.history.options())?;
+        let (lines, total) = self.open(&description, &plan, &interrupt).await?;
+        let needs_replay = plan.mode() == LoadMode::History && description.has_context;
         let mut sending = Sending {
-            map: RetryingWriter::new(map, BATCH),
+            map: RetryingWriter::new(map, BATCH).with_mode(plan.mode()),
             skip_errors: self.skip_errors,
             is_derived: description.event_order.is_some(),
+            needs_replay,
             output: context.output,
             progress: context.output.progress(total, "rows"),
             loaded: Loaded::default(),
             started: now(),
         };
-        let ended = sending.all(Batches::read(lines, interrupt)).await;
+        let ended = sending.all(Batches::read(lines, interrupt.clone())).await;
         let loaded = sending.finish();
-        context.output.answer(&loaded, &loaded)?;
-        ended?;
+        // Replayed windows are final, so a load that has stopped is not replayed: they would lack the rest of its rows.
+        let replayed = match ended {
+            Ok(()) if needs_replay && !self.history.no_replay => {
+                history::replay(context, &self.map, interrupt).await.map(Some)
+            }
+            ended => ended.map(|()| None),
+        };
+        let replay = replayed.as_ref().ok().and_then(Option::as_ref);
+        if needs_replay && replay.is_none() && loaded.acknowledged > 0 {
+            context.output.note(format_args!(
+                "new rows have no context and no scores yet: when all history is loaded, run `embergrid job backfill {}`",
+                self.map
+            ));
+        }
+        print(context, &loaded, replay)?;
+        replayed?.as_ref().map_or(Ok(()), job::check_outcome)?;
         Ok(if self.allow_late { Ok(()) } else { loaded.check_late() }?)
     }
+
+    /// The lines to send, in order. A file is validated first, which gives their number.
+    async fn open(
+        &self,
+        map: &Description,
+        plan: &LoadPlan,
+        interrupt: &Interrupt,
+    ) -> Result<(Lines, Option<u64>)> {
+        let shape = Shape { writable: plan.writable().to_vec(), ..self.input.shape(map)? };
+        let (file, format) = (&self.input.file, self.input.format()?);
+        if rows::is_stream(file) {
+            let lines = match rows::is_stdin(file) {
+                true => rows::read(Box::new(io::stdin()), format, &shape)?,
+                false => rows::read_path(file, format, &shape)?,
+            };
+            return Ok((apply_plan(lines, plan, 1), None));
+        }
+        let lines = apply_plan(rows::read_path(file, format, &shape)?, plan, usize::MAX);
+        let mut order = map.event_order.clone().map(OrderCheck::new);
+        let inspect = |line: &Line| order.iter_mut().for_each(|order| order.push(line));
+        let total = Batches::read(lines, interrupt.clone()).check(file, self.skip_errors, inspect).await?;
+        let mut lines = apply_plan(rows::read_path(file, format, &shape)?, plan, 0);
+        if let Some(order) = order {
+            lines = order.sort(lines);
+        }
+        Ok((lines, Some(total)))
+    }
+}
+
+/// Prints the counters of a load, with the job that has replayed it.
+fn print(context: &Context, loaded: &Loaded, replay: Option<&JobDescription>) -> io::Result<()> {
+    #[derive(Serialize)]
+    struct Replayed<'a> {
+        #[serde(flatten)]
+        loaded: &'a Loaded,
+        replay: report::Job,
+    }
+    let Some(replay) = replay else { return context.output.answer(loaded, loaded) };
+    let object = Replayed { loaded, replay: replay.clone().into() };
+    context.output.answer(&object, format_args!("{loaded}\n{}", job::text(replay)))?;
+    job::note_refusal(context, replay);
+    Ok(())
 }
 
 /// Adds the file name and a hint to the error of an invalid line.
@@ -225,6 +287,8 @@ struct Sending {
     map: RetryingWriter,
     skip_errors: bool,
     is_derived: bool,
+    /// Whether null scores are expected, because a replay computes them.
+    needs_replay: bool,
     output: Output,
     progress: ProgressBar,
     loaded: Loaded,
@@ -268,7 +332,8 @@ impl Sending {
                 Ok(put) => {
                     self.loaded.acknowledged += 1;
                     self.loaded.scored += u64::from(put.is_scored());
-                    if let Some(unscored) = put.unscored.first() {
+                    self.loaded.missed += u64::from(put.missed);
+                    if let Some(unscored) = put.unscored.first().filter(|_| !self.needs_replay) {
                         self.loaded.unscored += 1;
                         self.loaded
                             .unscored_reason

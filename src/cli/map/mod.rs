@@ -14,6 +14,7 @@ mod export;
 mod features;
 mod forget;
 mod get;
+mod history;
 mod input;
 mod list;
 mod load;

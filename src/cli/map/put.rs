@@ -34,7 +34,7 @@ pub(super) struct Put {
     /// The unit of numeric timestamps (since 1970): `s`, `ms`, `us` or `ns` [default: `ms`, where that is plausible].
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
-    /// Store nothing: print the row with the rolling features and the scores that it would get.
+    /// Store nothing: print the row with the features, the context and the scores that it would get.
     #[arg(long)]
     dry_run: bool,
 }
@@ -59,6 +59,11 @@ impl Put {
             context
                 .output
                 .note("the row is too late to get rolling features, and is stored with nulls for them");
+        }
+        if put.missed {
+            context.output.note(
+                "the row has missed a read of its context: `__context` names the sections that are null",
+            );
         }
         let object =
             keyed(&key, Replaced { written: Written::of_put(&put), old: Old::of_row(put.old.as_ref())? });

@@ -93,7 +93,7 @@ fn key_first(schema: Option<&Schema>, mut fields: Vec<Field>) -> Vec<Field> {
 /// The scores, and then the other columns.
 fn default_fields(schema: Option<&Schema>) -> Vec<Field> {
     let Some(schema) = schema else { return vec![Field::Value] };
-    let mut columns: Vec<_> = schema.columns().iter().collect();
+    let mut columns: Vec<_> = schema.columns().iter().filter(|column| !column.is_internal()).collect();
     columns.sort_by_key(|column| !column.is_score);
     columns.iter().map(|column| Field::Column(column.name.clone())).collect()
 }

@@ -16,7 +16,10 @@ use crate::{
     output::Output,
     rows::{Fault, ParsedPatch, PatchLine, Patches, Shape, is_stdin, is_stream, read_patches, unreadable},
 };
-use embergrid_base::types::{self, Error, Key};
+use embergrid_base::{
+    row::{UndeclaredLabels, enrichment::LABEL_WITHOUT_ROW},
+    types::{self, Error, Key},
+};
 use embergrid_client::{Description, Patcher, UpdateAnswer, Updated, Updater};
 
 /// The maximum number of keys of each kind in the JSON output. Stderr lists all of them.
@@ -28,7 +31,7 @@ const LISTED_KEYS: usize = 1_000;
 /// columns, rolling features and the row's expiry do not change. If a key occurs more than once, the last
 /// line wins. Keys that match no row are reported, but do not fail the command. A file is validated in full
 /// before its first row is sent; an update from stdin stops at the first invalid line. A refused update stops
-/// the command after its batch.
+/// the command after its batch. Setting a column that windows read gives a warning: it may be a label.
 ///
 /// The file may omit the map's affinity column. Its lines are then held in memory while the map's keys are
 /// scanned, once per GiB of lines. A key that matches several rows is reported, and none of them changes. If
@@ -91,6 +94,10 @@ impl Update {
         let batches = Batches::read(self.open(&description)?, interrupt.clone());
         let mut sending = Sending {
             updater: Updater::new(map)?,
+            undeclared: UndeclaredLabels::new(
+                description.require_schema()?.clone(),
+                &description.window_inputs,
+            ),
             interrupt,
             skip_errors: self.skip_errors,
             output: context.output,
@@ -99,6 +106,9 @@ impl Update {
         };
         let ended = sending.all(batches).await;
         sending.progress.finish_and_clear();
+        if sending.report.absent > 0 && !description.labels.is_empty() {
+            context.output.note(LABEL_WITHOUT_ROW);
+        }
         context.output.answer(&sending.report, &sending.report)?;
         ended
     }
@@ -122,6 +132,7 @@ impl Update {
 struct Sending {
     /// Tags are line numbers.
     updater: Updater<u64>,
+    undeclared: UndeclaredLabels,
     interrupt: Interrupt,
     skip_errors: bool,
     output: Output,
@@ -148,6 +159,9 @@ impl Sending {
         self.report.read += 1;
         match line {
             Ok(PatchLine { number, key, patch }) => {
+                for warning in self.undeclared.check(&patch.assigned) {
+                    self.progress.suspend(|| self.output.note(format_args!("warning: {warning}")));
+                }
                 self.updater.push(number, key, patch);
                 self.report.unsent += 1;
             }

@@ -1,0 +1,71 @@
+//! The options of `map load` for history and labels, and the replay that follows a load of history.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::{
+    context::Context,
+    failure::Result,
+    interrupt::Interrupt,
+    job,
+    rows::{Fault, Line, Parsed},
+};
+use embergrid_client::{Error, LoadMode, LoadOptions, LoadPlan, wire::v1::JobDescription};
+
+/// The lines of an input.
+pub(super) type Lines = Box<dyn Iterator<Item = Parsed> + Send>;
+
+/// Whether a load is history, and when its labels became known.
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    /// Load old events: in a map with context, store them without reads and scores, then replay and score them in the order
+    /// of their times. The file may have the columns of lookups that are not static. Requires the grant `admin`.
+    #[arg(long)]
+    history: bool,
+    /// Do not start the replay, because more history follows. `job backfill` starts it.
+    #[arg(long, requires = "history", conflicts_with = "live")]
+    pub(super) no_replay: bool,
+    /// Load delayed events: each reads its context and is scored now, however old it is.
+    #[arg(long, conflicts_with = "history")]
+    live: bool,
+    /// Give each true label without a time its row's event time plus this delay, such as `7d`, but no later than now.
+    #[arg(long, value_name = "TIME", value_parser = LoadOptions::parse_label_delay)]
+    label_delay: Option<Duration>,
+}
+
+impl HistoryArgs {
+    pub(super) fn options(&self) -> LoadOptions {
+        let mode = match (self.history, self.live) {
+            (true, _) => LoadMode::History,
+            (false, true) => LoadMode::Live,
+            (false, false) => LoadMode::Auto,
+        };
+        LoadOptions { mode, label_delay: self.label_delay }
+    }
+}
+
+/// Gives the labels of the lines their times, and checks the age of the first `checked` valid lines.
+///
+/// Either failure is a [`Fault::File`]: skipping such lines would drop just the true labels, or just the old rows.
+pub(super) fn apply_plan(lines: Lines, plan: &LoadPlan, mut checked: usize) -> Lines {
+    let plan = plan.clone();
+    Box::new(lines.map(move |line| -> Parsed {
+        let Line { number, key, row } = line?;
+        let stop = |error: Error| Fault::File(error.within(format_args!("line {number}")));
+        if checked > 0 {
+            checked -= 1;
+            plan.check_age(&row).map_err(stop)?;
+        }
+        let row = plan.date_labels(&row).map_err(stop)?.unwrap_or(row);
+        Ok(Line { number, key, row })
+    }))
+}
+
+/// Starts the backfill that replays and scores the loaded rows, and follows it until it ends or the user interrupts.
+pub(super) async fn replay(context: &Context, map: &str, interrupt: Interrupt) -> Result<JobDescription> {
+    let client = context.connect().await?;
+    let started = client.start_backfill(map).await?;
+    context.output.note(format_args!("the rows are stored; job {} replays and scores them", started.job));
+    job::follow(context, client, started, interrupt).await
+}

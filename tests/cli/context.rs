@@ -1,0 +1,187 @@
+//! A map with context on the command line: history and live loads, labels, other entities, and grants.
+
+use std::{fs, io::Write, process::Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::process::{Ended, Node, embergrid};
+
+const CUSTOMERS: &str = r#"
+format = 1
+map = "customers"
+key = { name = "id", type = "str" }
+columns = [{ name = "age", type = "i64" }]
+"#;
+
+const PAYMENTS: &str = r#"
+format = 1
+map = "payments"
+key = { name = "id", type = "i64", affinity = "card" }
+columns = [
+  { name = "card", type = "str" },
+  { name = "time", type = "timestamp" },
+  { name = "merchant", type = "i64" },
+  { name = "tip", type = "f64", nullable = true },
+  { name = "is_fraud", type = "bool", nullable = true, label = true },
+]
+[rolling]
+entity = "card"
+time = "time"
+features = [{ name = "n", agg = "count", over = "30d" }, { name = "tips", agg = "sum", of = "tip", over = "30d" }]
+[context]
+deadline_ms = 60000
+[[context.windows]]
+entity = "merchant"
+features = [{ name = "sales", agg = "count", over = "30d" }]
+[[context.windows]]
+entity = "merchant"
+on = "is_fraud"
+features = [{ name = "frauds", agg = "count", over = "30d" }]
+[[context.lookups]]
+name = "customer"
+map = "customers"
+key = "card"
+columns = ["age"]
+"#;
+
+const ROWS: &str = "id,card,time,merchant,is_fraud,customer_age
+1,a,2024-01-01T00:00:00Z,4,true,41
+2,b,2024-01-02T00:00:00Z,4,false,
+3,a,2024-01-10T00:00:00Z,4,,41
+";
+
+const ROW: &str = r#"{"card": "a", "time": "2024-01-11T00:00:00Z", "merchant": 4}"#;
+
+struct Grid {
+    node: Node,
+    dir: TempDir,
+}
+
+impl Grid {
+    fn new() -> Self {
+        let grid = Grid { node: Node::start(&[]), dir: tempfile::tempdir().unwrap() };
+        for (map, schema) in [("customers", CUSTOMERS), ("payments", PAYMENTS)] {
+            grid.node.run(&["map", "create", map, "--schema", &grid.file("schema.toml", schema)]).json();
+        }
+        grid.node.run(&["map", "put", "customers", "a", r#"{"age": 42}"#]).json();
+        grid
+    }
+
+    fn file(&self, name: &str, text: &str) -> String {
+        let path = self.dir.path().join(name);
+        fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    }
+
+    /// Runs `map load` or `map update` with a CSV file.
+    fn send(&self, command: &str, text: &str, flags: &[&str]) -> Ended {
+        self.node.run(&[&["map", command, "payments", &self.file("rows.csv", text)], flags].concat())
+    }
+
+    /// The exported rows, by id.
+    fn rows(&self) -> Vec<Value> {
+        let mut rows = self.node.run(&["map", "export", "payments"]).lines();
+        rows.sort_by_key(|row| row["id"].as_i64());
+        rows
+    }
+
+    fn column(&self, name: &str) -> Value {
+        self.rows().iter().map(|row| row[name].clone()).collect()
+    }
+}
+
+/// Checks that a command has failed with `text` in its message or its hint.
+fn assert_refused(ended: &Ended, text: &str) {
+    let refusal = ended.refusal(1).to_string();
+    assert!(refusal.contains(text), "{refusal} lacks {text}");
+}
+
+#[test]
+fn history_is_checked_replayed_and_read_by_entity() {
+    let grid = Grid::new();
+    assert_refused(&grid.send("load", ROWS, &["--ignore-columns", "customer_age"]), "--history");
+    assert_refused(&grid.send("load", ROWS, &["--live"]), "only the grid writes it");
+    assert_refused(&grid.send("load", ROWS, &["--history", "--skip-errors"]), "`is_fraud_at` is missing");
+    assert_refused(&grid.send("load", ROWS, &["--history", "--label-delay", "0"]), "above zero");
+    assert!(grid.rows().is_empty());
+
+    let first = grid.send("load", ROWS, &["--history", "--label-delay", "7d", "--no-replay"]);
+    assert!(first.json()["replay"].is_null() && first.stderr.contains("job backfill payments"), "{first:?}");
+    assert_eq!(grid.column("__context"), json!(["pending", "pending", "pending"]));
+    let more = "id,card,time,merchant\n4,c,2024-01-11T00:00:00Z,4\n";
+    assert_eq!(grid.send("load", more, &["--history"]).json()["replay"]["state"], "done");
+    assert_eq!(grid.column("sales"), json!([0, 1, 2, 3]));
+    assert_eq!(grid.column("frauds"), json!([0, 0, 1, 1]));
+    assert_eq!(grid.column("customer_age"), json!([41, null, 41, null]));
+    let fraud = &grid.rows()[0];
+    assert!(fraud["is_fraud_at"].as_str().unwrap().starts_with("2024-01-08T00:00:00"), "{fraud}");
+    assert!(fraud["__context"] == "replayed" && fraud.get("__backfill").is_none(), "{fraud}");
+
+    // An export can be loaded again, and an overwrite brings no context.
+    let export = grid.file("export.csv", "");
+    grid.node.run(&["map", "export", "payments", &export]).json();
+    let again = grid.node.run(&["map", "load", "payments", &export, "--history", "--no-replay"]);
+    assert_eq!(again.json()["existed"], 4);
+    let aged = "id,card,time,merchant,customer_age\n4,c,2024-01-11T00:00:00Z,4,30\n";
+    grid.send("load", aged, &["--history", "--no-replay"]).json();
+    assert_eq!(grid.column("customer_age"), json!([41, null, 41, null]));
+
+    let features = |arguments: &[&str]| {
+        grid.node.run(&[&["map", "features", "payments", "--at", "2024-01-12"], arguments].concat())
+    };
+    let merchant = json!({ "sales": 4, "frauds": 1 });
+    assert_eq!(features(&["4", "--entity", "merchant"]).json()["features"], merchant);
+    assert_eq!(features(&["a"]).json()["features"], json!({ "n": 2, "tips": 0.0 }));
+    assert_refused(&features(&["m-4", "--entity", "merchant"]), "not a valid value of `merchant`");
+    assert_refused(&features(&["4", "--entity", "shop"]), "`merchant`");
+    let body = grid.node.get("/v1/maps/payments/features/4?entity=merchant&at=2024-01-12T00:00:00Z");
+    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["features"], merchant);
+}
+
+#[test]
+fn delayed_rows_are_live_and_updates_report_labels() {
+    let grid = Grid::new();
+    let rows = "id,card,time,merchant\n1,a,2024-01-01T00:00:00Z,4\n";
+    let mut load = embergrid(&["--json", "--addr", &grid.node.address, "map", "load", "payments", "-"]);
+    let mut load = load.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    load.stdin.take().unwrap().write_all(rows.as_bytes()).unwrap();
+    assert_refused(&load.wait_with_output().unwrap().into(), "--live");
+    assert!(grid.rows().is_empty());
+
+    let live = grid.send("load", rows, &["--live"]);
+    assert_eq!((&live.json()["missed"], live.stderr.as_str()), (&json!(0), ""));
+    let got = grid.node.run(&["map", "get", "payments", "1", "--affinity", "a"]).json();
+    assert_eq!([&got["row"]["__context"], &got["row"]["customer_age"]], [&json!("served"), &json!(42)]);
+    assert!(got["row"].get("__backfill").is_none(), "{got}");
+    grid.node.run(&["map", "put", "payments", "2", ROW]).json();
+
+    let labels = grid.send("update", "id,card,is_fraud\n1,a,true\n9,a,true\n", &[]);
+    assert_eq!(labels.json()["absent_keys"], json!([9]));
+    assert!(
+        labels.stderr.contains("a label without a row") && !labels.stderr.contains("warning"),
+        "{labels:?}"
+    );
+    let tips = grid.send("update", "id,card,tip\n1,a,2\n2,a,3\n", &[]);
+    assert_eq!(tips.stderr.matches("`label = true`").count(), 1, "{tips:?}");
+}
+
+#[test]
+fn history_takes_admin_and_a_dry_run_takes_the_looked_up_map() {
+    let grid = Grid::new();
+    let run_as = |token: &str, arguments: &[&str]| -> Ended {
+        let mut command = embergrid(&[&["--json", "--addr", &grid.node.address], arguments].concat());
+        command.env("EMBERGRID_TOKEN", token).output().unwrap().into()
+    };
+    let token = |ended: Ended| ended.json()["token"].as_str().unwrap().to_owned();
+    let admin = token(grid.node.run(&["user", "add", "ops", "--can", "all"]));
+    let app =
+        token(run_as(&admin, &["user", "add", "app", "--can", "read:payments", "--can", "write:payments"]));
+
+    let dry_run = ["map", "put", "payments", "1", ROW, "--dry-run"];
+    assert_refused(&run_as(&app, &dry_run), "`read:customers`");
+    assert_eq!(run_as(&admin, &dry_run).json()["row"]["customer_age"], 42);
+    let file = grid.file("rows.csv", ROWS);
+    let load = ["map", "load", "payments", &file, "--history", "--label-delay", "1d"];
+    assert_refused(&run_as(&app, &load), "`admin:payments`");
+}
