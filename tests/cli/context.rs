@@ -79,6 +79,19 @@ impl Grid {
         self.node.run(&[&["map", command, "payments", &self.file("rows.csv", text)], flags].concat())
     }
 
+    fn run_as(&self, token: &str, arguments: &[&str]) -> Ended {
+        let mut command = embergrid(&[&["--json", "--addr", &self.node.address], arguments].concat());
+        command.env("EMBERGRID_TOKEN", token).output().unwrap().into()
+    }
+
+    /// Adds an administrator, and a user with these options. Returns their tokens.
+    fn add_users(&self, grants: &[&str]) -> (String, String) {
+        let token = |ended: Ended| ended.json()["token"].as_str().unwrap().to_owned();
+        let admin = token(self.node.run(&["user", "add", "ops", "--can", "all"]));
+        let user = token(self.run_as(&admin, &[&["user", "add", "app"], grants].concat()));
+        (admin, user)
+    }
+
     /// The exported rows, by id.
     fn rows(&self) -> Vec<Value> {
         let mut rows = self.node.run(&["map", "export", "payments"]).lines();
@@ -169,19 +182,49 @@ fn delayed_rows_are_live_and_updates_report_labels() {
 #[test]
 fn history_takes_admin_and_a_dry_run_takes_the_looked_up_map() {
     let grid = Grid::new();
-    let run_as = |token: &str, arguments: &[&str]| -> Ended {
-        let mut command = embergrid(&[&["--json", "--addr", &grid.node.address], arguments].concat());
-        command.env("EMBERGRID_TOKEN", token).output().unwrap().into()
-    };
-    let token = |ended: Ended| ended.json()["token"].as_str().unwrap().to_owned();
-    let admin = token(grid.node.run(&["user", "add", "ops", "--can", "all"]));
-    let app =
-        token(run_as(&admin, &["user", "add", "app", "--can", "read:payments", "--can", "write:payments"]));
+    let (admin, app) = grid.add_users(&["--can", "read:payments", "--can", "write:payments"]);
 
     let dry_run = ["map", "put", "payments", "1", ROW, "--dry-run"];
-    assert_refused(&run_as(&app, &dry_run), "`read:customers`");
-    assert_eq!(run_as(&admin, &dry_run).json()["row"]["customer_age"], 42);
+    assert_refused(&grid.run_as(&app, &dry_run), "`read:customers`");
+    assert_eq!(grid.run_as(&admin, &dry_run).json()["row"]["customer_age"], 42);
     let file = grid.file("rows.csv", ROWS);
     let load = ["map", "load", "payments", &file, "--history", "--label-delay", "1d"];
-    assert_refused(&run_as(&app, &load), "`admin:payments`");
+    assert_refused(&grid.run_as(&app, &load), "`admin:payments`");
+}
+
+#[test]
+fn a_writer_without_read_is_not_told_why_context_is_refused() {
+    const MODEL: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=0\n\
+        objective=regression\nfeature_names=level\nfeature_infos=[0:99]\n\n\
+        Tree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=0\nthreshold=15\ndecision_type=10\nleft_child=-1\nright_child=-2\n\
+        leaf_value=0.25 0.75\n\nend of trees\n";
+    const ORDERS: &str = r#"
+        format = 1
+        map = "orders"
+        key = { name = "id", type = "i64" }
+        columns = [{ name = "card", type = "str" }]
+        scores = [{ name = "prediction", type = "f64" }]
+        context = { deadline_ms = 60000, lookups = [{ name = "customer", map = "customers", key = "card", columns = ["age"] }] }
+    "#;
+    // The error of the expression reveals that the customer exists.
+    const BINDING: &str = r#"
+        format = 1
+        name = "risk"
+        map = "orders"
+        model = "risk@1"
+        deadline_ms = 60000
+        features = { level = "CAST('age ' || CAST(customer_age AS VARCHAR) AS DOUBLE)" }
+        outputs = { prediction = "prediction" }
+    "#;
+    let grid = Grid::new();
+    grid.node.run(&["map", "create", "orders", "--schema", &grid.file("orders.toml", ORDERS)]).json();
+    grid.node.run(&["model", "deploy", "risk", &grid.file("risk.model", MODEL)]).json();
+    grid.node.run(&["binding", "apply", &grid.file("binding.toml", BINDING)]).json();
+    let (admin, writer) = grid.add_users(&["--can", "write:orders"]);
+
+    let put = ["map", "put", "orders", "1", r#"{"card": "a"}"#];
+    assert_refused(&grid.run_as(&admin, &put), "a value is not");
+    let refused = grid.run_as(&writer, &put);
+    assert_refused(&refused, "requires the grant `read`");
+    assert!(!refused.stderr.contains("a value is not"), "{refused:?}");
 }
