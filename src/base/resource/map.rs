@@ -5,19 +5,26 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Spec, SpecError, file::parse_one, rolling::RollingSpec};
+use super::{
+    Spec, SpecError,
+    context::{self, ComputedSpec, ContextSpec},
+    file::parse_one,
+    rolling::RollingSpec,
+};
 use crate::{
     row::{
         Column, Expiry, Kind, MAX_COLUMNS, Schema, duration,
+        enrichment::{Enrichment, label_time},
         schema_file::{MapFile, WhenFull, check_column, check_letters},
     },
-    types::{Error, KeyKind, Result, SchemaId},
+    types::{Error, KeyKind, Result, SchemaId, shown_name},
 };
 
-type Checked<T> = std::result::Result<T, SpecError>;
+pub(super) type Checked<T> = std::result::Result<T, SpecError>;
 
-/// Rows by key. An existing map takes new nullable columns, new scores, other rolling features, and other values of `ttl`,
-/// `max_idle`, `lateness`, `keep` and `future`. Any other change is a conflict.
+/// Rows by key. An existing map takes new nullable columns, new scores, new labels, other rolling features, windows, lookups and
+/// computed columns, and other values of `ttl`, `max_idle`, `lateness`, `keep`, `future`, `deadline_ms` and `static`. Any other change
+/// is a conflict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MapSpec {
@@ -30,6 +37,10 @@ pub struct MapSpec {
     /// The columns that clients write.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<ColumnSpec>,
+    /// The columns that the grid computes from other columns, at most 128. One that is left out is retired: stored rows keep its
+    /// values, and new rows have null.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub computed: Vec<ComputedSpec>,
     /// The columns that bindings write. One that is left out stays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scores: Vec<ScoreSpec>,
@@ -45,6 +56,9 @@ pub struct MapSpec {
     /// The rolling features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolling: Option<RollingSpec>,
+    /// Windows of other entities, and lookups in other maps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<ContextSpec>,
 }
 
 impl Spec for MapSpec {
@@ -101,6 +115,10 @@ pub struct ColumnSpec {
     /// Whether a row may have null here. By default it may not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nullable: bool,
+    /// Whether its value becomes known after the row was scored. A label is nullable, and no feature, computed column or binding may
+    /// read it. One of the type `bool` adds the column `NAME_at`: the time at which it became true.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub label: bool,
     /// The least number that clients may write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
@@ -124,9 +142,11 @@ pub struct ScoreSpec {
 /// The parts of a map that its spec does not list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MapStatus {
-    /// The type of each column that the rolling features add, those of retired features included.
+    /// The type of each column that rolling features, context and computed columns add, retired ones included.
     #[schemars(with = "BTreeMap<String, String>")]
     pub rolling_columns: BTreeMap<String, Kind>,
+    /// The nullable columns that windows aggregate or select by. A value that is written after the row was created is not counted.
+    pub window_inputs: Vec<String>,
     /// The bindings that score the map.
     pub bindings: Vec<String>,
 }
@@ -139,7 +159,7 @@ impl MapFile {
 }
 
 impl MapSpec {
-    /// The spec of a map with these settings. The columns of rolling features are left out, and so are retired features.
+    /// The spec of a map with these settings. Derived columns and the times of labels are left out, and so is all that is retired.
     pub fn of(file: &MapFile) -> MapSpec {
         let columns = || file.schema.iter().flat_map(Schema::columns);
         let affinity = columns().find(|column| column.is_affinity).map(|column| column.name.clone());
@@ -147,14 +167,22 @@ impl MapSpec {
             name: name.clone(),
             kind: *kind,
             nullable: *nullable,
+            label: file.enrichment.labels.contains(name),
             min: *min,
             max: *max,
+        };
+        let is_declared = |column: &&Column| {
+            let label =
+                file.schema.as_ref().and_then(|schema| file.enrichment.label_of(schema, &column.name));
+            !column.is_generated() && label.is_none_or(|label| label == column.name)
         };
         let score = |column: &Column| ScoreSpec { name: column.name.clone(), kind: column.kind };
         let time = |ms: u64| duration::format(ms.cast_signed());
         MapSpec {
             kind: if file.schema.is_some() { ValueKind::Feature } else { ValueKind::Plain },
-            columns: columns().filter(|column| !column.is_generated()).map(data).collect(),
+            columns: columns().filter(is_declared).map(data).collect(),
+            computed: ComputedSpec::all(&file.enrichment),
+            context: ContextSpec::of(&file.enrichment),
             scores: columns().filter(|column| column.is_score).map(score).collect(),
             when_full: file.when_full,
             ttl: file.expiry.ttl_ms.map(time),
@@ -172,7 +200,7 @@ impl MapSpec {
         }
     }
 
-    /// Checks everything but the expressions of rolling features, and returns the definition of the map `name`.
+    /// Checks everything but expressions and the maps that are looked up, and returns the definition of the map `name`.
     pub fn check(&self, name: &str) -> Checked<MapFile> {
         if let Some(key) = &self.key {
             check_letters("key", &key.name)?;
@@ -190,6 +218,11 @@ impl MapSpec {
             (Some(_), None) => return Err(Error::invalid("a plain map has no rolling features").into()),
             (None, _) => None,
         };
+        let enrichment = match &schema {
+            Some(schema) => context::check(name, self, schema, rolling.as_ref())?,
+            None if self.context.is_none() && self.computed.is_empty() => Enrichment::default(),
+            None => return Err(Error::invalid("a plain map has no context and no computed columns").into()),
+        };
         Ok(MapFile {
             map: name.to_owned(),
             key_name: self.key.as_ref().map(|key| key.name.clone()),
@@ -197,7 +230,7 @@ impl MapSpec {
             schema,
             when_full: self.when_full,
             rolling,
-            enrichment: Default::default(),
+            enrichment,
             expiry: self.expiry()?,
         })
     }
@@ -227,18 +260,44 @@ impl MapSpec {
     }
 
     fn feature_schema(&self, key: &str) -> Checked<Schema> {
-        let data = self.columns.iter().enumerate().map(|(at, spec)| {
-            let column = Column::new(&spec.name, spec.kind).range(spec.min, spec.max);
-            (format!("columns.{at}"), if spec.nullable { column.nullable() } else { column })
-        });
+        let mut data = Vec::new();
+        for (at, spec) in self.columns.iter().enumerate().take(MAX_COLUMNS + 1) {
+            let (path, column) =
+                (format!("columns.{at}"), Column::new(&spec.name, spec.kind).range(spec.min, spec.max));
+            let time = self.label_time(spec, key).map_err(SpecError::at(&path))?;
+            data.push((path.clone(), if spec.nullable { column.nullable() } else { column }));
+            data.extend(time.map(|time| (path, time)));
+        }
         let scores = self.scores.iter().enumerate();
         let scores = scores.map(|(at, spec)| (format!("scores.{at}"), Column::score(&spec.name, spec.kind)));
         let mut checked = Vec::new();
-        for (path, column) in data.chain(scores).take(MAX_COLUMNS + 1) {
+        for (path, column) in data.into_iter().chain(scores).take(MAX_COLUMNS + 1) {
             check_next_column(&column, key, &checked).map_err(SpecError::at(path))?;
             checked.push(column);
         }
         Ok(Schema::new(SchemaId(0), checked)?)
+    }
+
+    /// Checks a label, and returns the column of its time, unless it has none or the spec lists it.
+    fn label_time(&self, column: &ColumnSpec, key: &str) -> Result<Option<Column>> {
+        if column.label && !column.nullable {
+            return Err(Error::invalid(format!("the label `{}` is not nullable", shown_name(&column.name)))
+                .hint("it is null until it becomes known: declare it with `nullable = true`"));
+        }
+        if !column.label || column.kind != Kind::Bool {
+            return Ok(None);
+        }
+        let name = label_time(&column.name);
+        match self.columns.iter().take(MAX_COLUMNS).find(|other| other.name == name) {
+            None if name != key => Ok(Some(Column::new(name, Kind::Timestamp).nullable())),
+            Some(listed) if listed.kind == Kind::Timestamp && listed.nullable && !listed.label => Ok(None),
+            _ => Err(Error::invalid(format!(
+                "the label `{}` needs the name `{}` for its time",
+                shown_name(&column.name),
+                shown_name(&name)
+            ))
+            .hint("leave that column out, declare it as a nullable timestamp, or rename the label")),
+        }
     }
 }
 

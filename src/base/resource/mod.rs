@@ -6,6 +6,7 @@
 
 mod applied;
 pub mod binding;
+pub mod context;
 mod diff;
 mod file;
 pub mod grant;

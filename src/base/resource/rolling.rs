@@ -33,6 +33,7 @@ pub struct RollingSpec {
     #[serde(default)]
     pub future: FutureEvents,
     /// The features. One that is left out is retired: stored rows keep its values, and new rows have null.
+    #[serde(default)]
     pub features: Vec<FeatureSpec>,
 }
 
@@ -75,20 +76,13 @@ pub enum Windows {
 impl RollingSpec {
     /// The spec of the features that are not retired, with one entry for each window.
     pub(super) fn of(rolling: &Rolling, entity: String) -> RollingSpec {
-        let feature = |feature: &Feature| FeatureSpec {
-            name: feature.name.clone(),
-            agg: feature.aggregate,
-            of: feature.of.clone(),
-            condition: feature.condition.clone(),
-            over: Windows::One(duration::format(feature.window_ms)),
-        };
         RollingSpec {
             entity,
             time: rolling.time.clone(),
             lateness: duration::format(rolling.lateness_ms),
             keep: rolling.keep.into(),
             future: rolling.future,
-            features: rolling.active().map(feature).collect(),
+            features: rolling.active().map(FeatureSpec::of).collect(),
         }
     }
 
@@ -101,7 +95,7 @@ impl RollingSpec {
         let keep = check_keep(self.keep).map_err(SpecError::at("rolling.keep"))?;
         let mut features = Vec::new();
         for (at, spec) in self.features.iter().enumerate() {
-            spec.expand(schema, &mut features)
+            spec.expand(schema, "rolling features", &mut features)
                 .map_err(|error| error.within(format_args!("feature `{}`", shown_name(&spec.name))))
                 .map_err(SpecError::at(format!("rolling.features.{at}")))?;
         }
@@ -110,8 +104,18 @@ impl RollingSpec {
 }
 
 impl FeatureSpec {
-    /// Adds one feature for each window.
-    fn expand(&self, schema: &Schema, features: &mut Vec<Feature>) -> Result<()> {
+    pub(super) fn of(feature: &Feature) -> FeatureSpec {
+        FeatureSpec {
+            name: feature.name.clone(),
+            agg: feature.aggregate,
+            of: feature.of.clone(),
+            condition: feature.condition.clone(),
+            over: Windows::One(duration::format(feature.window_ms)),
+        }
+    }
+
+    /// Adds one feature for each window. `what` names the `features` in the error for too many.
+    pub(super) fn expand(&self, schema: &Schema, what: &str, features: &mut Vec<Feature>) -> Result<()> {
         if self.of.is_none() && self.agg != Aggregate::Count {
             return Err(Error::invalid(format!("`{}` needs a value to aggregate", self.agg))
                 .hint("name a column or an expression, for example `of = \"amount\"`"));
@@ -130,7 +134,7 @@ impl FeatureSpec {
             Windows::Several(windows) => windows,
         };
         if features.len() + windows.len() > MAX_FEATURES {
-            return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} rolling features")));
+            return Err(Error::invalid(format!("a map has at most {MAX_FEATURES} {what}")));
         }
         for window in windows {
             let window_ms = duration::parse(window, MAX_DAYS)?;

@@ -85,6 +85,11 @@ impl Column {
         self.since
     }
 
+    /// Whether its name is reserved for the grid, as that of [`CREATED`](super::CREATED) is.
+    pub fn is_hidden(&self) -> bool {
+        self.name.starts_with("__")
+    }
+
     /// Whether the range admits `value`; NaN passes.
     pub fn admits(&self, value: f64) -> bool {
         !(self.min.is_some_and(|min| value < min) || self.max.is_some_and(|max| value > max))

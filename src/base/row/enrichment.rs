@@ -1,14 +1,23 @@
 //! The checked definition of labels, context and computed columns: what the grid adds to a row beside its rolling features.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
-use super::rolling_file::Feature;
-use crate::types::SchemaId;
+use super::{
+    Kind, Schema,
+    rolling_file::{Feature, Rolling},
+};
+use crate::types::{Error, Result, SchemaId, shown_name};
 
 /// The most sections of a map's context, windows and lookups together, without retired ones.
 pub const MAX_SECTIONS: usize = 16;
 /// The default of `deadline_ms`.
 pub const DEFAULT_DEADLINE_MS: u32 = 50;
+/// The greatest `deadline_ms`.
+pub const MAX_DEADLINE_MS: u32 = 600_000;
+/// The most computed columns of a map, without retired ones.
+pub const MAX_COMPUTED: usize = 128;
 
 /// The hint for an update that finds no row in a map with labels.
 pub const LABEL_WITHOUT_ROW: &str = "a label without a row is not stored: write the row first, check its key and affinity, and \
@@ -46,7 +55,7 @@ pub struct Windows {
     pub entity: String,
     /// The label whose turning true is the event; none if the event is the creation of the row.
     pub on: Option<String>,
-    /// The features, as those of [`Rolling`](super::rolling_file::Rolling). The section is retired if all of them are.
+    /// The features, as those of [`Rolling`]. The section is retired if all of them are.
     pub features: Vec<Feature>,
 }
 
@@ -65,6 +74,8 @@ pub struct Lookup {
     pub is_static: bool,
     /// Whether it is no longer read. Its columns stay.
     pub is_retired: bool,
+    /// When it last returned or became static, in the order of schemas.
+    pub revived_at: Option<SchemaId>,
 }
 
 /// A column whose value is an expression over other columns.
@@ -76,6 +87,8 @@ pub struct Computed {
     pub expression: String,
     /// Whether it is no longer computed. Its column stays.
     pub is_retired: bool,
+    /// When it last returned, in the order of schemas.
+    pub revived_at: Option<SchemaId>,
 }
 
 impl Default for Enrichment {
@@ -103,14 +116,92 @@ impl Enrichment {
 
     /// The lookups that are not retired.
     pub fn lookups(&self) -> impl Iterator<Item = &Lookup> {
-        self.active().filter_map(|(_, section)| match section {
-            Section::Lookup(lookup) => Some(lookup),
-            Section::Windows(_) => None,
+        self.active().filter_map(|(_, section)| section.lookup())
+    }
+
+    /// Whether one of its active lookups reads all that `asked` reads, and for as many rows.
+    pub fn has_lookup(&self, asked: &Lookup) -> bool {
+        self.lookups().any(|known| {
+            (&known.name, &known.map, &known.key) == (&asked.name, &asked.map, &asked.key)
+                && (known.is_static || !asked.is_static)
+                && asked.columns.iter().all(|column| known.columns.contains(column))
         })
+    }
+
+    /// The sections of windows that are not retired.
+    pub fn windows(&self) -> impl Iterator<Item = &Windows> {
+        self.active().filter_map(|(_, section)| section.windows())
+    }
+
+    /// The features of all sections, retired ones included.
+    pub fn features(&self) -> impl Iterator<Item = &Feature> {
+        self.sections.iter().filter_map(Section::windows).flat_map(|windows| &windows.features)
+    }
+
+    /// The computed columns that are not retired.
+    pub fn active_computed(&self) -> impl Iterator<Item = &Computed> {
+        self.computed.iter().filter(|column| !column.is_retired)
+    }
+
+    /// When the last column was added or revived, in the order of schemas. A revival may be later than the present `schema`.
+    pub fn level(&self, schema: &Schema) -> SchemaId {
+        let features = self.features().map(|feature| feature.revived_at);
+        let lookups = self.sections.iter().filter_map(Section::lookup).map(|lookup| lookup.revived_at);
+        let computed = self.computed.iter().map(|column| column.revived_at);
+        features.chain(lookups).chain(computed).flatten().fold(schema.id(), SchemaId::max)
+    }
+
+    /// Whether a window feature was added after [`ready`](Self::ready), and is not retired.
+    pub fn awaits_backfill(&self, schema: &Schema) -> bool {
+        self.windows().flat_map(Windows::active).any(|feature| feature.level(schema) > Some(self.ready))
+    }
+
+    /// The label whose value or time a column holds.
+    pub fn label_of(&self, schema: &Schema, column: &str) -> Option<&str> {
+        let is_bool = |label: &&str| schema.named(label).is_some_and(|label| label.kind == Kind::Bool);
+        let timed = column.strip_suffix(LABEL_TIME_SUFFIX).filter(is_bool);
+        self.labels.iter().map(String::as_str).find(|label| *label == column || Some(*label) == timed)
+    }
+
+    /// Refuses to read the column `at` of `schema` if it is a label or the time of one (protocol rule 66).
+    pub fn check_not_label(&self, schema: &Schema, at: usize) -> Result<()> {
+        let name = &schema.columns()[at].name;
+        let what = match self.label_of(schema, name) {
+            None => return Ok(()),
+            Some(label) if label == name => "a label".to_owned(),
+            Some(label) => format!("the time of the label `{label}`"),
+        };
+        Err(Error::invalid(format!("the column `{name}` is {what}, which is not known when the row is scored"))
+            .hint("reading it would leak the future into training data; to count earlier labels, use `on` under [[context.windows]]"))
     }
 }
 
 impl Section {
+    /// Its windows; none for a lookup.
+    pub fn windows(&self) -> Option<&Windows> {
+        match self {
+            Section::Windows(windows) => Some(windows),
+            Section::Lookup(_) => None,
+        }
+    }
+
+    /// Its lookup; none for windows.
+    pub fn lookup(&self) -> Option<&Lookup> {
+        match self {
+            Section::Lookup(lookup) => Some(lookup),
+            Section::Windows(_) => None,
+        }
+    }
+
+    /// Whether both define the same section of a map. Lookups are identified by their names.
+    pub fn is_same_section(&self, other: &Section) -> bool {
+        match (self, other) {
+            (Section::Windows(own), Section::Windows(other)) => own.is_same_section(other),
+            (Section::Lookup(own), Section::Lookup(other)) => own.name == other.name,
+            _ => false,
+        }
+    }
+
     /// Whether it is no longer read.
     pub fn is_retired(&self) -> bool {
         match self {
@@ -120,16 +211,55 @@ impl Section {
     }
 }
 
+impl fmt::Display for Section {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Section::Windows(windows) => write!(f, "windows of `{}`", shown_name(&windows.entity)),
+            Section::Lookup(lookup) => write!(f, "lookup `{}`", lookup.name),
+        }
+    }
+}
+
+impl fmt::Display for Computed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "computed column `{}`", self.name)
+    }
+}
+
+impl Windows {
+    /// The features that are computed.
+    pub fn active(&self) -> impl Iterator<Item = &Feature> {
+        self.features.iter().filter(|feature| !feature.is_retired)
+    }
+
+    /// Whether both count the same events.
+    pub fn is_same_section(&self, other: &Windows) -> bool {
+        (&self.entity, &self.on) == (&other.entity, &other.on)
+    }
+
+    /// Its features with the settings of the map's own.
+    pub fn rolling(&self, own: &Rolling) -> Rolling {
+        Rolling { time: own.time.clone(), features: self.features.clone(), ..*own }
+    }
+}
+
 impl Lookup {
+    /// The names of the columns that it fills: its own, then the copies.
+    pub fn column_names(&self) -> impl Iterator<Item = String> + '_ {
+        std::iter::once(self.name.clone()).chain(self.columns.iter().map(|column| self.copy_of(column)))
+    }
+
     /// The name of the column that holds a copy of `column`.
     pub fn copy_of(&self, column: &str) -> String {
         format!("{}_{column}", self.name)
     }
 }
 
+const LABEL_TIME_SUFFIX: &str = "_at";
+
 /// The name of the column that holds the time at which a label of type `bool` became true.
 pub fn label_time(label: &str) -> String {
-    format!("{label}_at")
+    format!("{label}{LABEL_TIME_SUFFIX}")
 }
 
 /// The value of the column [`CONTEXT`](super::CONTEXT): where the context of a row came from. It is null in a row that is older

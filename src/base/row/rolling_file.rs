@@ -5,6 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Schema;
 use crate::types::SchemaId;
 
 /// The most rolling features of a map.
@@ -118,6 +119,11 @@ impl Rolling {
 }
 
 impl Feature {
+    /// When it was added, in the order of schemas; none if `schema` lacks its column.
+    pub fn level(&self, schema: &Schema) -> Option<SchemaId> {
+        self.revived_at.or_else(|| Some(schema.named(&self.name)?.since()))
+    }
+
     /// Whether a schema file would write both alike.
     pub fn is_defined_as(&self, other: &Feature) -> bool {
         (&self.name, self.aggregate, &self.of, &self.condition, self.window_ms)

@@ -45,7 +45,9 @@ fn reference_of_files() {
         let text = examples.concat();
         assert!(keys.len() > 5, "{of}: {keys:?}");
         for key in keys {
-            let is_shown = [format!("{key} = "), format!("[{key}]")].iter().any(|shown| text.contains(shown));
+            let is_shown = [format!("{key} = "), format!("[{key}]"), format!(".{key}]]")]
+                .iter()
+                .any(|shown| text.contains(shown));
             assert!(is_shown, "the example of a {of} lacks `{key}`");
         }
     }
